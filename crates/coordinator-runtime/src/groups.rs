@@ -3,6 +3,7 @@
 mod calls;
 mod config;
 mod machine;
+mod share_calls;
 mod topics;
 
 use ottla_coordinator::Coordinator;
@@ -16,6 +17,7 @@ pub use self::{
     },
     config::{GroupsConfig, OFFSETS_TOPIC},
     machine::GroupMetrics,
+    share_calls::{AlterShareOffsets, DeleteShareOffsets, DescribeShareOffsets},
 };
 pub use ottla_coordinator::{
     Assigned, Assignor, CommitPartition, CommitRequest, CommitTopic, CommittedOffset,

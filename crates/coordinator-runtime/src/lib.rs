@@ -6,6 +6,7 @@
 //!
 //! [`Runtime`] is the sans-IO core: it takes [`Event`]s and returns [`Work`]. [`Service`] drives it
 //! on tokio, and callers use its [`Handle`]. [`groups`] and [`transactions`] are its instances.
+//! [`share`] serves share consumers, whose state the group coordinator stores.
 //!
 //! # Invariants
 //! * A partition serves only in the leader epoch in which it was activated, and only after all
@@ -24,8 +25,11 @@ pub mod groups;
 mod handle;
 mod machine;
 mod partition;
+mod peer_service;
+mod peers;
 mod runtime;
 mod service;
+pub mod share;
 mod tail;
 mod topic;
 pub mod transactions;
@@ -38,6 +42,8 @@ pub use checkpoint::{DiskJob, DiskResult};
 pub use config::{RuntimeConfig, TopicSpec};
 pub use handle::Handle;
 pub use machine::{Context, Entry, StateMachine};
+pub use peer_service::peer_routes;
+pub use peers::PeerStreams;
 pub use runtime::{ActivePartition, Runtime};
 pub use service::Service;
 pub use tail::{TailRead, TailResult};

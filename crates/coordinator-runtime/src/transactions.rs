@@ -7,7 +7,6 @@ mod config;
 mod handle;
 mod machine;
 mod messages;
-mod peers;
 mod service;
 
 pub use self::{

@@ -9,11 +9,14 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
 
-use ottla_types::{LeaderEpoch, MonotonicMs, PartitionIndex, ProducerId, TopicId, WallClockMs};
+use ottla_types::{
+    LeaderEpoch, MonotonicMs, PartitionId, PartitionIndex, ProducerId, TopicId, WallClockMs,
+};
 
 use crate::{
     pending::PendingOffsets,
     record::{GroupMetadataValue, MembershipKey, OffsetCommitValue, OffsetsRecord},
+    share::{ShareRecord, ShareState},
 };
 
 /// A group's committed offset for one partition.
@@ -78,6 +81,8 @@ pub struct CommittedGroup {
     pub metadata: Option<(MonotonicMs, GroupMetadataValue)>,
     /// The encoded records of a consumer, share or streams group, which override `metadata`.
     pub membership: BTreeMap<MembershipKey, Bytes>,
+    /// The share partitions of a share group.
+    pub shares: BTreeMap<PartitionId, ShareState>,
     /// The committed offsets by topic name and partition.
     pub offsets: BTreeMap<String, BTreeMap<PartitionIndex, CommittedOffset>>,
 }
@@ -90,7 +95,10 @@ impl CommittedGroup {
     }
 
     fn is_empty(&self) -> bool {
-        self.metadata.is_none() && self.membership.is_empty() && self.offsets.is_empty()
+        self.metadata.is_none()
+            && self.membership.is_empty()
+            && self.shares.is_empty()
+            && self.offsets.is_empty()
     }
 
     /// Removes a committed offset and returns whether it existed.
@@ -124,6 +132,20 @@ impl CommittedState {
 
     fn store(&mut self, now: MonotonicMs, record: OffsetsRecord) {
         match record {
+            OffsetsRecord::Share(ShareRecord {
+                group_id,
+                partition,
+                value,
+            }) => match value {
+                Some(state) => drop(
+                    self.groups
+                        .entry(group_id)
+                        .or_default()
+                        .shares
+                        .insert(partition, state),
+                ),
+                None => self.change(&group_id, |group| drop(group.shares.remove(&partition))),
+            },
             OffsetsRecord::Membership {
                 group_id,
                 key,
@@ -238,6 +260,13 @@ impl CommittedState {
                     value: Some(offset.value()),
                 })
         });
+        let shares = group.shares.iter().map(|(partition, state)| {
+            OffsetsRecord::Share(ShareRecord {
+                group_id: group_id.clone(),
+                partition: *partition,
+                value: Some(state.clone()),
+            })
+        });
         let metadata = group.metadata.as_ref();
         let metadata = metadata.map(|(_, value)| OffsetsRecord::Group {
             group_id: group_id.clone(),
@@ -253,7 +282,11 @@ impl CommittedState {
             });
         Some((
             group_id,
-            membership.chain(metadata).chain(offsets).collect(),
+            membership
+                .chain(metadata)
+                .chain(offsets)
+                .chain(shares)
+                .collect(),
         ))
     }
 

@@ -10,6 +10,7 @@ mod in_doubt;
 mod members;
 mod offsets;
 mod pending_ids;
+mod share_state;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,7 @@ use crate::{
     Topics,
     group::{Group, accepted, check_size},
     outbox::{Outbox, Purpose},
+    share::store::ShareWrites,
 };
 
 use self::{in_doubt::InDoubtCommits, pending_ids::PendingIds};
@@ -40,6 +42,7 @@ pub struct Coordinator {
     scheduled: BTreeMap<String, MonotonicMs>,
     pending_ids: PendingIds,
     in_doubt: InDoubtCommits,
+    share_writes: ShareWrites,
     outbox: Outbox,
     active: bool,
     /// The metadata index of the last change of topics or ACLs.
@@ -58,6 +61,7 @@ impl Coordinator {
             scheduled: BTreeMap::new(),
             pending_ids: PendingIds::default(),
             in_doubt: InDoubtCommits::default(),
+            share_writes: ShareWrites::default(),
             outbox: Outbox::default(),
             active: false,
             metadata_index: 0,
@@ -219,6 +223,24 @@ impl Coordinator {
                     group.on_membership_persisted(now, &result, out);
                 }
                 self.schedule(&group_id);
+            }
+            Purpose::Shares {
+                group_id,
+                write,
+                reply,
+            } => {
+                if result.is_ok() {
+                    self.share_writes.on_committed(&group_id, write);
+                }
+                if let Some((token, reply)) = reply {
+                    out.reply(
+                        token,
+                        result
+                            .err()
+                            .map(|error| reply.failed(error))
+                            .unwrap_or(reply),
+                    );
+                }
             }
             Purpose::StaticMember { token, joined } => {
                 out.join(token, result.map(|()| joined));
@@ -425,6 +447,10 @@ pub fn check_group_id(group_id: &str) -> Result<(), GroupError> {
 fn fail_waiter(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
     let error = error.clone();
     match purpose {
+        Purpose::Shares {
+            reply: Some((token, reply)),
+            ..
+        } => out.reply(token, reply.failed(error)),
         Purpose::StaticMember { token, .. } => out.join(token, Err(error)),
         Purpose::Commit { token, .. } => out.reply(token, Reply::Commit(Err(error))),
         Purpose::DeleteGroup {
@@ -439,6 +465,7 @@ fn fail_waiter(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
         Purpose::Generation { .. }
         | Purpose::Assignment { .. }
         | Purpose::Membership { .. }
+        | Purpose::Shares { reply: None, .. }
         | Purpose::DeleteGroup { token: None, .. }
         | Purpose::EmptyGeneration
         | Purpose::Housekeeping => {}

@@ -26,6 +26,7 @@ mod pending;
 mod placement;
 mod record;
 mod request;
+pub mod share;
 mod subscription;
 mod topics;
 pub mod transaction;

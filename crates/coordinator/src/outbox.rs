@@ -1,9 +1,14 @@
 //! Collects the group coordinator's effects and tracks its in-flight writes.
 
+use std::collections::BTreeSet;
+
+use ottla_types::TopicId;
+
 use crate::{
     Assigned, Effect, GenerationId, GroupError, PersistToken, ReplyToken,
     record::OffsetsRecord,
     request::{CommittedTopic, Joined, Synced},
+    share::SyncResult,
     streams::StreamsAssigned,
 };
 
@@ -25,6 +30,12 @@ pub enum Reply {
     Commit(Result<Vec<CommittedTopic>, GroupError>),
     /// The response for one group of DeleteGroups.
     DeleteGroup(Result<(), GroupError>),
+    /// The response to a partition leader's sync of share partitions.
+    SyncShares(Result<Vec<SyncResult>, GroupError>),
+    /// The response to AlterShareGroupOffsets.
+    AlterShares(Result<(), GroupError>),
+    /// The response to DeleteShareGroupOffsets: the topics that had offsets.
+    DeleteShares(Result<BTreeSet<TopicId>, GroupError>),
     /// The response to OffsetDelete.
     DeleteOffsets(Result<Vec<DeletedOffset>, GroupError>),
 }
@@ -39,6 +50,9 @@ impl Reply {
             Reply::Streams(_) => Reply::Streams(Err(error)),
             Reply::Commit(_) => Reply::Commit(Err(error)),
             Reply::DeleteGroup(_) => Reply::DeleteGroup(Err(error)),
+            Reply::SyncShares(_) => Reply::SyncShares(Err(error)),
+            Reply::AlterShares(_) => Reply::AlterShares(Err(error)),
+            Reply::DeleteShares(_) => Reply::DeleteShares(Err(error)),
             Reply::DeleteOffsets(_) => Reply::DeleteOffsets(Err(error)),
         }
     }
@@ -63,6 +77,12 @@ pub(crate) enum Purpose {
     EmptyGeneration,
     /// The changed members of a consumer, share or streams group, which holds the responses.
     Membership { group_id: String },
+    /// Share partitions, with the reply to send on success.
+    Shares {
+        group_id: String,
+        write: u64,
+        reply: Option<(ReplyToken, Reply)>,
+    },
     /// An offset commit.
     Commit {
         group_id: String,

@@ -122,6 +122,8 @@ fn key(record: &OffsetsRecord) -> Option<Key> {
             partition,
             ..
         } => Some((group_id.clone(), topic.clone(), *partition)),
-        OffsetsRecord::Group { .. } | OffsetsRecord::Membership { .. } => None,
+        OffsetsRecord::Group { .. }
+        | OffsetsRecord::Membership { .. }
+        | OffsetsRecord::Share(_) => None,
     }
 }

@@ -17,6 +17,7 @@ pub use self::{
 };
 
 use self::wire::{Reader, put_string};
+use crate::share::ShareRecord;
 
 const OFFSET_COMMIT_LEGACY: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
@@ -101,6 +102,8 @@ pub enum OffsetsRecord {
         /// The value, which only an active coordinator decodes; `None` for a tombstone.
         value: Option<Bytes>,
     },
+    /// The state of a share partition, or its tombstone.
+    Share(ShareRecord),
     /// A classic group's metadata, or its tombstone.
     Group {
         /// The group id.
@@ -115,6 +118,7 @@ impl OffsetsRecord {
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(64);
         let value = match self {
+            OffsetsRecord::Share(record) => record.encode(&mut key)?,
             OffsetsRecord::Offset {
                 group_id,
                 topic,
@@ -175,6 +179,7 @@ impl OffsetsRecord {
                 },
                 value: value.map(Bytes::copy_from_slice),
             },
+            ShareRecord::KEY_TYPE => OffsetsRecord::Share(ShareRecord::decode(&mut reader, value)?),
             _ => return Ok(None),
         };
         match reader.remaining() {

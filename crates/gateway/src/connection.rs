@@ -203,6 +203,7 @@ impl<S: Service> Connection<S> {
     /// Stops reading requests and gives the in-flight ones until the drain timeout to finish.
     fn end_intake(&mut self, closed: Closed) {
         self.intake = Intake::Ended(closed);
+        self.service.on_closing();
         self.inbox = BytesMut::new();
         self.incoming.take();
         self.timer

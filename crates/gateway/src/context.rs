@@ -8,7 +8,9 @@ use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
 use ottla_broker::BrokerHandle;
-use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
+use ottla_coordinator_runtime::{
+    groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
+};
 use ottla_metadata::Image;
 use ottla_wire::{Message, RequestHeader, encode_response};
 
@@ -22,6 +24,7 @@ use crate::{
     peer::Peer,
     quotas::{QuotaManager, Throttle},
     rejection_log::RejectionLog,
+    share_connection::ShareConnection,
     topic_rules::TopicRulesCache,
 };
 
@@ -33,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) broker: BrokerHandle,
     pub(crate) groups: GroupsHandle,
     pub(crate) transactions: TransactionsHandle,
+    pub(crate) shares: ShareHandle,
     pub(crate) config: GatewayConfig,
     pub(crate) metrics: Arc<GatewayMetrics>,
     pub(crate) sessions: FetchSessions,
@@ -67,6 +71,8 @@ pub(crate) struct RequestContext {
     pub(crate) item_rule: Option<&'static ItemRule>,
     /// The client's quotas, or `None` if it has none.
     pub(crate) throttle: Option<Arc<Throttle>>,
+    /// The connection of a ShareFetch or ShareAcknowledge request.
+    pub(crate) share_connection: Option<Arc<ShareConnection>>,
 }
 
 /// The permission that an API requires on each item of a request.

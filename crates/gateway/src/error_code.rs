@@ -9,7 +9,7 @@ use ottla_broker::{
     ListOffsetsError, NotServed, ProduceError,
 };
 use ottla_config::AlterBrokerError;
-use ottla_coordinator_runtime::{groups::GroupError, transactions::TxnError};
+use ottla_coordinator_runtime::{groups::GroupError, share::ShareError, transactions::TxnError};
 use ottla_metadata::CommandError;
 use ottla_records::InvalidBatch;
 use ottla_wire::ErrorCode;
@@ -188,6 +188,19 @@ pub(crate) fn alter_broker(error: &AlterBrokerError) -> ErrorCode {
     match error {
         AlterBrokerError::InvalidRequest(_) => ErrorCode::InvalidRequest,
         AlterBrokerError::InvalidConfig(_) => ErrorCode::InvalidConfig,
+    }
+}
+
+/// Returns the Kafka error code for a failed ShareFetch or ShareAcknowledge.
+pub(crate) fn share(error: ShareError) -> ErrorCode {
+    match error {
+        ShareError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        ShareError::InvalidRecordState(_) => ErrorCode::InvalidRecordState,
+        ShareError::SessionNotFound => ErrorCode::ShareSessionNotFound,
+        ShareError::InvalidSessionEpoch => ErrorCode::InvalidShareSessionEpoch,
+        ShareError::SessionLimitReached => ErrorCode::ShareSessionLimitReached,
+        ShareError::Fenced => ErrorCode::NotLeaderOrFollower,
+        ShareError::TimedOut => ErrorCode::RequestTimedOut,
     }
 }
 

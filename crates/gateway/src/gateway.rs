@@ -19,7 +19,9 @@ use tracing::Instrument as _;
 
 use ottla_broker::BrokerHandle;
 use ottla_config::{ConnectionLimits, NetworkConfig};
-use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
+use ottla_coordinator_runtime::{
+    groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
+};
 use ottla_security::{
     AuthError, ListenerSecurity, Principal, SecurityProtocol, Stream, audit_login,
 };
@@ -37,6 +39,7 @@ use crate::{
     peer::Peer,
     quotas::QuotaManager,
     rejection_log::RejectionLog,
+    share_config::start_shares,
     shared_port::{self, OverLimit, Protocol},
     topic_rules::TopicRulesCache,
 };
@@ -97,6 +100,11 @@ impl Gateway {
             Arc::clone(&metrics),
         ));
         let shared = Arc::new(Shared {
+            shares: start_shares(
+                transactions.peers(),
+                groups.clone(),
+                Arc::clone(&config.server),
+            ),
             broker,
             groups,
             transactions,
@@ -136,6 +144,12 @@ impl Gateway {
     #[must_use]
     pub fn metrics(&self) -> Arc<GatewayMetrics> {
         Arc::clone(&self.shared.metrics)
+    }
+
+    /// Returns the share sessions and share partitions of this broker.
+    #[must_use]
+    pub fn shares(&self) -> ShareHandle {
+        self.shared.shares.clone()
     }
 
     /// Stops accepting, waits up to the drain timeout for in-flight requests, and closes all

@@ -23,6 +23,7 @@ use crate::{
     outbox::File,
     peer::Peer,
     quotas::{ConnectionThrottle, Throttle, timed_call},
+    share_connection::ShareConnection,
 };
 
 mod acls;
@@ -31,6 +32,7 @@ mod add_partitions_to_txn;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
+mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod api_versions;
 mod change_summary;
@@ -44,6 +46,7 @@ mod create_topics;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
+mod delete_share_group_offsets;
 mod delete_topics;
 mod denied;
 mod describe_acls;
@@ -55,6 +58,7 @@ mod describe_log_dirs;
 mod describe_members;
 mod describe_producers;
 mod describe_quorum;
+mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
@@ -84,6 +88,8 @@ mod produce;
 mod route;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod share_acknowledge;
+mod share_fetch;
 mod share_group_heartbeat;
 mod strays;
 mod streams_group_describe;
@@ -162,9 +168,16 @@ pub(crate) static ROUTES: &[Route] = routes! {
     DescribeTopicPartitions 0..=0 => describe_topic_partitions [each Describe Topic];
     ShareGroupHeartbeat 1..=1 => share_group_heartbeat [Read Group(group_id), each Describe Topic];
     ShareGroupDescribe 1..=1 => share_group_describe [each Describe Group | Topic];
+    ShareFetch 1..=2 => share_fetch::admit [each Read Group | Topic];
+    ShareAcknowledge 1..=2 => share_acknowledge [each Read Group | Topic];
     StreamsGroupHeartbeat 0..=0 => streams_group_heartbeat
         [Read Group(group_id), each Create Topic | Cluster];
     StreamsGroupDescribe 0..=0 => streams_group_describe [each Describe Group | Topic];
+    DescribeShareGroupOffsets 0..=1 => describe_share_group_offsets [each Describe Group | Topic];
+    AlterShareGroupOffsets 0..=0 => alter_share_group_offsets
+        [Read Group(group_id), each Read Topic];
+    DeleteShareGroupOffsets 0..=0 => delete_share_group_offsets
+        [Delete Group(group_id), each Read Topic];
 };
 
 fn route(api: Api) -> Option<&'static Route> {
@@ -184,6 +197,8 @@ pub(crate) struct Handlers {
     login: Option<LoginGate>,
     /// Created by the first request to which a quota applies.
     throttle: Option<Arc<Mutex<ConnectionThrottle>>>,
+    /// Created by the first request of a share session.
+    share_connection: Option<Arc<ShareConnection>>,
 }
 
 impl Handlers {
@@ -192,6 +207,7 @@ impl Handlers {
         Handlers {
             login: LoginGate::new(&shared, &peer, security),
             throttle: None,
+            share_connection: None,
             shared,
             peer,
         }
@@ -207,6 +223,12 @@ impl Handlers {
         self.shared
             .quotas
             .throttle(&image.quotas, user, client_id, &mut self.throttle)
+    }
+
+    fn share_connection_for(&mut self, api: Api) -> Option<Arc<ShareConnection>> {
+        let open = || Arc::new(ShareConnection::new(self.shared.shares.clone()));
+        matches!(api, Api::ShareFetch | Api::ShareAcknowledge)
+            .then(|| Arc::clone(self.share_connection.get_or_insert_with(open)))
     }
 
     fn reject(&self, header: Option<&HeaderSummary>, error: &dyn Display) -> Call<File> {
@@ -236,6 +258,12 @@ impl Service for Handlers {
 
     fn take_mute(&mut self) -> Option<Instant> {
         self.throttle.as_ref()?.lock().mute_until.take()
+    }
+
+    fn on_closing(&mut self) {
+        if let Some(connection) = self.share_connection.take() {
+            connection.closing.cancel();
+        }
     }
 
     fn on_admitted(&mut self) {
@@ -289,6 +317,7 @@ impl Service for Handlers {
             frame_bytes,
             item_rule: route.item_rule,
             throttle: throttle.clone(),
+            share_connection: self.share_connection_for(header.api),
         };
         if let Some(login) = &mut self.login
             && let Some(call) = login.intercept(&cx, &mut frame)

@@ -36,6 +36,8 @@ mod pattern;
 mod peer;
 mod quotas;
 mod rejection_log;
+mod share_config;
+mod share_connection;
 mod shared_port;
 mod topic_names;
 mod topic_rules;

@@ -17,13 +17,16 @@ mod pages;
 mod process;
 mod recent;
 mod series;
+mod share;
 mod topics;
 
 use std::fmt;
 
 use ottla_broker::{BrokerState, LogDirInfo, MetricsSnapshot};
 use ottla_controller::ControllerMetrics;
-use ottla_coordinator_runtime::{groups::GroupMetrics, transactions::TransactionMetrics};
+use ottla_coordinator_runtime::{
+    groups::GroupMetrics, share::ShareMetrics, transactions::TransactionMetrics,
+};
 use ottla_gateway::GatewaySnapshot;
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 
@@ -43,6 +46,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) broker: Option<MetricsSnapshot>,
     pub(crate) groups: Option<GroupMetrics>,
     pub(crate) transactions: Option<TransactionMetrics>,
+    pub(crate) shares: Option<ShareMetrics>,
     pub(crate) gateway: Option<GatewaySnapshot>,
     pub(crate) controller: Option<ControllerMetrics>,
 }
@@ -72,6 +76,9 @@ impl Collector for NodeMetrics {
         if let Some(stats) = &self.groups {
             broker::groups(encoder, stats)?;
             group_types::encode(encoder, stats)?;
+        }
+        if let Some(stats) = &self.shares {
+            share::encode(encoder, stats)?;
         }
         if let Some(stats) = &self.transactions {
             broker::transactions(encoder, stats)?;

@@ -11,6 +11,7 @@ use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::Controller;
 use ottla_coordinator_runtime::{
     groups::{Groups, GroupsHandle},
+    peer_routes,
     transactions::{Transactions, TransactionsHandle},
 };
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, Loggers};
@@ -236,7 +237,7 @@ impl Node {
         let monitor = self.start_monitor(broker.handle(), groups.handle(), control);
         broker.serve_peers(
             gate.accept_shared(Box::pin(followers)),
-            monitor.add_to(transactions.routes()),
+            monitor.add_to(peer_routes(groups.handle(), transactions.handle())),
         );
         let gateway = start_gateway(
             &self.config,
@@ -254,6 +255,7 @@ impl Node {
             .replace(transactions.handle());
         self.state.broker.lock().replace(broker.handle());
         self.state.gateway.lock().replace(gateway.metrics());
+        self.state.shares.lock().replace(gateway.shares());
         self.broker = Some(broker);
         self.groups = Some(groups);
         self.transactions = Some(transactions);

@@ -127,6 +127,14 @@ impl<F> Records<F> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+
+    pub(crate) fn write(self, out: &mut Writer<F>) {
+        match self {
+            Records::Empty => out.length(Some(0)),
+            Records::Memory(bytes) => out.bytes(&bytes),
+            Records::File { slice, bytes } => out.chunk(bytes, Chunk::File { slice, bytes }),
+        }
+    }
 }
 
 impl<F> FetchResponse<F> {
@@ -178,11 +186,7 @@ impl<F> FetchPartitionResponse<F> {
         if version >= 11 {
             out.buf.put_i32(self.preferred_read_replica);
         }
-        match self.records {
-            Records::Empty => out.length(Some(0)),
-            Records::Memory(bytes) => out.bytes(&bytes),
-            Records::File { slice, bytes } => out.chunk(bytes, Chunk::File { slice, bytes }),
-        }
+        self.records.write(out);
         let (diverging, leader) = (self.diverging_epoch, self.current_leader);
         out.tag_count(usize::from(diverging.is_some()) + usize::from(leader.is_some()));
         if let Some(diverging) = diverging {
@@ -202,7 +206,7 @@ impl<F> FetchPartitionResponse<F> {
     }
 }
 
-fn write_endpoints<F>(out: &mut Writer<F>, endpoints: &[NodeEndpoint]) {
+pub(crate) fn write_endpoints<F>(out: &mut Writer<F>, endpoints: &[NodeEndpoint]) {
     out.length(Some(endpoints.len()));
     for endpoint in endpoints {
         out.buf.put_i32(endpoint.node_id);

@@ -18,7 +18,7 @@ use crate::{
 
 use super::topics::ImageTopics;
 
-type Outcome<C> = Served<Coordinator, <C as Call<Coordinator>>::Response>;
+pub(super) type Outcome<C> = Served<Coordinator, <C as Call<Coordinator>>::Response>;
 
 /// Joins a group. The response arrives when the join phase ends and the generation is committed.
 pub struct JoinGroup {

@@ -101,7 +101,8 @@ impl StateMachine for Coordinator {
         self.committed().has_pending_offsets()
     }
 
-    fn activate(&mut self, cx: Context<'_>, _epoch: LeaderEpoch) {
+    fn activate(&mut self, cx: Context<'_>, epoch: LeaderEpoch) {
+        self.activate_shares(cx.now, epoch);
         Coordinator::activate(self, cx.now);
         // Topics may have been deleted while the partition had no coordinator.
         self.on_topics_changed(&ImageTopics(cx.image));

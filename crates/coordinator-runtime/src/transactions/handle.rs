@@ -9,12 +9,9 @@ use ottla_coordinator::transaction::{AddPartitions, Producer, TxnCoordinator, Tx
 use ottla_rpc::transactions::Outcome;
 use ottla_types::PartitionId;
 
-use crate::{call::Call, handle::Handle};
+use crate::{call::Call, handle::Handle, peers::PeerStreams};
 
-use super::{
-    messages::{add_outcomes, add_result, encode_add},
-    peers::Peers,
-};
+use super::messages::{add_outcomes, add_result, encode_add};
 
 /// How long a partition leader tries to reach the coordinator. It covers a coordinator failover and
 /// the time for which the coordinator holds a request.
@@ -26,10 +23,16 @@ const VERIFY_BACKOFF: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 pub struct TransactionsHandle {
     pub(super) coordinator: Handle<TxnCoordinator>,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) peers: Arc<PeerStreams>,
 }
 
 impl TransactionsHandle {
+    /// Returns this broker's call streams, which share groups use too.
+    #[must_use]
+    pub fn peers(&self) -> Arc<PeerStreams> {
+        Arc::clone(&self.peers)
+    }
+
     /// Returns this broker's transaction coordinator.
     #[must_use]
     pub fn coordinator(&self) -> &Handle<TxnCoordinator> {

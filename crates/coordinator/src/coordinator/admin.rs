@@ -81,6 +81,7 @@ impl Coordinator {
         let mut records: Vec<OffsetsRecord> = offsets
             .into_iter()
             .map(|(topic, partition)| tombstone(group_id, &topic, partition))
+            .chain(self.share_tombstones(group_id))
             .collect();
         records.push(OffsetsRecord::Group {
             group_id: group_id.to_owned(),
@@ -108,6 +109,7 @@ impl Coordinator {
     ) {
         if result.is_ok() {
             self.groups.remove(group_id);
+            self.share_writes.on_deleted(group_id);
         } else if let Some(group) = self.groups.get_mut(group_id) {
             group.revive(now);
         }

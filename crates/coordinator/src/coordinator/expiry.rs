@@ -68,6 +68,7 @@ impl Coordinator {
         for group_id in ids {
             self.expire_group(now, &group_id, topics);
         }
+        self.delete_orphaned_shares(topics);
         if !self.in_doubt.is_empty() {
             // Write a no-op tombstone (the empty group id never has metadata). Once it is
             // committed, the outcome of all earlier in-doubt commits is known.
@@ -118,6 +119,7 @@ impl Coordinator {
     /// Deletes the offsets of deleted topics in all groups. An offset with a newer commit in flight
     /// is left to [`Coordinator::expire`], because the tombstone would delete the newer one.
     pub fn on_topics_changed(&mut self, topics: &dyn Topics) {
+        self.delete_orphaned_shares(topics);
         let mut orphans: Vec<(String, Vec<(String, PartitionIndex)>)> = Vec::new();
         for (group_id, stored) in self.committed.groups() {
             if self.committed.has_open_transaction(group_id) || self.in_doubt.has_group(group_id) {

@@ -32,6 +32,9 @@ pub(crate) trait Service: Send {
     /// Called when an asynchronous admission has finished, before the next frame is read.
     fn on_admitted(&mut self) {}
 
+    /// Called when no more requests will be read. Requests in flight still run.
+    fn on_closing(&mut self) {}
+
     /// Returns the time until which a quota suspends reading, once for each throttle (KIP-219).
     fn take_mute(&mut self) -> Option<Instant> {
         None

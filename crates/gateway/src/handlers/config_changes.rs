@@ -3,7 +3,7 @@
 //! The gateway validates values and the controller applies them. Each resource succeeds or fails
 //! independently, and the changes to one resource are atomic.
 
-use ottla_access::Resource;
+use ottla_access::{Operation, Resource};
 use ottla_config::{BrokerScope, check_broker_config, check_group_config, check_topic_config};
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome};
 use ottla_types::BrokerId;
@@ -19,7 +19,11 @@ use super::{
     configs::resource,
     controller_call::{Call, Rejection, denial, execute, find_duplicates, missing_result, reject},
 };
-use crate::{context::RequestContext, error_code};
+use crate::{
+    context::RequestContext,
+    error_code,
+    share_config::{DEAD_LETTER_TOPICS, dead_letter_routes},
+};
 
 /// Returns the ACL resource that protects a config resource.
 pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
@@ -99,12 +103,27 @@ pub(super) fn check(
         ConfigResource::Broker(_) => BrokerScope::One,
         ConfigResource::ClusterDefault | ConfigResource::ControllerFile => BrokerScope::All,
         ConfigResource::Group(_) => {
+            if key == DEAD_LETTER_TOPICS {
+                check_dead_letter_topics(cx, value)?;
+            }
             return check_group_config(key, value, &cx.config().server)
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
         }
     };
     check_broker_config(key, value, scope)
         .map_err(|error| (error_code::alter_broker(&error), error.to_string()))
+}
+
+/// The brokers copy dead letters on behalf of whoever configures them, so that client needs READ on
+/// each source topic and WRITE on each target.
+fn check_dead_letter_topics(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
+    for route in dead_letter_routes(value) {
+        let (source, target) = route.map_err(|reason| (ErrorCode::InvalidConfig, reason))?;
+        cx.authorize(Operation::Read, Resource::topic(source))
+            .and_then(|()| cx.authorize(Operation::Write, Resource::topic(target)))
+            .map_err(denial)?;
+    }
+    Ok(())
 }
 
 /// Validates a config value and returns the operation that sets it.

@@ -27,6 +27,8 @@ top_level_error! {
     AddOffsetsToTxnRequest,
     AlterPartitionReassignmentsRequest with_error_message,
     ConsumerGroupHeartbeatRequest with_error_message,
+    AlterShareGroupOffsetsRequest with_error_message,
+    DeleteShareGroupOffsetsRequest with_error_message,
     DescribeAclsRequest with_error_message,
     DescribeClientQuotasRequest with_error_message,
     DescribeLogDirsRequest,

@@ -133,25 +133,41 @@ struct Limits {
 
 impl Limits {
     fn new(cx: &RequestContext, request: &FetchRequest) -> Limits {
-        let bytes = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
-        let max_bytes = bytes(request.max_bytes).min(cx.config().server.network.fetch_max_bytes);
-        let max_bytes = cx.throttle.as_ref().map_or(max_bytes, |throttle| {
-            max_bytes.min(throttle.fetch_bytes_max())
-        });
-        let mut deadline = cx.deadline(request.max_wait_ms);
-        if cx.frame_bytes > FREE_BYTES {
-            deadline = deadline.min(cx.arrived + LARGE_WAIT_MAX);
-        }
+        let max_bytes = response_bytes_max(cx, request.max_bytes);
         Limits {
             max_bytes,
             // A `min_bytes` above `max_bytes` could never be satisfied.
-            min_bytes: bytes(request.min_bytes).min(max_bytes),
-            deadline,
+            min_bytes: usize::try_from(request.min_bytes)
+                .unwrap_or(0)
+                .min(max_bytes),
+            deadline: wait_deadline(cx, request.max_wait_ms),
             isolation: match request.isolation_level {
                 1 => Isolation::ReadCommitted,
                 _ => Isolation::ReadUncommitted,
             },
         }
+    }
+}
+
+/// Limits a requested response size by `fetch.max.bytes` and by the client's quota.
+pub(super) fn response_bytes_max(cx: &RequestContext, requested: i32) -> usize {
+    let quota = cx
+        .throttle
+        .as_ref()
+        .map_or(usize::MAX, |throttle| throttle.fetch_bytes_max());
+    usize::try_from(requested)
+        .unwrap_or(0)
+        .min(cx.config().server.network.fetch_max_bytes)
+        .min(quota)
+}
+
+/// Returns the time at which a long poll ends.
+pub(super) fn wait_deadline(cx: &RequestContext, max_wait_ms: i32) -> Instant {
+    let deadline = cx.deadline(max_wait_ms);
+    if cx.frame_bytes > FREE_BYTES {
+        deadline.min(cx.arrived + LARGE_WAIT_MAX)
+    } else {
+        deadline
     }
 }
 
@@ -341,13 +357,17 @@ fn fetched_row(index: i32, fetched: FetchedPartition, committed_only: bool) -> R
         current_leader: None,
         aborted_transactions: committed_only.then(aborted),
         preferred_read_replica: -1,
-        records: match fetched.records {
-            FetchedRecords::Empty => Records::Empty,
-            FetchedRecords::Memory(bytes) => Records::Memory(bytes),
-            FetchedRecords::File(slice) => Records::File {
-                bytes: slice.len,
-                slice: File(slice),
-            },
+        records: wire_records(fetched.records),
+    }
+}
+
+pub(super) fn wire_records(records: FetchedRecords) -> Records<File> {
+    match records {
+        FetchedRecords::Empty => Records::Empty,
+        FetchedRecords::Memory(bytes) => Records::Memory(bytes),
+        FetchedRecords::File(slice) => Records::File {
+            bytes: slice.len,
+            slice: File(slice),
         },
     }
 }

@@ -55,6 +55,7 @@ fn page(api: &'static str) -> String {
         broker: Some(Default::default()),
         groups: Some(Default::default()),
         transactions: Some(Default::default()),
+        shares: Some(Default::default()),
         gateway: Some(gateway),
         controller: Some(Default::default()),
     };

@@ -9,7 +9,9 @@ use futures::future::BoxFuture;
 use ottla_broker::{BrokerHandle, BrokerState};
 use ottla_config::{MetricsConfig, ServerConfig};
 use ottla_controller::ControllerHandle;
-use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
+use ottla_coordinator_runtime::{
+    groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
+};
 use ottla_gateway::GatewayMetrics;
 use ottla_monitor::Monitor;
 use parking_lot::Mutex;
@@ -33,6 +35,7 @@ pub(super) struct NodeState {
     pub(super) broker: Mutex<Option<BrokerHandle>>,
     pub(super) groups: Mutex<Option<GroupsHandle>>,
     pub(super) transactions: Mutex<Option<TransactionsHandle>>,
+    pub(super) shares: Mutex<Option<ShareHandle>>,
     pub(super) gateway: Mutex<Option<Arc<GatewayMetrics>>>,
 }
 
@@ -57,6 +60,7 @@ impl NodeState {
             broker: Mutex::new(None),
             groups: Mutex::new(None),
             transactions: Mutex::new(None),
+            shares: Mutex::new(None),
             gateway: Mutex::new(None),
         }
     }
@@ -120,6 +124,7 @@ impl NodeStatus for NodeState {
             certificate_expiries: self.security.certificate_expiries(),
             broker: broker.as_ref().map(BrokerHandle::metrics_snapshot),
             groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
+            shares: self.shares.lock().as_ref().map(ShareHandle::metrics),
             transactions: self
                 .transactions
                 .lock()

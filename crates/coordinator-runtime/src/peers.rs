@@ -1,4 +1,4 @@
-//! The calling side of the transaction streams between brokers.
+//! The calling side of the streams that carry transaction and share group calls between brokers.
 //!
 //! A stream is opened by the first call to a peer. When it breaks, its calls fail and the next call
 //! opens a new one. The callers own retries and backoff.
@@ -21,7 +21,9 @@ use ottla_rpc::{
 use ottla_types::BrokerId;
 
 /// Maximum number of unanswered calls on one stream.
-pub(super) const CALLS_MAX: usize = 8_192;
+pub(crate) const CALLS_MAX: usize = 8_192;
+/// Maximum size of one call or reply. It fits the markers for 200,000 partitions on one broker.
+pub(crate) const CALL_BYTES_MAX: usize = 16 << 20;
 /// The connect timeout, and the interval and timeout of HTTP/2 pings.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -36,16 +38,18 @@ struct Stream {
 }
 
 /// This broker's streams to the other brokers.
-pub(super) struct Peers {
-    pub(super) broker: BrokerHandle,
-    pub(super) stop: CancellationToken,
-    pub(super) tasks: TaskTracker,
+pub struct PeerStreams {
+    pub(crate) broker: BrokerHandle,
+    pub(crate) stop: CancellationToken,
+    pub(crate) tasks: TaskTracker,
     streams: Mutex<HashMap<BrokerId, Stream>>,
 }
 
-impl Peers {
-    pub(super) fn new(broker: BrokerHandle) -> Peers {
-        Peers {
+impl PeerStreams {
+    /// Creates the set without opening a stream.
+    #[must_use]
+    pub fn new(broker: BrokerHandle) -> PeerStreams {
+        PeerStreams {
             broker,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -53,9 +57,16 @@ impl Peers {
         }
     }
 
+    /// Closes all streams, and ends the tasks that use them.
+    pub async fn stop(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
     /// Calls a peer and returns exactly `count` outcomes. Without a valid reply by the deadline,
     /// all are [`Outcome::Retry`].
-    pub(super) async fn call(
+    pub(crate) async fn call(
         &self,
         peer: BrokerId,
         body: Body,
@@ -76,7 +87,8 @@ impl Peers {
             .unwrap_or_else(|| vec![Outcome::Retry; count])
     }
 
-    fn send(&self, peer: BrokerId, body: Body) -> Option<oneshot::Receiver<Reply>> {
+    /// Sends a call. The receiver fails if the stream breaks.
+    pub(crate) fn send(&self, peer: BrokerId, body: Body) -> Option<oneshot::Receiver<Reply>> {
         let image = self.broker.image();
         let broker = image.broker(peer)?;
         let address = &broker.replication_address;
@@ -118,7 +130,7 @@ impl Peers {
                 .await;
             waiters.lock().take();
             if let Some(Err(error)) = ended {
-                debug!(address, %error, "transaction stream failed");
+                debug!(address, %error, "call stream failed");
             }
         });
         stream
@@ -140,7 +152,7 @@ async fn exchange(
                 .keep_alive_timeout(LIVENESS_TIMEOUT)
         })
         .await?;
-    let mut client = TransactionsClient::new(channel);
+    let mut client = TransactionsClient::new(channel).max_decoding_message_size(CALL_BYTES_MAX);
     let calls = futures::stream::poll_fn(move |cx| queued.poll_recv(cx));
     let mut replies = timeout(LIVENESS_TIMEOUT, client.exchange(calls))
         .await??

@@ -1,0 +1,79 @@
+//! The serving side of the call streams between brokers.
+
+use futures::{StreamExt, stream::BoxStream};
+use tonic::{Request, Response, Status, Streaming, service::Routes};
+
+use ottla_rpc::transactions::{
+    Call, Reply,
+    call::Body,
+    transactions_server::{Transactions, TransactionsServer},
+};
+
+use crate::{
+    groups::GroupsHandle,
+    peers::{CALL_BYTES_MAX, CALLS_MAX},
+    share,
+    transactions::TransactionsHandle,
+};
+
+/// Returns the gRPC service that must be served on the inter-broker listener.
+#[must_use]
+pub fn peer_routes(groups: GroupsHandle, transactions: TransactionsHandle) -> Routes {
+    let server = TransactionsServer::new(PeerService {
+        groups,
+        transactions,
+    });
+    Routes::new(server.max_decoding_message_size(CALL_BYTES_MAX))
+}
+
+#[derive(Clone)]
+struct PeerService {
+    groups: GroupsHandle,
+    transactions: TransactionsHandle,
+}
+
+#[tonic::async_trait]
+impl Transactions for PeerService {
+    type ExchangeStream = BoxStream<'static, Result<Reply, Status>>;
+
+    async fn exchange(
+        &self,
+        calls: Request<Streaming<Call>>,
+    ) -> Result<Response<Self::ExchangeStream>, Status> {
+        let service = self.clone();
+        let replies = calls
+            .into_inner()
+            .map(move |call| service.clone().serve(call))
+            .buffer_unordered(CALLS_MAX)
+            .take_until(self.transactions.peers.stop.clone().cancelled_owned());
+        Ok(Response::new(replies.boxed()))
+    }
+}
+
+impl PeerService {
+    async fn serve(self, call: Result<Call, Status>) -> Result<Reply, Status> {
+        let Call { id, body } = call?;
+        let malformed = || Status::invalid_argument("malformed call");
+        let mut reply = Reply {
+            id,
+            ..Reply::default()
+        };
+        let outcomes = match body.ok_or_else(malformed)? {
+            Body::AddPartitions(message) => self.transactions.serve_add(message).await,
+            Body::WriteMarkers(message) => self.transactions.serve_markers(&message).await,
+            Body::Share(request) => {
+                let broker = &self.transactions.peers.broker;
+                reply.share = share::serve_encoded(broker, &self.groups, &request)
+                    .await
+                    .unwrap_or_default();
+                return Ok(reply);
+            }
+        };
+        reply.outcomes = outcomes
+            .ok_or_else(malformed)?
+            .into_iter()
+            .map(i32::from)
+            .collect();
+        Ok(reply)
+    }
+}

@@ -1,0 +1,25 @@
+//! Serves share consumers on the partition leaders (KIP-932, ADR 26).
+//!
+//! This module drives the state machines of [`ottla_coordinator::share`] with log reads, timers and
+//! calls to other brokers. It uses only the broker's clock and a [`ShareHost`], so the simulator
+//! runs it unchanged. Start at [`ShareHandle::exchange`].
+
+mod dead_letter;
+mod exchange;
+mod group;
+mod handle;
+mod host;
+mod metrics;
+mod service;
+
+pub(crate) use self::service::serve_encoded;
+pub use self::{
+    exchange::{Delivery, FetchLimits, PartitionError, PartitionOutcome, ShareRequest},
+    handle::ShareHandle,
+    host::{OffsetReset, PeerReply, PeerRequest, ShareConfig, ShareConfigOf, ShareHost},
+    metrics::{ShareCounters, ShareMetrics},
+};
+pub use ottla_coordinator::share::{
+    AckBatch, AckType, AcquireLimit, Acquired, ConnectionId, SessionKey, SessionUpdate,
+    SessionView, ShareError, ShareRules, ShareState,
+};

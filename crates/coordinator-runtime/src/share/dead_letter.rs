@@ -1,0 +1,250 @@
+//! Copies failed records to their dead-letter topic, with the headers of KIP-1191.
+//!
+//! # Invariants
+//! * A record is copied only after its failure is stored, so no consumer accepts it afterwards.
+//! * A record is archived only after its copy is committed. A failover can repeat the copy.
+
+use std::{borrow::Cow, time::Duration};
+
+use bytes::Bytes;
+use tracing::warn;
+
+use ottla_broker::{Isolation, LeaderLog};
+use ottla_coordinator::share::{DeadLetterCause, DeadLetters};
+use ottla_records::{BatchBuilder, OwnedRecord, batches, decode_records};
+use ottla_types::{Offset, PartitionId};
+
+use super::{
+    group::{Group, TICK},
+    host::PeerRequest,
+};
+
+/// The size of a read, and the uncompressed size at which a dead-letter batch is complete.
+const BATCH_BYTES: usize = 256 << 10;
+/// A larger record does not fit in a call between brokers, so only its origin is written.
+const RECORD_BYTES_MAX: usize = 8 << 20;
+/// The decompression limit for a stored batch. Produce applies a lower one.
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Copies a group's dead letters, forever.
+pub(super) async fn run(group: &Group) {
+    let clock = group.env.broker.clock();
+    let mut warn_after = clock.instant();
+    loop {
+        let mut is_idle = true;
+        for id in pending(group) {
+            match copy(group, id).await {
+                Ok(()) => is_idle = false,
+                Err(reason) if warn_after <= clock.instant() => {
+                    warn!(group = group.id, partition = %id, reason, "dead letters are delayed");
+                    warn_after = clock.instant() + WARNING_INTERVAL;
+                }
+                Err(_) => {}
+            }
+        }
+        if is_idle {
+            clock.sleep(TICK).await;
+        }
+    }
+}
+
+fn pending(group: &Group) -> Vec<PartitionId> {
+    let leader = group.leader.lock();
+    leader
+        .partitions()
+        .filter_map(|(id, partition)| partition.dead_letters().next().map(|_| id))
+        .collect()
+}
+
+/// Copies and archives at most one batch of a partition's dead letters.
+async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
+    let (env, broker) = (&group.env, &group.env.broker);
+    let (letters, ticket) = {
+        let mut leader = group.leader.lock();
+        let letters = leader.with(id, |partition| partition.dead_letters().collect::<Vec<_>>());
+        (letters.unwrap_or_default(), leader.request_sync(id))
+    };
+    let stored = group.wait(ticket, env.call_deadline()).await;
+    stored.map_err(|_| "the coordinator has not stored the share state")?;
+    let mut end = Offset::saturating(i64::MAX);
+    if let Some(target) = group.config().dead_letter_topics.get(&id.topic_id) {
+        let image = broker.image();
+        let target = image
+            .topic(target)
+            .ok_or("the dead-letter topic does not exist")?;
+        let index = id.partition.get().unsigned_abs() as usize % target.partitions.len().max(1);
+        let partition = *target
+            .partitions
+            .keys()
+            .nth(index)
+            .ok_or("the dead-letter topic has no partition")?;
+        let target = PartitionId {
+            topic_id: target.topic_id,
+            partition,
+        };
+        let source = Source {
+            log: broker
+                .leader_log(id, Isolation::ReadUncommitted)
+                .map_err(|_| "the leadership has moved")?,
+            topic: image
+                .topics
+                .get(&id.topic_id)
+                .ok_or("the topic was deleted")?
+                .name
+                .to_string(),
+            partition: id.partition.to_string(),
+            group_id: group.id.clone(),
+            letters: letters.clone(),
+            timestamp: broker.clock().wall().0,
+        };
+        let read = broker.on_io_pool(move || source.read()).await.flatten();
+        let copies = read.ok_or("the records cannot be read")?;
+        if copies.count > 0 {
+            let append = PeerRequest::Append(target, copies.batch);
+            let reply = env
+                .call(|image| image.partition(target)?.leader, append)
+                .await;
+            reply.ok_or("the dead-letter topic did not accept the write")?;
+            env.counters.lock().dead_letters += u64::from(copies.count);
+        }
+        end = copies.end;
+    }
+    group.change(|leader| {
+        for DeadLetters { offsets, .. } in letters {
+            leader.with(id, |partition| {
+                partition.archive_dead_letters(offsets.start..offsets.end.min(end))
+            });
+        }
+    });
+    Ok(())
+}
+
+/// The dead letters of one share partition.
+struct Source {
+    log: LeaderLog,
+    topic: String,
+    partition: String,
+    group_id: String,
+    letters: Vec<DeadLetters>,
+    timestamp: i64,
+}
+
+/// A batch with the `count` dead letters below `end` that are still in the log.
+struct Copies {
+    batch: Bytes,
+    count: u32,
+    end: Offset,
+}
+
+impl Source {
+    fn read(&self) -> Option<Copies> {
+        let readable = &self.log.readable;
+        let first = self.letters.first()?.offsets.start;
+        let (bytes, next) = self
+            .log
+            .reader()?
+            .read(first.max(readable.start), readable.end, BATCH_BYTES, true)
+            .ok()?;
+        let mut end = if bytes.is_empty() { readable.end } else { next };
+        let mut builder = BatchBuilder::new(self.timestamp);
+        'batches: for batch in batches(&bytes) {
+            let (header, batch) = batch.ok()?;
+            let overlaps = |letters: &DeadLetters| letters.offsets.start < header.next_offset();
+            if header.attributes.is_control()
+                || !self
+                    .letters_from(header.first_offset())
+                    .is_some_and(overlaps)
+            {
+                continue;
+            }
+            builder = builder.codec(header.attributes.codec().ok()?);
+            for record in decode_records(batch, DECOMPRESSED_BYTES_MAX).ok()? {
+                let offset = Offset::saturating(record.offset);
+                let letters = self.letters_from(offset);
+                let Some(letters) =
+                    letters.filter(|letters| letters.offsets.start.max(readable.start) <= offset)
+                else {
+                    continue;
+                };
+                if builder.record_count() > 0
+                    && builder.size_bytes() + size_bytes(&record) > BATCH_BYTES
+                {
+                    end = offset;
+                    break 'batches;
+                }
+                self.push(&mut builder, record, letters).then_some(())?;
+            }
+        }
+        // A new leader's high watermark can still be below the first dead letter.
+        (end > first).then(|| Copies {
+            count: builder.record_count().unsigned_abs(),
+            batch: builder.build().freeze(),
+            end,
+        })
+    }
+
+    /// Returns the first dead letters that end after `offset`.
+    fn letters_from(&self, offset: Offset) -> Option<&DeadLetters> {
+        self.letters.get(
+            self.letters
+                .partition_point(|letters| letters.offsets.end <= offset),
+        )
+    }
+
+    fn push(
+        &self,
+        builder: &mut BatchBuilder,
+        mut record: OwnedRecord,
+        letters: &DeadLetters,
+    ) -> bool {
+        if size_bytes(&record) > RECORD_BYTES_MAX {
+            (record.key, record.value, record.headers) = (None, None, Vec::new());
+        }
+        let (offset, count) = (
+            record.offset.to_string(),
+            letters.delivery_count.to_string(),
+        );
+        let message = match letters.cause {
+            DeadLetterCause::Rejected => "rejected by the consumer",
+            DeadLetterCause::DeliveryLimit => "delivery count limit reached",
+        };
+        let origin = [
+            ("__dlq.errors.topic", self.topic.as_str()),
+            ("__dlq.errors.partition", &self.partition),
+            ("__dlq.errors.offset", &offset),
+            ("__dlq.errors.group", &self.group_id),
+            ("__dlq.errors.delivery.count", &count),
+            ("__dlq.errors.message", message),
+        ];
+        let keys: Vec<Cow<'_, str>> = record
+            .headers
+            .iter()
+            .map(|header| String::from_utf8_lossy(&header.key))
+            .collect();
+        let own = keys
+            .iter()
+            .zip(&record.headers)
+            .map(|(key, header)| (&**key, header.value.as_deref()));
+        let headers: Vec<_> = own
+            .chain(origin.map(|(key, value)| (key, Some(value.as_bytes()))))
+            .collect();
+        builder.push(
+            self.timestamp,
+            record.key.as_deref(),
+            record.value.as_deref(),
+            &headers,
+        )
+    }
+}
+
+/// Returns an upper bound on the encoded size of a record's key, value and headers.
+fn size_bytes(record: &OwnedRecord) -> usize {
+    let size = |field: &Option<Bytes>| 5 + field.as_ref().map_or(0, Bytes::len);
+    // An invalid byte in a header key becomes a three-byte replacement character.
+    let headers = record
+        .headers
+        .iter()
+        .map(|header| 5 + 3 * header.key.len() + size(&header.value));
+    size(&record.key) + size(&record.value) + headers.sum::<usize>()
+}

@@ -1,0 +1,145 @@
+//! One share group on one broker: its state machine, and the loop that syncs it with the coordinator.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::Instant};
+
+use ottla_broker::Isolation;
+use ottla_coordinator::share::{ShareError, ShareLeader, SyncShareState, SyncTicket};
+use ottla_metadata::Image;
+use ottla_types::PartitionId;
+
+use super::host::{Env, PeerReply, PeerRequest, ShareConfig};
+
+/// The interval at which locks expire and dead letters are collected.
+pub(super) const TICK: Duration = Duration::from_millis(200);
+/// Delay before a failed sync is repeated, unless the metadata changes earlier.
+const SYNC_BACKOFF: Duration = Duration::from_millis(50);
+/// Maximum number of partitions in one call. With snapshots of at most 60 kB, it fits a message.
+const SYNC_ITEMS_MAX: usize = 200;
+
+pub(super) struct Group {
+    pub(super) id: String,
+    pub(super) env: Arc<Env>,
+    pub(super) leader: Mutex<ShareLeader>,
+    /// The partitions that a fetch is reading. A second read would find the same records.
+    pub(super) reading: Mutex<BTreeSet<PartitionId>>,
+    /// Wakes waiting fetches, because records may have become available.
+    pub(super) available: Notify,
+    /// The configs, and the index of the metadata image that they come from.
+    config: Mutex<Option<(u64, Arc<ShareConfig>)>>,
+    sync_wanted: Notify,
+    synced: Notify,
+}
+
+impl Group {
+    pub(super) fn new(env: Arc<Env>, id: &str) -> Group {
+        Group {
+            id: id.to_owned(),
+            env,
+            leader: Mutex::default(),
+            reading: Mutex::default(),
+            available: Notify::new(),
+            config: Mutex::default(),
+            sync_wanted: Notify::new(),
+            synced: Notify::new(),
+        }
+    }
+
+    /// Returns the current configs, after applying any change to the open partitions.
+    pub(super) fn config(&self) -> Arc<ShareConfig> {
+        let mut cached = self.config.lock();
+        let image = self.env.broker.image();
+        cached.take_if(|(index, _)| *index != image.index);
+        let (_, config) = cached.get_or_insert_with(|| {
+            let config = (self.env.config_of)(&image, &self.id);
+            self.leader.lock().set_rules(|id| config.rules_for(id));
+            (image.index, Arc::new(config))
+        });
+        Arc::clone(config)
+    }
+
+    /// Applies a change that may free records or window space, and starts to store it.
+    pub(super) fn change(&self, change: impl FnOnce(&mut ShareLeader)) {
+        change(&mut self.leader.lock());
+        if self.start_sync() {
+            self.available.notify_waiters();
+        }
+    }
+
+    /// Wakes the sync loop if it has work, and returns whether it has.
+    pub(super) fn start_sync(&self) -> bool {
+        let is_needed = self.leader.lock().needs_sync();
+        if is_needed {
+            self.sync_wanted.notify_one();
+        }
+        is_needed
+    }
+
+    pub(super) async fn wait(
+        &self,
+        ticket: SyncTicket,
+        deadline: Instant,
+    ) -> Result<(), ShareError> {
+        self.start_sync();
+        loop {
+            let synced = self.synced.notified();
+            if let Some(result) = self.leader.lock().poll(ticket) {
+                return result;
+            }
+            let clock = self.env.broker.clock();
+            clock
+                .timeout_at(deadline, synced)
+                .await
+                .map_err(|_| ShareError::TimedOut)?;
+        }
+    }
+
+    pub(super) fn on_time(&self) {
+        let broker = &self.env.broker;
+        let led_epoch = |id| {
+            Some(
+                broker
+                    .leader_log(id, Isolation::ReadUncommitted)
+                    .ok()?
+                    .leader_epoch,
+            )
+        };
+        self.config();
+        self.change(|leader| leader.on_time(broker.clock().now(), led_epoch));
+        self.synced.notify_waiters(); // The tickets of dropped partitions have failed.
+    }
+
+    /// Runs one round of syncs after another, forever.
+    pub(super) async fn sync(&self) {
+        let (broker, clock) = (&self.env.broker, self.env.broker.clock());
+        let coordinator = |image: &Image| self.env.offsets_topic.coordinator_for(image, &self.id);
+        loop {
+            self.sync_wanted.notified().await;
+            let items = self.leader.lock().start_sync();
+            for items in items.chunks(SYNC_ITEMS_MAX) {
+                let index = broker.image().index;
+                let call = SyncShareState {
+                    group_id: self.id.clone(),
+                    items: items.to_vec(),
+                };
+                let mut results = match self.env.call(coordinator, PeerRequest::Sync(call)).await {
+                    Some(PeerReply::Synced(results)) => results.into_iter(),
+                    _ => {
+                        broker
+                            .wait_for_image(index + 1, clock.instant() + SYNC_BACKOFF)
+                            .await;
+                        Vec::new().into_iter()
+                    }
+                };
+                let mut leader = self.leader.lock();
+                for (id, _) in items {
+                    leader.finish_sync(clock.now(), *id, results.next());
+                }
+                self.synced.notify_waiters();
+            }
+            self.start_sync();
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! What share partitions need from their surroundings: configs, tasks and calls to other brokers.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use tracing::debug;
+
+use ottla_broker::{Acks, BrokerHandle, Isolation, ProduceEntry, TxnCheck};
+use ottla_coordinator::share::{ShareRules, SyncResult, SyncShareState};
+use ottla_metadata::Image;
+use ottla_records::BatchHeader;
+use ottla_types::{BrokerId, Offset, PartitionId, TopicId};
+
+use super::metrics::ShareCounters;
+use crate::config::TopicSpec;
+
+/// The timeout of a call to another broker, and of a request's wait for the group coordinator.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The values of `share.auto.offset.reset`.
+#[derive(Clone, Copy, Debug)]
+pub enum OffsetReset {
+    /// The log start offset.
+    Earliest,
+    /// The end of the readable range at the group's first fetch.
+    Latest,
+    /// The first record that is at most this many milliseconds old (KIP-1106).
+    ByDuration(i64),
+}
+
+/// The effective configs of a share group.
+#[derive(Clone, Debug)]
+pub struct ShareConfig {
+    /// The rules for topics without a dead-letter topic.
+    pub rules: ShareRules,
+    /// `share.isolation.level`.
+    pub isolation: Isolation,
+    /// `share.auto.offset.reset`.
+    pub offset_reset: OffsetReset,
+    /// The name of the dead-letter topic for each source topic that has one.
+    pub dead_letter_topics: BTreeMap<TopicId, String>,
+}
+
+impl ShareConfig {
+    pub(super) fn rules_for(&self, id: PartitionId) -> ShareRules {
+        ShareRules {
+            has_dead_letter_topic: self.dead_letter_topics.contains_key(&id.topic_id),
+            ..self.rules
+        }
+    }
+}
+
+/// Returns the configs of the group with the given id.
+pub type ShareConfigOf = Box<dyn Fn(&Image, &str) -> ShareConfig + Send + Sync>;
+
+/// The executor and the network: tokio and gRPC in production.
+pub trait ShareHost: Send + Sync + 'static {
+    /// Runs a task until it ends or the broker stops.
+    fn spawn(&self, task: BoxFuture<'static, ()>);
+
+    /// Runs [`PeerRequest::serve`] on a broker, which may be this one. `None` means that the request
+    /// may or may not have taken effect. The caller sets the timeout.
+    fn call(&self, broker: BrokerId, request: PeerRequest) -> BoxFuture<'_, Option<PeerReply>>;
+}
+
+/// A call between brokers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PeerRequest {
+    /// To a group coordinator: load or store share partitions.
+    Sync(SyncShareState),
+    /// To a partition leader: report log start offsets and high watermarks.
+    Bounds(Vec<PartitionId>),
+    /// To the leader of a dead-letter partition: append this batch with acks=all.
+    Append(PartitionId, Bytes),
+}
+
+/// The reply to a successful [`PeerRequest`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum PeerReply {
+    /// One result for each item.
+    Synced(Vec<SyncResult>),
+    /// The readable range of each requested partition that the broker leads.
+    Bounds(Vec<(PartitionId, Range<Offset>)>),
+    /// The batch is committed.
+    Appended,
+}
+
+impl PeerRequest {
+    /// Serves the request. `sync` calls the broker's group coordinator.
+    pub async fn serve<F: Future<Output = Option<Vec<SyncResult>>>>(
+        self,
+        broker: &BrokerHandle,
+        sync: impl FnOnce(SyncShareState) -> F,
+    ) -> Option<PeerReply> {
+        match self {
+            PeerRequest::Sync(call) => sync(call).await.map(PeerReply::Synced),
+            PeerRequest::Bounds(ids) => {
+                let bounds = |id| {
+                    Some((
+                        id,
+                        broker
+                            .leader_log(id, Isolation::ReadUncommitted)
+                            .ok()?
+                            .readable,
+                    ))
+                };
+                Some(PeerReply::Bounds(
+                    ids.into_iter().filter_map(bounds).collect(),
+                ))
+            }
+            PeerRequest::Append(id, batch) => {
+                let header = BatchHeader::parse(&batch).ok()?;
+                let entry = ProduceEntry {
+                    id,
+                    batch: batch.into(),
+                    header,
+                    txn: TxnCheck::None,
+                };
+                let deadline = broker.clock().instant() + CALL_TIMEOUT;
+                let result = broker
+                    .produce(vec![entry], Acks::All, deadline)
+                    .await
+                    .pop()?;
+                result
+                    .inspect_err(|error| debug!(partition = %id, %error, "append dead letters"))
+                    .ok()?;
+                Some(PeerReply::Appended)
+            }
+        }
+    }
+}
+
+/// The dependencies that all share groups of a broker have in common.
+pub(super) struct Env {
+    pub(super) broker: BrokerHandle,
+    pub(super) host: Arc<dyn ShareHost>,
+    pub(super) offsets_topic: TopicSpec,
+    pub(super) config_of: ShareConfigOf,
+    pub(super) counters: Mutex<ShareCounters>,
+}
+
+impl Env {
+    pub(super) fn call_deadline(&self) -> Instant {
+        self.broker.clock().instant() + CALL_TIMEOUT
+    }
+
+    /// Calls the broker that `route` selects. Fails as soon as the metadata selects another one.
+    pub(super) async fn call(
+        &self,
+        route: impl Fn(&Image) -> Option<BrokerId>,
+        request: PeerRequest,
+    ) -> Option<PeerReply> {
+        let target = route(&self.broker.image())?;
+        tokio::select! {
+            biased;
+            reply = self.host.call(target, request) => reply,
+            _ = self.broker.image_until(|image| route(image) != Some(target), self.call_deadline()) => None,
+        }
+    }
+}

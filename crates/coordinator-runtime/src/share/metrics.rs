@@ -1,0 +1,29 @@
+//! The counters and gauges of share consumption on one broker.
+
+/// Totals since the broker started, in offsets.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShareCounters {
+    /// Records sent to consumers, including redeliveries.
+    pub delivered: u64,
+    /// Records sent with a delivery count above one.
+    pub redelivered: u64,
+    /// Applied acknowledgements, indexed by `AckType`: gap, accept, release, reject, renew.
+    pub acknowledged: [u64; 5],
+    /// Records copied to dead-letter topics.
+    pub dead_letters: u64,
+}
+
+/// The share metrics of one broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShareMetrics {
+    /// The totals.
+    pub counters: ShareCounters,
+    /// Number of share sessions.
+    pub sessions: usize,
+    /// Number of partitions in all sessions.
+    pub session_partitions: usize,
+    /// Number of locked offsets.
+    pub locked: i64,
+    /// Number of offsets that wait to be copied to a dead-letter topic.
+    pub dead_letters_pending: i64,
+}

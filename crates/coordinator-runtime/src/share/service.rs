@@ -1,0 +1,81 @@
+//! Runs share groups on tokio, with their calls on the streams between brokers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{FutureExt, future::BoxFuture};
+
+use ottla_broker::{BrokerHandle, vital};
+use ottla_metadata::{decode, encode};
+use ottla_rpc::transactions::call::Body;
+use ottla_types::BrokerId;
+
+use super::{
+    handle::ShareHandle,
+    host::{PeerReply, PeerRequest, ShareConfigOf, ShareHost},
+};
+use crate::{groups::GroupsHandle, peers::PeerStreams};
+
+struct TokioHost {
+    peers: Arc<PeerStreams>,
+    groups: GroupsHandle,
+}
+
+impl ShareHandle {
+    /// Serves share consumers on the current tokio runtime until [`PeerStreams::stop`].
+    #[must_use]
+    pub fn start(
+        peers: Arc<PeerStreams>,
+        groups: GroupsHandle,
+        sessions_max: usize,
+        config_of: ShareConfigOf,
+    ) -> ShareHandle {
+        let (broker, offsets_topic) = (peers.broker.clone(), groups.topic().clone());
+        ShareHandle::new(
+            broker,
+            Arc::new(TokioHost { peers, groups }),
+            offsets_topic,
+            sessions_max,
+            config_of,
+        )
+    }
+}
+
+impl ShareHost for TokioHost {
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        let stop = self.peers.stop.clone();
+        self.peers
+            .tasks
+            .spawn(stop.run_until_cancelled_owned(vital("share group", task)));
+    }
+
+    fn call(&self, broker: BrokerId, request: PeerRequest) -> BoxFuture<'_, Option<PeerReply>> {
+        if broker == self.peers.broker.broker_id() {
+            return serve(&self.peers.broker, &self.groups, request).boxed();
+        }
+        let reply = self
+            .peers
+            .send(broker, Body::Share(encode(&request).into()));
+        async { decode(&reply?.await.ok()?.share).ok() }.boxed()
+    }
+}
+
+/// Serves another broker's encoded [`PeerRequest`] and returns the encoded reply.
+pub(crate) async fn serve_encoded(
+    broker: &BrokerHandle,
+    groups: &GroupsHandle,
+    request: &[u8],
+) -> Option<Bytes> {
+    let reply = serve(broker, groups, decode(request).ok()?).await?;
+    Some(encode(&reply).into())
+}
+
+async fn serve(
+    broker: &BrokerHandle,
+    groups: &GroupsHandle,
+    request: PeerRequest,
+) -> Option<PeerReply> {
+    request
+        .serve(broker, |call| groups.call(call).map(Result::ok))
+        .await
+}

@@ -1,0 +1,160 @@
+//! Stores share partitions for their leaders, and administers share group offsets (KIP-932).
+//!
+//! Membership and share state are in one log, so the check for an empty group and the change that
+//! needs it are atomic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+
+use crate::{
+    GroupError, GroupType, Now, OffsetsRecord, Reply, ReplyToken,
+    outbox::Purpose,
+    share::{
+        SyncShareState,
+        store::{Committed, ShareWrite, ShareWrites},
+    },
+};
+
+use super::{Coordinator, Topics};
+
+impl Coordinator {
+    /// Starts a new series of state epochs. Call this with every [`Coordinator::activate`].
+    pub fn activate_shares(&mut self, now: Now, coordinator_epoch: LeaderEpoch) {
+        self.share_writes = ShareWrites::new(coordinator_epoch, now.monotonic);
+    }
+
+    /// Loads and stores share partitions. The reply is emitted once they are committed.
+    pub fn sync_shares(&mut self, request: SyncShareState, token: ReplyToken) {
+        // A session can outlive its member, and must not recreate offsets that were deleted since.
+        let has_members =
+            self.check_empty_share_group(&request.group_id) == Err(GroupError::NonEmptyGroup);
+        self.write_shares(&request.group_id, Some(token), |write| {
+            let results = request
+                .items
+                .into_iter()
+                .map(|(id, item)| write.sync(id, item, has_members));
+            Reply::SyncShares(Ok(results.collect()))
+        });
+    }
+
+    /// Sets start offsets in an empty share group, which is created if it is missing. `None` deletes
+    /// a partition's state, so that `share.auto.offset.reset` applies again.
+    pub fn alter_share_offsets(
+        &mut self,
+        now: Now,
+        group_id: &str,
+        offsets: &BTreeMap<PartitionId, Option<Offset>>,
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
+        let mut result = self.check_empty_share_group(group_id);
+        if result == Err(GroupError::GroupIdNotFound) {
+            result = self
+                .vacancy(now, group_id, GroupType::Share, topics)
+                .map(|membership| {
+                    self.install(now, group_id, membership);
+                    self.schedule(group_id);
+                });
+        }
+        self.write_shares(group_id, Some(token), |write| {
+            Reply::AlterShares(result.map(|()| {
+                write.delete(|id| offsets.get(&id) == Some(&None));
+                for (id, offset) in offsets
+                    .iter()
+                    .filter_map(|(id, offset)| Some((*id, (*offset)?)))
+                {
+                    write.reset(id, offset);
+                }
+            }))
+        });
+    }
+
+    /// Deletes the state of topics in an empty share group. The reply has those that had any.
+    pub fn delete_share_offsets(
+        &mut self,
+        group_id: &str,
+        topics: &BTreeSet<TopicId>,
+        token: ReplyToken,
+    ) {
+        let result = self.check_empty_share_group(group_id);
+        self.write_shares(group_id, Some(token), |write| {
+            Reply::DeleteShares(result.map(|()| write.delete(|id| topics.contains(&id.topic_id))))
+        });
+    }
+
+    /// Deletes the share partitions of deleted topics in all groups.
+    pub(super) fn delete_orphaned_shares(&mut self, topics: &dyn Topics) {
+        let is_orphan = |id: PartitionId| {
+            topics.is_deleted(
+                topics.topic_name(id.topic_id).unwrap_or_default(),
+                id.topic_id,
+            )
+        };
+        let groups = self
+            .committed
+            .groups()
+            .filter(|(_, group)| group.shares.keys().copied().any(is_orphan));
+        for group_id in groups.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.write_shares(&group_id, None, |write| {
+                Reply::DeleteShares(Ok(write.delete(is_orphan)))
+            });
+        }
+    }
+
+    /// Returns the tombstones for all share partitions of a group that is being deleted.
+    pub(super) fn share_tombstones(&mut self, group_id: &str) -> Vec<OffsetsRecord> {
+        let mut write = self.begin_share_write(group_id);
+        write.delete(|_| true);
+        write
+            .finish()
+            .1
+            .into_iter()
+            .map(OffsetsRecord::Share)
+            .collect()
+    }
+
+    fn check_empty_share_group(&self, group_id: &str) -> Result<(), GroupError> {
+        let is_empty = self
+            .membership(group_id, GroupType::Share)?
+            .members()
+            .is_empty();
+        is_empty.then_some(()).ok_or(GroupError::NonEmptyGroup)
+    }
+
+    /// Persists the records that `build` adds, if any, and then sends the reply that it returns.
+    fn write_shares(
+        &mut self,
+        group_id: &str,
+        token: Option<ReplyToken>,
+        build: impl FnOnce(&mut ShareWrite<'_>) -> Reply,
+    ) {
+        let mut write = self.begin_share_write(group_id);
+        let reply = token.zip(Some(build(&mut write)));
+        let (write, records) = write.finish();
+        if records.is_empty() {
+            if let Some((token, reply)) = reply {
+                self.outbox.reply(token, reply);
+            }
+            return;
+        }
+        let purpose = Purpose::Shares {
+            group_id: group_id.to_owned(),
+            write,
+            reply,
+        };
+        self.outbox.persist(
+            records.into_iter().map(OffsetsRecord::Share).collect(),
+            purpose,
+        );
+    }
+
+    fn begin_share_write<'a>(&'a mut self, group_id: &'a str) -> ShareWrite<'a> {
+        static NONE: Committed = Committed::new();
+        let committed = self
+            .committed
+            .group(group_id)
+            .map_or(&NONE, |group| &group.shares);
+        self.share_writes.begin(group_id, committed)
+    }
+}

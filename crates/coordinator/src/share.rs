@@ -1,0 +1,34 @@
+//! Record delivery in share groups (KIP-932, ADR 26).
+//!
+//! A share partition is one group's view of one topic partition. The partition's leader locks its
+//! records and applies acknowledgements ([`SharePartition`]), and synchronizes the result with the
+//! group coordinator ([`ShareLeader`]), which stores it in `__consumer_offsets`.
+//!
+//! # Invariants
+//! * A record has at most one live lock.
+//! * An acknowledgement succeeds, and a record is delivered, only after a sync that started later
+//!   has succeeded. A deposed leader or a state from before an offset reset fails that sync.
+//! * A record leaves the window only when it is accepted, rejected, at the delivery limit, aborted
+//!   or no longer in the log.
+
+mod api;
+mod leader;
+mod partition;
+mod sessions;
+mod state;
+pub(crate) mod store;
+mod window;
+
+pub use self::{
+    api::{
+        AckBatch, AckType, AcquireLimit, Acquired, DeadLetterCause, DeadLetters, LogBatch,
+        SessionId, ShareError, ShareRules,
+    },
+    leader::{ShareLeader, SyncTicket},
+    partition::SharePartition,
+    sessions::{ConnectionId, SessionKey, SessionUpdate, SessionView, ShareSessions},
+    state::{ShareRecord, ShareState, StateEpoch, SyncItem, SyncResult, SyncShareState},
+};
+
+#[cfg(test)]
+mod tests;

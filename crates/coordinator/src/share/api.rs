@@ -1,0 +1,115 @@
+//! The inputs, outputs and errors of a share partition. All offset ranges are half-open.
+
+use std::ops::Range;
+
+use ottla_types::Offset;
+
+/// The group configs that apply to one share partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShareRules {
+    /// `share.record.lock.duration.ms`.
+    pub lock_duration_ms: u64,
+    /// `share.delivery.count.limit`.
+    pub delivery_limit: u8,
+    /// `share.partition.max.record.locks`: the window's size, counted from the start offset.
+    pub record_locks_max: i64,
+    /// `share.renew.acknowledge.enable`.
+    pub renew_enabled: bool,
+    /// Whether failed records are copied to a dead-letter topic before they are archived.
+    pub has_dead_letter_topic: bool,
+}
+
+/// The id of a share session, which owns the locks. It is unique within a broker process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionId(pub u64);
+
+/// A consumer's verdict on a delivered offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AckType {
+    /// The offset has no data record.
+    Gap,
+    /// The record was processed.
+    Accept,
+    /// The record should be delivered again.
+    Release,
+    /// The record cannot be processed.
+    Reject,
+    /// The record is still being processed, so its lock restarts (KIP-1222).
+    Renew,
+}
+
+/// Consecutive offsets with the same acknowledgement.
+pub type AckBatch = (Range<Offset>, AckType);
+
+/// A record batch that was read from the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogBatch {
+    /// The batch's offsets, including those removed by compaction.
+    pub offsets: Range<Offset>,
+    /// False for an empty batch and, under `read_committed`, for an aborted one.
+    pub is_deliverable: bool,
+}
+
+/// The number of records that a fetch may acquire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcquireLimit {
+    /// The number of offsets; at least one.
+    pub records: i64,
+    /// Whether the limit is exact (`record_limit`, KIP-1206) or rounded up to a batch boundary.
+    pub is_exact: bool,
+}
+
+/// Consecutive offsets that a fetch has locked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acquired {
+    /// The locked offsets.
+    pub offsets: Range<Offset>,
+    /// The number of deliveries, including this one.
+    pub delivery_count: u8,
+}
+
+/// The reason why a record goes to the dead-letter topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeadLetterCause {
+    /// A consumer rejected the record.
+    Rejected,
+    /// The record's last permitted delivery ended without an acceptance.
+    DeliveryLimit,
+}
+
+/// Consecutive offsets that wait to be copied to the dead-letter topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetters {
+    /// The offsets in the source partition.
+    pub offsets: Range<Offset>,
+    /// The number of deliveries.
+    pub delivery_count: u8,
+    /// Why the records failed.
+    pub cause: DeadLetterCause,
+}
+
+/// An error of ShareFetch or ShareAcknowledge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ShareError {
+    /// The request is malformed. Nothing changed.
+    #[error("{0}")]
+    InvalidRequest(&'static str),
+    /// A record's state does not allow the acknowledgement. Nothing changed in the partition.
+    #[error("{0}")]
+    InvalidRecordState(&'static str),
+    /// The session was closed, or its connection broke.
+    #[error("the share session does not exist")]
+    SessionNotFound,
+    /// The request does not have the session's next epoch.
+    #[error("the share session epoch is not the expected one")]
+    InvalidSessionEpoch,
+    /// The broker has too many sessions, or too many partitions in sessions.
+    #[error("the broker's share session cache is full")]
+    SessionLimitReached,
+    /// This broker does not own the share partition. An acknowledgement may have been stored.
+    #[error("the partition has another leader, or the share group was reset or does not exist")]
+    Fenced,
+    /// The coordinator did not respond in time. An acknowledgement may still be stored.
+    #[error("the group coordinator did not store the share state in time")]
+    TimedOut,
+}

@@ -1,0 +1,145 @@
+//! The durable state of a share partition, its record in `__consumer_offsets`, and the call with
+//! which partition leaders load and store it.
+
+use bytes::{BufMut, Bytes};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
+
+use super::window::{RecordState, Window};
+use crate::record::{
+    DecodeError, EncodeError,
+    wire::{Reader, put_bytes, put_string},
+};
+
+/// The identity of a share partition between two offset resets: the coordinator's leader epoch
+/// and a counter within it. It is never reused, not even after the group was deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateEpoch(pub(super) LeaderEpoch, pub(super) i64);
+
+/// A complete snapshot of a share partition, without its locks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareState {
+    pub(super) state_epoch: StateEpoch,
+    /// The epoch of the last partition leader that loaded the state. Only that leader may store.
+    pub leader_epoch: LeaderEpoch,
+    /// Increases with every change, so that a delayed snapshot cannot replace a newer one.
+    pub(super) version: i64,
+    /// All records below this offset are finished.
+    pub start_offset: Offset,
+    /// The encoded [`Window`].
+    pub(super) runs: Bytes,
+}
+
+impl ShareState {
+    /// Returns the number of unfinished offsets in `log`, a partition's readable range (KIP-1226).
+    #[must_use]
+    pub fn lag(&self, log: std::ops::Range<Offset>) -> i64 {
+        Window::decode(self.start_offset, &self.runs)
+            .runs(log)
+            .filter(|(_, state)| *state != RecordState::Finished)
+            .map(|(offsets, _)| offsets.end.since(offsets.start))
+            .sum()
+    }
+}
+
+/// A partition leader's call to the group coordinator. Repeating it is safe.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SyncShareState {
+    /// The share group.
+    pub group_id: String,
+    /// The partitions to load or store. The response has one [`SyncResult`] for each, in order.
+    pub items: Vec<(PartitionId, SyncItem)>,
+}
+
+/// The operation on one partition of a [`SyncShareState`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SyncItem {
+    /// Fences earlier leader epochs and returns the state. A new state starts at the given offset.
+    Load(LeaderEpoch, Offset),
+    /// Stores a snapshot. If its version is already stored, this only confirms the ownership.
+    Store(ShareState),
+}
+
+/// The result of a [`SyncItem`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SyncResult {
+    /// The caller owns this committed state.
+    Loaded(ShareState),
+    /// The snapshot is committed, and the caller still owns the state.
+    Stored,
+    /// The caller must discard its state.
+    Fenced,
+}
+
+/// The record that stores a [`ShareState`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareRecord {
+    /// The share group.
+    pub group_id: String,
+    /// The consumed partition.
+    pub partition: PartitionId,
+    /// The state; `None` for a tombstone.
+    pub value: Option<ShareState>,
+}
+
+impl ShareRecord {
+    /// The record's key type. It is far above Kafka's types, and Kafka's tools skip it.
+    pub(crate) const KEY_TYPE: i16 = 10_932;
+
+    /// Appends the key to `key` and returns the value.
+    pub(crate) fn encode(&self, key: &mut Vec<u8>) -> Result<Option<Vec<u8>>, EncodeError> {
+        key.put_i16(ShareRecord::KEY_TYPE);
+        put_string(key, &self.group_id)?;
+        key.put_u128(self.partition.topic_id.uuid().as_u128());
+        key.put_i32(self.partition.partition.get());
+        let Some(state) = &self.value else {
+            return Ok(None);
+        };
+        let mut value = Vec::with_capacity(38 + state.runs.len());
+        value.put_i16(0);
+        value.put_i32(state.state_epoch.0.get());
+        value.put_i64(state.state_epoch.1);
+        value.put_i32(state.leader_epoch.get());
+        value.put_i64(state.version);
+        value.put_i64(state.start_offset.get());
+        put_bytes(&mut value, &state.runs)?;
+        Ok(Some(value))
+    }
+
+    /// Decodes a record whose key type has been read.
+    pub(crate) fn decode(
+        key: &mut Reader<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<ShareRecord, DecodeError> {
+        Ok(ShareRecord {
+            group_id: key.string()?,
+            partition: PartitionId {
+                topic_id: TopicId::new(Uuid::from_u128(key.u128()?))
+                    .ok_or(DecodeError::Malformed("topic id"))?,
+                partition: PartitionIndex(key.i32()?),
+            },
+            value: value.map(decode_state).transpose()?,
+        })
+    }
+}
+
+fn decode_state(value: &[u8]) -> Result<ShareState, DecodeError> {
+    let mut value = Reader::new(value);
+    let version = value.i16()?;
+    if version != 0 {
+        return Err(DecodeError::UnsupportedVersion {
+            value: "ShareState",
+            version,
+            newest: 0,
+        });
+    }
+    Ok(ShareState {
+        state_epoch: StateEpoch(LeaderEpoch::saturating(value.i32()?), value.i64()?),
+        leader_epoch: LeaderEpoch::saturating(value.i32()?),
+        version: value.i64()?,
+        start_offset: Offset::saturating(value.i64()?),
+        runs: value.bytes()?,
+    })
+}

@@ -1,0 +1,168 @@
+//! The group coordinator's half of share partitions: stored snapshots and the fencing of writers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, TopicId};
+
+use super::state::{ShareRecord, ShareState, StateEpoch, SyncItem, SyncResult};
+
+/// The committed share partitions of one group.
+pub(crate) type Committed = BTreeMap<PartitionId, ShareState>;
+
+/// The share states that an active coordinator has written and not yet seen committed.
+///
+/// A failed write may still commit, so its state stays here and the next sync writes it again.
+#[derive(Debug, Default)]
+pub(crate) struct ShareWrites {
+    /// By group, the last written state of each partition and the number of its write.
+    uncommitted: BTreeMap<String, BTreeMap<PartitionId, (u64, Option<ShareState>)>>,
+    last_epoch: StateEpoch,
+    last_write: u64,
+}
+
+/// A write to the share partitions of one group, under construction.
+pub(crate) struct ShareWrite<'a> {
+    writes: &'a mut ShareWrites,
+    group_id: &'a str,
+    committed: &'a Committed,
+    records: Vec<ShareRecord>,
+}
+
+impl ShareWrites {
+    pub(crate) fn new(coordinator_epoch: LeaderEpoch, now: MonotonicMs) -> ShareWrites {
+        // A coordinator that reloads its log is activated twice in one epoch.
+        let counter = now.0.cast_signed() << 20;
+        ShareWrites {
+            last_epoch: StateEpoch(coordinator_epoch, counter),
+            ..ShareWrites::default()
+        }
+    }
+
+    pub(crate) fn begin<'a>(
+        &'a mut self,
+        group_id: &'a str,
+        committed: &'a Committed,
+    ) -> ShareWrite<'a> {
+        self.last_write += 1;
+        ShareWrite {
+            writes: self,
+            group_id,
+            committed,
+            records: Vec::new(),
+        }
+    }
+
+    /// Forgets a group whose deletion has been committed.
+    pub(crate) fn on_deleted(&mut self, group_id: &str) {
+        self.uncommitted.remove(group_id);
+    }
+
+    /// Forgets the states of a write that has been committed and applied.
+    pub(crate) fn on_committed(&mut self, group_id: &str, write: u64) {
+        if let Some(states) = self.uncommitted.get_mut(group_id) {
+            states.retain(|_, (number, _)| *number != write);
+            if states.is_empty() {
+                self.uncommitted.remove(group_id);
+            }
+        }
+    }
+}
+
+impl ShareWrite<'_> {
+    /// Loads or stores a state for a partition leader. Without `may_create`, no state is created.
+    pub(crate) fn sync(&mut self, id: PartitionId, item: SyncItem, may_create: bool) -> SyncResult {
+        let uncommitted = self
+            .writes
+            .uncommitted
+            .get(self.group_id)
+            .and_then(|states| states.get(&id));
+        let is_committed = uncommitted.is_none();
+        let current = uncommitted
+            .map_or(self.committed.get(&id), |(_, state)| state.as_ref())
+            .cloned();
+        let is_load = matches!(item, SyncItem::Load(..));
+        let next = match (item, &current) {
+            (SyncItem::Load(leader_epoch, initial), None) if may_create => ShareState {
+                leader_epoch,
+                ..self.new_state(initial)
+            },
+            (SyncItem::Load(leader_epoch, _), Some(current))
+                if leader_epoch >= current.leader_epoch =>
+            {
+                ShareState {
+                    leader_epoch,
+                    ..current.clone()
+                }
+            }
+            (SyncItem::Store(state), Some(current))
+                if (state.state_epoch, state.leader_epoch)
+                    == (current.state_epoch, current.leader_epoch)
+                    && state.version >= current.version =>
+            {
+                if state.version > current.version {
+                    state
+                } else {
+                    current.clone()
+                }
+            }
+            _ => return SyncResult::Fenced,
+        };
+        if !is_committed || current.as_ref() != Some(&next) {
+            self.put(id, Some(next.clone()));
+        }
+        if is_load {
+            SyncResult::Loaded(next)
+        } else {
+            SyncResult::Stored
+        }
+    }
+
+    /// Replaces a partition's state with one that starts at `offset`, which fences its leader.
+    pub(crate) fn reset(&mut self, id: PartitionId, offset: Offset) {
+        let state = self.new_state(offset);
+        self.put(id, Some(state));
+    }
+
+    /// Deletes the committed and uncommitted states of the matching partitions, and returns their topics.
+    pub(crate) fn delete(&mut self, matches: impl Fn(PartitionId) -> bool) -> BTreeSet<TopicId> {
+        let uncommitted = self
+            .writes
+            .uncommitted
+            .get(self.group_id)
+            .into_iter()
+            .flat_map(BTreeMap::keys);
+        let ids = uncommitted
+            .filter(|id| !self.committed.contains_key(id))
+            .chain(self.committed.keys());
+        let ids: Vec<PartitionId> = ids.copied().filter(|id| matches(*id)).collect();
+        for id in &ids {
+            self.put(*id, None);
+        }
+        ids.iter().map(|id| id.topic_id).collect()
+    }
+
+    /// Returns the number for [`ShareWrites::on_committed`] and the records to append.
+    pub(crate) fn finish(self) -> (u64, Vec<ShareRecord>) {
+        (self.writes.last_write, self.records)
+    }
+
+    fn new_state(&mut self, start_offset: Offset) -> ShareState {
+        self.writes.last_epoch.1 += 1;
+        ShareState {
+            state_epoch: self.writes.last_epoch,
+            start_offset,
+            ..ShareState::default()
+        }
+    }
+
+    fn put(&mut self, partition: PartitionId, value: Option<ShareState>) {
+        let group_id = self.group_id.to_owned();
+        let states = self.writes.uncommitted.entry(group_id.clone()).or_default();
+        states.insert(partition, (self.writes.last_write, value.clone()));
+        self.records.push(ShareRecord {
+            group_id,
+            partition,
+            value,
+        });
+    }
+}

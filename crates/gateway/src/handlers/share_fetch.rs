@@ -1,0 +1,223 @@
+//! ShareFetch: applies a share consumer's acknowledgements and locks records for it (KIP-932).
+
+mod acks;
+mod rows;
+
+use std::{collections::BTreeMap, future::pending, time::Duration};
+
+use bytes::BytesMut;
+use uuid::Uuid;
+
+use ottla_access::{QuotaKind, Resource};
+use ottla_coordinator_runtime::{
+    groups::check_group_id,
+    share::{AcquireLimit, FetchLimits, SessionKey, SessionUpdate, SessionView, ShareRequest},
+};
+use ottla_metadata::Image;
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
+use ottla_wire::{
+    Api, DecodeError, ErrorCode, ShareFetchResponse, TopicKey, decode_request,
+    messages::ShareFetchRequest,
+};
+
+use self::rows::Rows;
+use super::{
+    controller_call::{Rejection, denial, reject},
+    fetch::{response_bytes_max, wait_deadline},
+};
+use crate::{
+    connection::{Call, Response},
+    context::RequestContext,
+    error_code, lookup,
+    outbox::File,
+    share_connection::ShareConnection,
+};
+
+/// Kafka's limit on the length of a share consumer's member id.
+const MEMBER_ID_BYTES_MAX: usize = 36;
+/// The longest wait for records. A waiting fetch does not reload a discarded share partition.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
+    let request = decode_request(cx.version(), body.freeze())?;
+    Ok(Call::Admitted(Box::pin(async move {
+        let response = respond(&cx, request).await;
+        let rows = || response.topics.iter().flat_map(|(_, rows)| rows);
+        // Unlike Fetch, a throttled response keeps its records, because they are already locked.
+        if let Some(throttle) = &cx.throttle {
+            throttle.charge(
+                QuotaKind::Fetch,
+                rows().map(|row| row.records.len()).sum::<usize>() as f64,
+            );
+        }
+        let errors = rows().flat_map(|row| [&row.fetch_error, &row.acknowledge_error]);
+        cx.record_metrics(errors.chain([&response.error]).flatten().count());
+        response
+            .encode(cx.version(), cx.header.correlation_id, cx.apply_throttle())
+            .map_or_else(Response::from, Response::Chunks)
+    })))
+}
+
+/// Serves a ShareFetch, or a ShareAcknowledge that was converted to one.
+pub(super) async fn respond(
+    cx: &RequestContext,
+    request: ShareFetchRequest,
+) -> ShareFetchResponse<File> {
+    exchange(cx, request)
+        .await
+        .unwrap_or_else(|error| ShareFetchResponse {
+            error: Some(error),
+            acquisition_lock_timeout_ms: 0,
+            topics: Vec::new(),
+            node_endpoints: Vec::new(),
+        })
+}
+
+async fn exchange(
+    cx: &RequestContext,
+    request: ShareFetchRequest,
+) -> Result<ShareFetchResponse<File>, Rejection> {
+    let (Some(connection), Some(group_id)) = (&cx.share_connection, &request.group_id) else {
+        return reject(ErrorCode::InvalidRequest, "the group id is null");
+    };
+    cx.authorize_item(Resource::group(group_id))
+        .map_err(denial)?;
+    let fetch = fetch_limits(cx, &request)?;
+    let mut session = update_session(cx, connection, group_id, &request)?;
+    let (image, mut rows) = (cx.image(), Rows::default());
+    let mut acks = BTreeMap::new();
+    for ((topic_id, index), parsed) in acks::parse(&request) {
+        match resolve(cx, &image, topic_id, index).and_then(|id| Ok((id, parsed?))) {
+            Ok(entry) => acks.extend([entry]),
+            Err(error) => rows.row(topic_id, index).acknowledge_error = Some(error),
+        }
+    }
+    // The partitions of a session are authorized again on every fetch.
+    session.partitions.retain(|id| {
+        let (topic_id, index) = (id.topic_id.uuid(), id.partition.get());
+        let error = resolve(cx, &image, topic_id, index).err();
+        let is_valid = error.is_none();
+        if !is_valid || session.added.contains(id) {
+            rows.row(topic_id, index).fetch_error = error;
+        }
+        is_valid
+    });
+    // A long poll holds request memory, so it ends when other requests wait for memory.
+    let interrupt = async {
+        let contended = async {
+            match &cx.shared.budget {
+                Some(budget) if budget.is_contended() => {}
+                Some(budget) => budget.contended().await,
+                None => pending().await,
+            }
+        };
+        connection.closing.run_until_cancelled(contended).await;
+    };
+    let request = ShareRequest {
+        session,
+        acks,
+        fetch,
+    };
+    let (lock_ms, outcomes) = cx
+        .shared
+        .shares
+        .exchange(group_id, request, interrupt)
+        .await;
+    Ok(rows.into_response(cx, lock_ms, outcomes))
+}
+
+/// Returns the limits of the request's fetch, or `None` if it acquires nothing.
+fn fetch_limits(
+    cx: &RequestContext,
+    request: &ShareFetchRequest,
+) -> Result<Option<FetchLimits>, Rejection> {
+    let limits = [
+        request.max_wait_ms,
+        request.min_bytes,
+        request.max_bytes,
+        request.max_records,
+    ];
+    if request.is_renew_ack && limits != [0; 4] {
+        return reject(
+            ErrorCode::InvalidRequest,
+            "a request that renews locks must have zero wait, byte and record limits",
+        );
+    }
+    if !matches!(request.share_acquire_mode, 0 | 1) {
+        return reject(ErrorCode::InvalidRequest, "unknown acquire mode");
+    }
+    Ok((request.max_records > 0).then(|| FetchLimits {
+        acquire: AcquireLimit {
+            records: request.max_records.into(),
+            is_exact: request.share_acquire_mode == 1,
+        },
+        bytes: response_bytes_max(cx, request.max_bytes),
+        deadline: wait_deadline(cx, request.max_wait_ms).min(cx.arrived + WAIT_MAX),
+    }))
+}
+
+fn update_session(
+    cx: &RequestContext,
+    connection: &ShareConnection,
+    group_id: &str,
+    request: &ShareFetchRequest,
+) -> Result<SessionView, Rejection> {
+    let member_id = request.member_id.as_deref().unwrap_or_default();
+    if check_group_id(group_id).is_err() || !(1..=MEMBER_ID_BYTES_MAX).contains(&member_id.len()) {
+        return reject(
+            ErrorCode::InvalidRequest,
+            "the group id or member id is empty or too long",
+        );
+    }
+    let is_fetch = cx.header.api == Api::ShareFetch;
+    let mut update = SessionUpdate {
+        key: SessionKey {
+            member_id: member_id.to_owned(),
+            group_id: group_id.to_owned(),
+        },
+        connection: connection.id,
+        epoch: request.share_session_epoch,
+        added: Vec::new(),
+        forgotten: Vec::new(),
+    };
+    let id = |topic_id, index| {
+        Some(PartitionId {
+            topic_id: TopicId::new(topic_id)?,
+            partition: PartitionIndex(index),
+        })
+    };
+    for topic in request.topics.iter().filter(|_| is_fetch) {
+        for partition in &topic.partitions {
+            if update.epoch == 0 && !partition.acknowledgement_batches.is_empty() {
+                return reject(
+                    ErrorCode::InvalidRequest,
+                    "the first request of a session cannot acknowledge records",
+                );
+            }
+            update
+                .added
+                .extend(id(topic.topic_id, partition.partition_index));
+        }
+    }
+    for topic in &request.forgotten_topics_data {
+        update.forgotten.extend(
+            topic
+                .partitions
+                .iter()
+                .filter_map(|index| id(topic.topic_id, *index)),
+        );
+    }
+    let session = cx.shared.shares.update_session(&update, is_fetch);
+    session.map_err(|error| (error_code::share(error), error.to_string()))
+}
+
+fn resolve(
+    cx: &RequestContext,
+    image: &Image,
+    topic_id: Uuid,
+    index: i32,
+) -> Result<PartitionId, Rejection> {
+    cx.topic(image, &TopicKey::Id(topic_id))
+        .and_then(|topic| lookup::partition(topic, index))
+        .map_err(|code| (code, code.name().to_owned()))
+}

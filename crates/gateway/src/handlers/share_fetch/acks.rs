@@ -1,0 +1,87 @@
+//! Validates acknowledgement batches and converts them to offset ranges.
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use ottla_coordinator_runtime::share::{AckBatch, AckType};
+use ottla_types::Offset;
+use ottla_wire::{
+    ErrorCode,
+    messages::{ShareFetchRequest, share_fetch_request::AcknowledgementBatch},
+};
+
+use crate::handlers::controller_call::{Rejection, reject};
+
+/// Maximum number of ranges in one request. Each needs 24 bytes for as little as one on the wire.
+const RANGES_MAX: usize = 100_000;
+
+type Parsed = Result<Vec<AckBatch>, Rejection>;
+
+/// Returns the acknowledgements of each topic id and partition that has any.
+pub(super) fn parse(request: &ShareFetchRequest) -> BTreeMap<(Uuid, i32), Parsed> {
+    let (mut all, mut budget) = (BTreeMap::new(), RANGES_MAX);
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            for batch in &partition.acknowledgement_batches {
+                let parsed: &mut Parsed = all
+                    .entry((topic.topic_id, partition.partition_index))
+                    .or_insert(Ok(Vec::new()));
+                if let Ok(acks) = parsed
+                    && let Err(reason) = append(acks, batch, request.is_renew_ack, &mut budget)
+                {
+                    *parsed = reject(ErrorCode::InvalidRequest, reason);
+                }
+            }
+        }
+    }
+    all
+}
+
+fn append(
+    acks: &mut Vec<AckBatch>,
+    batch: &AcknowledgementBatch,
+    may_renew: bool,
+    budget: &mut usize,
+) -> Result<(), &'static str> {
+    let previous_end = acks.last().map_or(0, |(offsets, _)| offsets.end.get());
+    if ![
+        previous_end,
+        batch.first_offset,
+        batch.last_offset,
+        i64::MAX - 1,
+    ]
+    .is_sorted()
+    {
+        return Err("acknowledgement batches must be ascending and disjoint");
+    }
+    let offsets = batch.last_offset - batch.first_offset + 1;
+    let offsets_per_type = match batch.acknowledge_types.len() {
+        1 => offsets,
+        types if i64::try_from(types) == Ok(offsets) => 1,
+        _ => return Err("a batch needs one acknowledgement type, or one for each offset"),
+    };
+    let mut start = Offset::saturating(batch.first_offset);
+    for code in &batch.acknowledge_types {
+        let ack = match code {
+            0 => AckType::Gap,
+            1 => AckType::Accept,
+            2 => AckType::Release,
+            3 => AckType::Reject,
+            4 if may_renew => AckType::Renew,
+            _ => return Err("invalid acknowledgement type"),
+        };
+        let end = start.plus(offsets_per_type);
+        match acks.last_mut() {
+            Some((last, last_ack)) if (last.end, *last_ack) == (start, ack) => last.end = end,
+            _ => {
+                *budget = budget
+                    .checked_sub(1)
+                    .ok_or("the request has too many acknowledgements")?;
+                acks.push((start..end, ack));
+            }
+        }
+        start = end;
+    }
+    Ok(())
+}
