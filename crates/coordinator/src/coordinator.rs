@@ -342,8 +342,8 @@ impl Coordinator {
         topics: &dyn Topics,
         token: ReplyToken,
     ) {
-        if let Ok(group) = self.membership(&request.group_id, GroupType::Consumer) {
-            let reply = Reply::Sync(group.classic_sync(request, topics));
+        if let Some(group) = self.membership_mut(&request.group_id, GroupType::Consumer) {
+            let reply = Reply::Sync(group.classic_sync(now, request, topics));
             return self.reply_to_member(now, &request.group_id, &request.member_id, token, reply);
         }
         let result = check_group_id(&request.group_id);

@@ -114,7 +114,11 @@ impl Coordinator {
             .ok_or(GroupError::GroupIdNotFound)
     }
 
-    fn membership_mut(&mut self, group_id: &str, group_type: GroupType) -> Option<&mut Membership> {
+    pub(super) fn membership_mut(
+        &mut self,
+        group_id: &str,
+        group_type: GroupType,
+    ) -> Option<&mut Membership> {
         let group = self
             .groups
             .get_mut(group_id)

@@ -231,11 +231,13 @@ impl Membership {
 
     /// Handles SyncGroup.
     pub(crate) fn classic_sync(
-        &self,
+        &mut self,
+        now: Now,
         request: &SyncRequest,
         topics: &dyn Topics,
     ) -> Result<Synced, GroupError> {
-        let member = self.classic_member(
+        let member = self.renew_classic(
+            now,
             &request.member_id,
             request.group_instance_id.as_deref(),
             request.generation,
@@ -271,22 +273,22 @@ impl Membership {
         now: Now,
         request: &HeartbeatRequest,
     ) -> Result<(), GroupError> {
-        let member = self.classic_member(
+        self.renew_classic(
+            now,
             &request.member_id,
             request.group_instance_id.as_deref(),
             request.generation,
         )?;
+        let member = self
+            .members
+            .get_mut(&request.member_id)
+            .ok_or(GroupError::UnknownMemberId)?;
         let must_rejoin = member.epoch() < self.header.epoch
             || !member.holding.revoking.is_empty()
             || member
                 .target
                 .iter()
                 .any(|unit| self.claims.is_free(*unit, &None));
-        let member = self
-            .members
-            .get_mut(&request.member_id)
-            .ok_or(GroupError::UnknownMemberId)?;
-        member.renew_session(now);
         if must_rejoin {
             let deadline = member.start_rebalance(now);
             self.wake_by(deadline);
@@ -308,19 +310,25 @@ impl Membership {
         Ok(())
     }
 
-    fn classic_member(
-        &self,
+    /// Checks a classic member's identity and generation, and renews its session.
+    fn renew_classic(
+        &mut self,
+        now: Now,
         member_id: &str,
         instance_id: Option<&str>,
         generation: Option<GenerationId>,
     ) -> Result<&Member, GroupError> {
-        match self.member(member_id, instance_id)? {
-            member if member.profile.classic.is_none() => Err(GroupError::UnknownMemberId),
-            member if generation != Some(GenerationId(member.epoch())) => {
-                Err(GroupError::IllegalGeneration)
-            }
-            member => Ok(member),
+        self.member(member_id, instance_id)?;
+        let member = self
+            .members
+            .get_mut(member_id)
+            .filter(|member| member.profile.classic.is_some())
+            .ok_or(GroupError::UnknownMemberId)?;
+        if generation != Some(GenerationId(member.epoch())) {
+            return Err(GroupError::IllegalGeneration);
         }
+        member.renew_session(now);
+        Ok(member)
     }
 }
 

@@ -7,7 +7,9 @@ use crate::{
     Pattern, Reply, ReplyToken, Subscription, TopicHeartbeat, Units,
 };
 
-use super::world::{AppendOutcome, GROUP, REBALANCE_MS, SESSION_MS, World, commit_request};
+use super::world::{
+    AppendOutcome, GROUP, REBALANCE_MS, SESSION_MS, World, commit_request, sync_request,
+};
 
 /// Returns a heartbeat with all fields.
 pub(super) fn beat(member_id: &str, epoch: i32, owned: &Units, topics: &[&str]) -> TopicHeartbeat {
@@ -211,4 +213,16 @@ fn an_assignment_is_repeated_until_the_member_reports_it() {
     );
     request.member.owned = Some(kept);
     assert_eq!(world.exchange(&request).unwrap().units, None);
+}
+
+#[test]
+fn sync_group_renews_the_session_of_a_classic_member() {
+    let mut world = World::new();
+    let a = world.beat("a", &NEW);
+    let (member_id, token) = world.new_member("classic");
+    world.advance(SESSION_MS - 1);
+    world.sync(&sync_request(&world.joined(token).unwrap()));
+    world.beat("a", &a);
+    world.advance(SESSION_MS - 1);
+    assert!(world.consumers().members().contains_key(&member_id));
 }
