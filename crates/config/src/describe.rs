@@ -56,7 +56,8 @@ impl ClusterFacts {
     }
 }
 
-/// Describes all configs of a topic with the given replication factor.
+/// Describes all configs of a topic with the given replication factor. Keys that Kafka lacks appear
+/// only if set, so that tools can copy the result to a Kafka cluster.
 pub fn describe_topic<'a>(
     overrides: impl Into<Option<&'a BTreeMap<String, String>>>,
     dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
@@ -71,6 +72,7 @@ pub fn describe_topic<'a>(
         .to_string();
     topic_keys()
         .iter()
+        .filter(|key| !key.is_ours() || overrides.is_some_and(|set| set.contains_key(key.name)))
         .map(|key| topic_entry(key, overrides, &layers, &auto))
         .collect()
 }

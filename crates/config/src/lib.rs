@@ -78,5 +78,8 @@ pub use server::{
 };
 pub use statics::{Origin, Setting, StaticConfig};
 pub use tables::{broker_key, broker_keys, group_key, group_keys, topic_key, topic_keys};
-pub use topic::{CleanupPolicy, Compression, MinInsyncReplicas, TimestampType, TopicConfig};
+pub use topic::{
+    CleanupPolicy, Compression, MinInsyncReplicas, SchemaValidation, SubjectStrategy,
+    TimestampType, TopicConfig,
+};
 pub use voters::{Voter, parse_voters};

@@ -42,6 +42,8 @@ pub struct Listeners {
     pub controller: (String, SecurityProtocol),
     /// Host and port of the HTTP endpoints; `None` if HTTP is disabled.
     pub http: Option<(String, u16)>,
+    /// Host and port of the schema registry; `None` if it is disabled or the node is not a broker.
+    pub registry: Option<(String, u16)>,
     /// Name and protocol of the listener whose certificate and users HTTP shares, if any.
     pub http_security: Option<(String, SecurityProtocol)>,
 }
@@ -89,7 +91,10 @@ impl Listeners {
             controller: (controller_names[0].clone(), protocols[&controller_names[0]]),
             inter_broker,
             controllers,
-            http: keys.http()?,
+            http: keys.http("http.listener")?,
+            registry: keys
+                .http("ottla.schema.registry.listener")?
+                .filter(|_| roles.broker),
             http_security: keys.http_security(&protocols)?,
         })
     }
@@ -318,13 +323,12 @@ impl Keys<'_> {
         Ok(Some((name, protocol)))
     }
 
-    fn http(&self) -> Result<Option<(String, u16)>, ConfigError> {
-        const KEY: &str = "http.listener";
-        let Some(text) = self.text(KEY) else {
+    fn http(&self, key: &str) -> Result<Option<(String, u16)>, ConfigError> {
+        let Some(text) = self.text(key) else {
             return Ok(None);
         };
         let address = parse_address(text).map_err(|reason| {
-            self.error(KEY, reason)
+            self.error(key, reason)
                 .accepted("host:port, or empty for none")
         })?;
         Ok(Some(address))

@@ -69,6 +69,26 @@ impl MinInsyncReplicas {
     }
 }
 
+/// How the subject of a key or value is derived, as in Confluent's serializers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubjectStrategy {
+    /// `TOPIC-key` or `TOPIC-value`.
+    Topic,
+    /// The full name of the record type.
+    Record,
+    /// `TOPIC-` followed by the full name of the record type.
+    TopicRecord,
+}
+
+/// The schema validation of a topic's keys or values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SchemaValidation {
+    /// Selects the subject under which the schema must be registered.
+    pub strategy: SubjectStrategy,
+    /// Whether the data is checked too, and not only its schema id.
+    pub payload: bool,
+}
+
 /// The effective configuration of a topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
@@ -122,6 +142,10 @@ pub struct TopicConfig {
     pub segment_ms: u64,
     /// `unclean.leader.election.enable`.
     pub unclean_leader_election_enable: bool,
+    /// The schema validation of record keys, if enabled.
+    pub key_validation: Option<SchemaValidation>,
+    /// The schema validation of record values, if enabled.
+    pub value_validation: Option<SchemaValidation>,
 }
 
 impl TopicConfig {
@@ -174,6 +198,8 @@ impl TopicConfig {
             segment_jitter_ms: values.long("segment.jitter.ms"),
             segment_ms: values.long("segment.ms"),
             unclean_leader_election_enable: values.flag("unclean.leader.election.enable"),
+            key_validation: values.validation("key"),
+            value_validation: values.validation("value"),
         }
     }
 
@@ -231,6 +257,21 @@ impl Values<'_> {
 
     fn flag(&self, name: &str) -> bool {
         parse_bool(&self.text(name)).unwrap_or_default()
+    }
+
+    fn validation(&self, part: &str) -> Option<SchemaValidation> {
+        self.topic?; // These keys have no broker default.
+        let payload = self.flag(&format!("ottla.{part}.payload.validation"));
+        if !payload && !self.flag(&format!("confluent.{part}.schema.validation")) {
+            return None;
+        }
+        let class = self.text(&format!("confluent.{part}.subject.name.strategy"));
+        let strategy = match class.rsplit('.').next() {
+            Some("RecordNameStrategy") => SubjectStrategy::Record,
+            Some("TopicRecordNameStrategy") => SubjectStrategy::TopicRecord,
+            _ => SubjectStrategy::Topic,
+        };
+        Some(SchemaValidation { strategy, payload })
     }
 
     fn cleanup_policy(&self) -> CleanupPolicy {
