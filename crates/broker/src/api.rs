@@ -189,6 +189,9 @@ pub enum ProduceError {
     /// Nothing was written: the batch is larger than `segment.bytes`.
     #[error("the batch is larger than a segment")]
     BatchTooLargeForSegment,
+    /// Nothing was written: the condition of [`TxnCheck::AtOffset`] does not hold.
+    #[error("the log does not end at the expected offset")]
+    UnexpectedOffset,
     /// Nothing was written: the batch does not match its header.
     #[error("the batch is not valid")]
     Corrupt,

@@ -18,6 +18,9 @@ pub enum TxnCheck {
     /// A coordinator's own records, decided in this leader epoch of its partition. In a later epoch
     /// they could overwrite the decisions of another coordinator.
     CoordinatorState(LeaderEpoch),
+    /// A conditional append: the writer has read the log up to this offset, and the batch is valid
+    /// only if it starts there.
+    AtOffset(Offset),
     /// A marker from the coordinator. A retry is acknowledged without being appended, so that a
     /// delayed copy cannot end the producer's next transaction.
     Marker {

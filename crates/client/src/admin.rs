@@ -10,6 +10,7 @@ mod configs;
 mod consumer_groups;
 mod features;
 mod groups;
+mod log;
 mod partitions;
 mod quotas;
 mod replica_log;

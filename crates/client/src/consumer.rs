@@ -6,7 +6,7 @@
 
 mod assignor;
 mod config;
-mod decode;
+pub(crate) mod decode;
 mod errors;
 mod fetch;
 mod fetching;

@@ -51,6 +51,22 @@ where
     Q: Clone,
     R: Request,
 {
+    query_leaders_capped(cluster, queries, i16::MAX, deadline, build, read).await
+}
+
+/// Like [`query_leaders`], with an API version of at most `cap`.
+pub(crate) async fn query_leaders_capped<Q, R, T>(
+    cluster: &Cluster,
+    queries: BTreeMap<TopicPartition, Q>,
+    cap: i16,
+    deadline: Instant,
+    build: impl Fn(&[PartitionQuery<Q>], i16) -> R,
+    read: impl Fn(R::Response) -> Vec<(TopicPartition, Result<T, ErrorCode>)>,
+) -> BTreeMap<TopicPartition, Result<T, PartitionError>>
+where
+    Q: Clone,
+    R: Request,
+{
     let config = cluster.config();
     let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
     let mut pending = queries;
@@ -67,7 +83,9 @@ where
                 let build = &build;
                 async move {
                     let request = |version| build(&queries, version);
-                    let result = cluster.call(leader, Lane::Control, deadline, request).await;
+                    let result = cluster
+                        .call_capped(leader, Lane::Control, cap, deadline, request)
+                        .await;
                     (queries, result)
                 }
             });

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use ottla_config::ServerConfig;
 use ottla_types::ScramUser;
 
-use crate::loggers::{FixedLoggers, Loggers};
+use crate::{
+    loggers::{FixedLoggers, Loggers},
+    schema_source::SchemaSource,
+};
 
 /// The gateway's settings: the node configuration plus internal limits that have no config key.
 #[derive(Clone, Debug)]
@@ -24,6 +27,8 @@ pub struct GatewayConfig {
     pub controller_wait_min: Duration,
     /// Reads and changes the log levels of the process.
     pub loggers: Arc<dyn Loggers>,
+    /// The schemas for topics that validate their records. Without it, such topics reject all batches.
+    pub schemas: Option<Arc<dyn SchemaSource>>,
     /// SCRAM users that are stored in the metadata before the listeners open.
     pub initial_users: BTreeMap<String, ScramUser>,
 }
@@ -40,6 +45,7 @@ impl GatewayConfig {
             drain_limit: Duration::from_secs(2),
             controller_wait_min: Duration::from_secs(1),
             loggers: Arc::new(FixedLoggers),
+            schemas: None,
             initial_users: BTreeMap::new(),
         }
     }

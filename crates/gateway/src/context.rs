@@ -53,6 +53,8 @@ pub(crate) struct Shared {
     pub(crate) decompressions: Arc<Semaphore>,
     /// Limits the number of regular expressions that are evaluated concurrently.
     pub(crate) patterns: Arc<Semaphore>,
+    /// The same limit for schema validation, separate so that other topics never wait for it.
+    pub(crate) schema_checks: Arc<Semaphore>,
     /// The request memory budget of all connections, or `None` if unlimited.
     pub(crate) budget: Option<MemoryBudget>,
 }

@@ -36,6 +36,7 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
         ProduceError::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
         ProduceError::InvalidTxnState => ErrorCode::InvalidTxnState,
         ProduceError::NoSpace | ProduceError::Storage => ErrorCode::KafkaStorageError,
+        ProduceError::UnexpectedOffset => ErrorCode::OffsetOutOfRange,
         ProduceError::BatchTooLargeForSegment => ErrorCode::RecordListTooLarge,
         ProduceError::Corrupt => ErrorCode::CorruptMessage,
     }

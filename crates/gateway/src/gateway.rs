@@ -119,6 +119,7 @@ impl Gateway {
             rejections: RejectionLog::default(),
             tasks: TaskTracker::new(),
             patterns: Arc::new(Semaphore::new(crate::pattern::CONCURRENT_MAX)),
+            schema_checks: Arc::new(Semaphore::new(decompressions_max())),
             decompressions: Arc::new(Semaphore::new(decompressions_max())),
             budget,
         });

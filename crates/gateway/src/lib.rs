@@ -36,6 +36,7 @@ mod pattern;
 mod peer;
 mod quotas;
 mod rejection_log;
+mod schema_source;
 mod share_config;
 mod share_connection;
 mod shared_port;
@@ -49,3 +50,4 @@ pub use metrics::{
     ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, LoginCounts,
     ThrottleSnapshot,
 };
+pub use schema_source::{RecordCheck, RecordPart, SchemaSource, Schemas};

@@ -5,8 +5,8 @@ use std::{collections::HashMap, sync::Arc};
 use parking_lot::RwLock;
 
 use ottla_config::{
-    Compression as ConfiguredCompression, ServerConfig, TimestampType as ConfiguredType,
-    TopicConfig,
+    Compression as ConfiguredCompression, SchemaValidation, ServerConfig,
+    TimestampType as ConfiguredType, TopicConfig,
 };
 use ottla_metadata::{Image, TopicImage};
 use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
@@ -24,6 +24,8 @@ pub(crate) struct TopicRules {
     compacted: bool,
     /// The topic's `compression.type` and compression level.
     pub(crate) compression: Compression,
+    pub(crate) key_validation: Option<SchemaValidation>,
+    pub(crate) value_validation: Option<SchemaValidation>,
 }
 
 impl TopicRules {
@@ -41,6 +43,10 @@ impl TopicRules {
         }
     }
 
+    pub(crate) fn validates_schemas(&self) -> bool {
+        self.key_validation.is_some() || self.value_validation.is_some()
+    }
+
     fn resolve(image: &Image, broker_id: BrokerId, server: &ServerConfig, topic: &str) -> Self {
         let config = topic_config(image, broker_id, server, topic);
         // Kafka uses `i64::MAX` to mean that the timestamp difference is unlimited.
@@ -55,6 +61,8 @@ impl TopicRules {
             timestamp_after_max_ms: limit(config.message_timestamp_after_max_ms),
             compacted: config.cleanup_policy.compact,
             compression: compression(&config),
+            key_validation: config.key_validation,
+            value_validation: config.value_validation,
         }
     }
 }
@@ -83,6 +91,8 @@ impl TopicRules {
             timestamp_after_max_ms: None,
             compacted: false,
             compression: Compression::Producer,
+            key_validation: None,
+            value_validation: None,
         }
     }
 

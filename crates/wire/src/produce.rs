@@ -13,6 +13,10 @@ use crate::{
     string::StrBytes,
 };
 
+/// Ottla's tagged field (KIP-482) for a conditional append: an int64 at the top level of a
+/// non-transactional Produce request. If the log ends elsewhere, the error is OFFSET_OUT_OF_RANGE.
+pub const EXPECTED_OFFSET_TAG: u16 = 20_328;
+
 /// A Produce request of versions 3 to 13.
 #[derive(Debug)]
 pub struct ProduceRequest {
@@ -24,6 +28,8 @@ pub struct ProduceRequest {
     pub timeout_ms: i32,
     /// The topics to produce to, in request order.
     pub topics: Vec<ProduceTopic>,
+    /// The offset at which the log must end for the append to succeed. See [`EXPECTED_OFFSET_TAG`].
+    pub expected_offset: Option<i64>,
 }
 
 /// One topic of a Produce request.
@@ -69,14 +75,13 @@ impl ProduceRequest {
             reader: Reader::new(body, Api::Produce.is_flexible(version)),
             elements_left: Limits::REQUEST.base_elements,
         };
-        let request = ProduceRequest {
+        Ok(ProduceRequest {
             transactional_id: decoder.string()?,
             acks: decoder.reader.buf.try_get_i16()?,
             timeout_ms: decoder.reader.buf.try_get_i32()?,
             topics: decoder.array(16, |decoder| decoder.topic(version))?,
-        };
-        decoder.reader.skip_tags()?;
-        Ok(request)
+            expected_offset: decoder.expected_offset()?,
+        })
     }
 }
 
@@ -98,6 +103,18 @@ impl Decoder {
             Ok(ProducePartition { index, records })
         })?;
         Ok(ProduceTopic { topic, partitions })
+    }
+
+    fn expected_offset(&mut self) -> Result<Option<i64>, FormatError> {
+        let mut expected = None;
+        for _ in 0..self.reader.tag_count()? {
+            let (tag, size) = self.reader.tag()?;
+            let mut value = self.reader.buf.split_to(size);
+            if tag == u32::from(EXPECTED_OFFSET_TAG) {
+                expected = Some(value.try_get_i64()?);
+            }
+        }
+        Ok(expected)
     }
 
     /// Decodes an array of structs, preallocating at most `capacity_max` elements.

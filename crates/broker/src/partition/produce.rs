@@ -191,8 +191,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Validates the batch's producer sequence. Returns `None` for a new batch. For a duplicate it
-    /// returns the result and the end offset of the original append (P-8).
+    /// Validates the batch's expected offset and producer sequence. Returns `None` for a new batch.
+    /// For a duplicate it returns the result and the end offset of the original append (P-8).
     fn check_sequence(
         &mut self,
         env: &Env,
@@ -200,6 +200,13 @@ impl Partition {
         group: &mut WriteGroup,
         input: &ProduceInput,
     ) -> Result<Option<(Produced, Offset)>, ProduceError> {
+        if let TxnCheck::AtOffset(expected) = input.txn {
+            self.append_group(env, now, group);
+            let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
+            if log.log_end_offset() != expected {
+                return Err(ProduceError::UnexpectedOffset);
+            }
+        }
         let header = &input.header;
         if header.producer_id < 0 {
             return Ok(None);

@@ -50,7 +50,7 @@ impl Partition {
     /// Rejects a batch that was verified or decided for another leader epoch.
     pub(super) fn check_txn_epoch(&self, txn: TxnCheck) -> Result<(), ProduceError> {
         let epoch = match txn {
-            TxnCheck::None | TxnCheck::Added => return Ok(()),
+            TxnCheck::None | TxnCheck::Added | TxnCheck::AtOffset(_) => return Ok(()),
             TxnCheck::Verified(guard) => guard.leader_epoch,
             TxnCheck::Marker { leader_epoch, .. } | TxnCheck::CoordinatorState(leader_epoch) => {
                 Some(leader_epoch)
@@ -77,7 +77,8 @@ impl Partition {
             TxnCheck::None
             | TxnCheck::Verified(_)
             | TxnCheck::Added
-            | TxnCheck::CoordinatorState(_) => None,
+            | TxnCheck::CoordinatorState(_)
+            | TxnCheck::AtOffset(_) => None,
         };
         if let Some((last, offset)) = self.transactions.markers.get(&header.producer_id)
             && last.coordinator_epoch == coordinator_epoch
@@ -125,7 +126,7 @@ pub(super) fn is_in_transaction(log: &Log, header: &BatchHeader, txn: TxnCheck) 
     let producer = log.producer(header.producer_id);
     match txn {
         TxnCheck::Added => true,
-        TxnCheck::CoordinatorState(_) => false,
+        TxnCheck::CoordinatorState(_) | TxnCheck::AtOffset(_) => false,
         TxnCheck::Verified(guard) => {
             producer.and_then(|producer| producer.last_marker_offset) < Some(guard.log_end_offset)
         }

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{cluster::Lane, leaders::wire_name, metadata::TopicPartition};
 
-/// The last Fetch version that identifies topics by name.
-const LAST_BY_NAME: i16 = 12;
+/// The last Fetch and Produce version that identifies topics by name.
+pub(super) const LAST_BY_NAME: i16 = 12;
 
 /// Records fetched from one replica, with the replica's offsets at the time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,25 +43,7 @@ impl Admin {
         bytes_max: i32,
     ) -> Result<ReplicaLog, AdminError> {
         let build = |_version: i16| {
-            let mut row = FetchPartition::default()
-                .with_partition(partition.partition)
-                .with_fetch_offset(offset)
-                .with_partition_max_bytes(bytes_max);
-            row.log_start_offset = -1;
-            row.last_fetched_epoch = -1;
-            row.current_leader_epoch = -1;
-            let topic = FetchTopic::default()
-                .with_topic(wire_name(&partition.topic))
-                .with_partitions(vec![row]);
-            let mut request = FetchRequest::default()
-                .with_replica_id(DEBUGGING_REPLICA_ID.into())
-                .with_max_wait_ms(0)
-                .with_min_bytes(0)
-                .with_max_bytes(bytes_max)
-                .with_topics(vec![topic]);
-            request.session_id = 0;
-            request.session_epoch = -1;
-            request
+            fetch_request(partition, offset, bytes_max).with_replica_id(DEBUGGING_REPLICA_ID.into())
         };
         let deadline = self.deadline();
         self.brokers(deadline).await?;
@@ -81,4 +63,31 @@ impl Admin {
             records: row.records.unwrap_or_default(),
         })
     }
+}
+
+/// Builds a consumer's Fetch request for one partition, without a session or a wait.
+pub(super) fn fetch_request(
+    partition: &TopicPartition,
+    offset: i64,
+    bytes_max: i32,
+) -> FetchRequest {
+    let mut row = FetchPartition::default()
+        .with_partition(partition.partition)
+        .with_fetch_offset(offset)
+        .with_partition_max_bytes(bytes_max);
+    row.log_start_offset = -1;
+    row.last_fetched_epoch = -1;
+    row.current_leader_epoch = -1;
+    let topic = FetchTopic::default()
+        .with_topic(wire_name(&partition.topic))
+        .with_partitions(vec![row]);
+    let mut request = FetchRequest::default()
+        .with_replica_id((-1).into())
+        .with_max_wait_ms(0)
+        .with_min_bytes(0)
+        .with_max_bytes(bytes_max)
+        .with_topics(vec![topic]);
+    request.session_id = 0;
+    request.session_epoch = -1;
+    request
 }

@@ -11,19 +11,19 @@ use crate::metadata::TopicPartition;
 
 /// The decoded records of one partition in a fetch response.
 #[derive(Debug, Default)]
-pub(super) struct Decoded {
-    pub(super) records: Vec<ConsumerRecord>,
+pub(crate) struct Decoded {
+    pub(crate) records: Vec<ConsumerRecord>,
     /// The next fetch offset and the last batch's leader epoch; `None` if there was no complete
     /// batch.
-    pub(super) next: Option<(i64, i32)>,
+    pub(crate) next: Option<(i64, i32)>,
 }
 
 /// A fetched batch that cannot be decoded.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("batch at offset {offset}: {error}")]
-pub(super) struct Corrupt {
-    pub(super) offset: i64,
-    pub(super) error: BatchError,
+pub(crate) struct Corrupt {
+    pub(crate) offset: i64,
+    pub(crate) error: BatchError,
 }
 
 /// Decodes the records from offset `from` on. For `read_committed`, `aborted` lists the aborted
@@ -32,7 +32,7 @@ pub(super) struct Corrupt {
 /// # Errors
 /// The first batch is corrupt. If a later batch is, the records before it are returned and the next
 /// fetch reports the error.
-pub(super) fn decode(
+pub(crate) fn decode(
     partition: &TopicPartition,
     bytes: &Bytes,
     from: i64,

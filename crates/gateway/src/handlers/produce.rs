@@ -5,7 +5,7 @@
 //! producer's order. Batches that are expensive to decompress are validated on a blocking thread
 //! while the connection waits.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::BytesMut;
 use futures::future::{BoxFuture, join_all};
@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, join_all};
 use ottla_access::QuotaKind;
 use ottla_broker::{Acks, BatchTarget, NotServed, ProduceEntry, ProduceError, Produced};
 use ottla_metadata::{Image, TopicImage};
-use ottla_records::{BatchHeader, InvalidBatch, RecordError};
+use ottla_records::{BatchHeader, InvalidBatch};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
     DecodeError, ErrorCode, NodeEndpoint, ProduceRequest, StrBytes, TopicKey,
@@ -27,6 +27,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, File, count};
+mod schemas;
 mod topics;
 mod transaction;
 mod validate;
@@ -65,13 +66,15 @@ pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, De
     let validation = Validation::begin(ResolvedRequest::new(&cx, request, topics));
     if validation.is_done() {
         let valid = validation.finish(|| false);
-        return Ok(if valid.has_transactional_batches() {
-            Call::Admitting(Box::new(|permit| {
-                Box::pin(verify_and_enqueue(cx, valid, permit))
-            }))
-        } else {
-            Call::Admitted(valid.enqueue(cx))
-        });
+        return Ok(
+            if valid.has_transactional_batches() || !valid.schema_checks.is_empty() {
+                Call::Admitting(Box::new(|permit| {
+                    Box::pin(verify_and_enqueue(cx, valid, permit))
+                }))
+            } else {
+                Call::Admitted(valid.enqueue(cx))
+            },
+        );
     }
     Ok(Call::Admitting(Box::new(|permit| {
         Box::pin(validate_and_enqueue(cx, validation, permit))
@@ -99,21 +102,27 @@ async fn validate_and_enqueue(
     });
     match validated.await {
         Ok((valid, permit)) => verify_and_enqueue(cx, valid, permit).await,
-        Err(error) => {
-            tracing::error!(%error, "validate batches");
-            Admitted {
-                response: Box::pin(std::future::ready(Response::Close)),
-                permit: MemoryPermit::default(),
-            }
-        }
+        Err(error) => close(&error),
+    }
+}
+
+fn close(error: &tokio::task::JoinError) -> Admitted<File> {
+    tracing::error!(%error, "validate batches");
+    Admitted {
+        response: Box::pin(std::future::ready(Response::Close)),
+        permit: MemoryPermit::default(),
     }
 }
 
 async fn verify_and_enqueue(
     cx: RequestContext,
-    mut valid: ValidatedRequest,
+    valid: ValidatedRequest,
     permit: MemoryPermit,
 ) -> Admitted<File> {
+    let (mut valid, permit) = match valid.check_schemas(&cx, permit).await {
+        Ok(checked) => checked,
+        Err(error) => return close(&error),
+    };
     if valid.has_transactional_batches() {
         valid.verify_transaction(&cx).await;
     }
@@ -130,6 +139,7 @@ struct ResolvedRequest {
     transactional_id: Option<StrBytes>,
     topics: Vec<TopicKey>,
     slots: Vec<PartitionEntry>,
+    expected_offset: Option<i64>,
 }
 
 /// One partition entry of a Produce request.
@@ -152,6 +162,11 @@ struct Rejection {
     code: ErrorCode,
     message: Option<String>,
     records: Vec<RecordError>,
+}
+
+struct RecordError {
+    batch_index: i32,
+    message: Cow<'static, str>,
 }
 
 impl From<ErrorCode> for Rejection {
@@ -178,10 +193,14 @@ impl Rejection {
             | InvalidBatch::Undecodable(_)
             | InvalidBatch::Invalid(_) => Vec::new(),
         };
+        let records = records.into_iter().map(|record| RecordError {
+            batch_index: record.batch_index,
+            message: record.message.into(),
+        });
         Rejection {
             code,
             message,
-            records,
+            records: records.collect(),
         }
     }
 }
@@ -240,6 +259,7 @@ impl ResolvedRequest {
             acks,
             timeout_ms: request.timeout_ms,
             transactional_id: request.transactional_id,
+            expected_offset: request.expected_offset,
             topics,
             slots,
         }
@@ -293,6 +313,8 @@ struct ValidatedRequest {
     /// Batches rejected with a retriable error. The producer's later batches must not overtake them
     /// (P-8).
     retriable: Vec<(PartitionId, BatchHeader)>,
+    /// The batches that still need schema validation.
+    schema_checks: Vec<schemas::Pending>,
 }
 
 impl ValidatedRequest {
@@ -400,7 +422,7 @@ fn rejected(index: i32, rejection: Rejection) -> PartitionProduceResponse {
     let records = rejection.records.into_iter().map(|record| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(record.batch_index)
-            .with_batch_index_error_message(Some(record.message.into()))
+            .with_batch_index_error_message(Some(record.message.into_owned().into()))
     });
     PartitionProduceResponse::default()
         .with_index(index)

@@ -11,12 +11,14 @@ use std::{collections::VecDeque, sync::Arc};
 use tokio::{sync::Semaphore, task::JoinError};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use ottla_broker::{Acks, ProduceEntry};
+use ottla_broker::{Acks, ProduceEntry, TxnCheck};
 use ottla_records::{BatchHeader, DecompressionBudget, InvalidBatch, admit_client_batch_in_place};
-use ottla_types::{PartitionId, WallClockMs};
+use ottla_types::{Offset, PartitionId, WallClockMs};
 use ottla_wire::ErrorCode;
 
-use super::{PartitionEntry, Rejection, ResolvedRequest, Target, ValidatedRequest};
+use super::{
+    PartitionEntry, Rejection, ResolvedRequest, Target, ValidatedRequest, schemas::Pending,
+};
 use crate::{clock::wall_clock, connection::MemoryPermit};
 
 /// Maximum number of per-record errors in one Produce response, which bounds the response size.
@@ -47,6 +49,7 @@ pub(super) struct Validation {
     now: WallClockMs,
     version: i16,
     record_errors_left: usize,
+    condition: TxnCheck,
     pending: VecDeque<PartitionEntry>,
     valid: ValidatedRequest,
 }
@@ -57,6 +60,10 @@ impl Validation {
         let mut validation = Validation {
             now: wall_clock(),
             version: plan.version,
+            condition: plan
+                .expected_offset
+                .map(Offset::saturating)
+                .map_or(TxnCheck::None, TxnCheck::AtOffset),
             record_errors_left: RECORD_ERRORS_MAX,
             valid: ValidatedRequest {
                 slots: Vec::with_capacity(plan.slots.len()),
@@ -67,6 +74,7 @@ impl Validation {
                 topics: plan.topics,
                 entries: Vec::with_capacity(plan.slots.len()),
                 retriable: Vec::new(),
+                schema_checks: Vec::new(),
             },
             pending: plan.slots.into(),
         };
@@ -113,11 +121,16 @@ impl Validation {
     ) -> Result<PartitionId, Rejection> {
         let (id, batch) = (target.id, target.records);
         let header = admitted.map_err(|error| self.reject(id, &batch, error))?;
+        if target.rules.validates_schemas() {
+            self.valid
+                .schema_checks
+                .push(Pending::new(self.valid.entries.len(), target.rules));
+        }
         self.valid.entries.push(ProduceEntry {
             id,
             batch,
             header,
-            txn: ottla_broker::TxnCheck::None,
+            txn: self.condition,
         });
         Ok(id)
     }
@@ -206,6 +219,7 @@ mod tests {
             transactional_id: None,
             topics: Vec::new(),
             slots: slots.collect(),
+            expected_offset: None,
         };
         Validation::begin(plan)
     }

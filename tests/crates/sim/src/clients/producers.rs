@@ -371,6 +371,7 @@ impl World {
             ProduceError::InvalidProducerEpoch
             | ProduceError::InvalidTxnState
             | ProduceError::CoordinatorFenced
+            | ProduceError::UnexpectedOffset
             | ProduceError::Corrupt
             | ProduceError::BatchTooLargeForSegment => {
                 self.found(vec![Violation::new(

@@ -1,0 +1,159 @@
+//! Reads and conditional appends, for programs that keep a state machine in one partition.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use ottla_records::BatchBuilder;
+use ottla_wire::{
+    EXPECTED_OFFSET_TAG, ErrorCode, Request,
+    messages::{
+        ProduceRequest,
+        produce_request::{PartitionProduceData, TopicProduceData},
+    },
+};
+
+use super::{
+    Admin, AdminError, BrokerError,
+    replica_log::{LAST_BY_NAME, fetch_request},
+};
+use crate::{
+    consumer::{ConsumerRecord, decode::decode},
+    error::check,
+    leaders::{PartitionError, query_leaders_capped, wire_name},
+    metadata::TopicPartition,
+    offsets::IsolationLevel,
+};
+
+const READ_BYTES: i32 = 1 << 20;
+const READ_WAIT_MS: i32 = 100;
+
+impl Admin {
+    /// Reads about 1 MiB of committed records from `offset` on, and returns them with the offset
+    /// to read next. At the end of the log it waits up to 100 ms.
+    ///
+    /// # Errors
+    /// The offset is out of range, a batch is corrupt, or no leader responded in time.
+    pub async fn read_log(
+        &self,
+        partition: &TopicPartition,
+        offset: i64,
+    ) -> Result<(Vec<ConsumerRecord>, i64), AdminError> {
+        let request = fetch_request(partition, offset, READ_BYTES)
+            .with_isolation_level(IsolationLevel::ReadCommitted.to_wire())
+            .with_min_bytes(1)
+            .with_max_wait_ms(READ_WAIT_MS);
+        let row = self
+            .send_to_leader(partition, request, |mut response| {
+                let row = response.responses.pop()?.partitions.pop()?;
+                Some(check(row.error_code).map(|()| row))
+            })
+            .await?;
+        let aborted = row.aborted_transactions.iter().flatten();
+        let aborted: Vec<_> = aborted
+            .map(|txn| (txn.producer_id.0, txn.first_offset))
+            .collect();
+        let (bytes, bytes_max) = (
+            row.records.unwrap_or_default(),
+            self.cluster.config().response_bytes_max,
+        );
+        let decoded =
+            decode(partition, &bytes, offset, Some(&aborted), bytes_max).map_err(|error| {
+                BrokerError {
+                    code: ErrorCode::CorruptMessage,
+                    message: Some(error.to_string()),
+                }
+            })?;
+        Ok((
+            decoded.records,
+            decoded.next.map_or(offset, |(next, _)| next),
+        ))
+    }
+
+    /// Appends `(key, value)` records atomically with acks=all, but only if the log ends at `offset`.
+    /// Returns false if another writer's record was committed there. Only Ottla checks the condition.
+    ///
+    /// Every record gets `header`. Its value must be unique to this call: after a lost response, it
+    /// tells this call's records from another writer's.
+    ///
+    /// # Errors
+    /// The leader rejected the batch, or the call timed out and the outcome is unknown.
+    pub async fn append_at(
+        &self,
+        partition: &TopicPartition,
+        offset: i64,
+        records: &[(Vec<u8>, Option<Vec<u8>>)],
+        header: (&str, &[u8]),
+    ) -> Result<bool, AdminError> {
+        let (deadline, now) = (self.deadline(), crate::clock::wall_clock_ms());
+        let mut batch = BatchBuilder::new(now);
+        for (key, value) in records {
+            if !batch.push(
+                now,
+                Some(key),
+                value.as_deref(),
+                &[(header.0, Some(header.1))],
+            ) {
+                return Err(PartitionError::Rejected(ErrorCode::MessageTooLarge).into());
+            }
+        }
+        let data = PartitionProduceData::default()
+            .with_index(partition.partition)
+            .with_records(Some(batch.build().freeze()));
+        let topic = TopicProduceData::default()
+            .with_name(wire_name(&partition.topic))
+            .with_partition_data(vec![data]);
+        let mut request = ProduceRequest::default()
+            .with_acks(-1)
+            .with_timeout_ms(self.timeout_ms())
+            .with_topic_data(vec![topic]);
+        request.unknown_tagged_fields.insert(
+            EXPECTED_OFFSET_TAG.into(),
+            Bytes::copy_from_slice(&offset.to_be_bytes()),
+        );
+        while Instant::now() < deadline {
+            let appended = self.send_to_leader(partition, request.clone(), |mut response| {
+                let row = response.responses.pop()?.partition_responses.pop()?;
+                Some(match check(row.error_code) {
+                    Err(ErrorCode::OffsetOutOfRange) => Ok(false),
+                    result => result.map(|()| row.base_offset == offset),
+                })
+            });
+            if appended.await? {
+                return Ok(true);
+            }
+            // The batch at `offset` may be an earlier attempt of this call, and may yet be truncated.
+            let (found, next) = self.read_log(partition, offset).await?;
+            if next > offset {
+                let first = found.first().and_then(|record| record.headers.first());
+                return Ok(first.is_some_and(|(_, value)| value.as_deref() == Some(header.1)));
+            }
+        }
+        Err(AdminError::TimedOut(None))
+    }
+
+    /// Sends a request that is safe to repeat to the partition's leader, with retries.
+    async fn send_to_leader<R: Request + Clone, T>(
+        &self,
+        partition: &TopicPartition,
+        request: R,
+        read: impl Fn(R::Response) -> Option<Result<T, ErrorCode>>,
+    ) -> Result<T, PartitionError> {
+        let queries = BTreeMap::from([(partition.clone(), ())]);
+        let read =
+            |response| Vec::from_iter(read(response).map(|result| (partition.clone(), result)));
+        let mut results = query_leaders_capped(
+            &self.cluster,
+            queries,
+            LAST_BY_NAME,
+            self.deadline(),
+            |_, _| request.clone(),
+            read,
+        )
+        .await;
+        results
+            .remove(partition)
+            .unwrap_or(Err(PartitionError::TimedOut(None)))
+    }
+}
