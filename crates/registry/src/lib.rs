@@ -1,1 +1,35 @@
-//! A schema registry with Confluent's REST API.
+//! A schema registry with Confluent's REST API, stored in a compacted topic.
+//!
+//! Every broker keeps a copy of the state (`state.rs`), which it brings up to date on demand
+//! (`store/reader.rs`). A request handler (`api/routes.rs`) is a function from a [`Snapshot`] to a
+//! response and records, and the records are appended only if the log still ends where the snapshot
+//! does (`store.rs`). So there is no registry leader, and nothing runs while it is idle (ADR 28).
+//!
+//! # Invariants
+//! * Within a context, an id never stands for two schemas.
+//! * A request sees every registration that was answered before it began, on any node.
+//! * Schemas are parsed on blocking threads, and never while a lock on the state is held.
+
+mod api;
+mod candidate;
+mod content;
+mod error;
+mod host;
+mod record;
+mod settings;
+mod snapshot;
+mod state;
+mod store;
+mod subject;
+mod validator;
+
+pub use api::router;
+pub use content::{Content, SchemaReference, Version};
+pub use error::Error;
+pub use host::{Caller, Host};
+pub use ottla_schema::{KEY_SCHEMA_ID_HEADER, VALUE_SCHEMA_ID_HEADER};
+pub use settings::Level;
+pub use snapshot::Snapshot;
+pub use store::{Registry, RegistryMetrics};
+pub use subject::topic_of;
+pub use validator::{SubjectName, Validator};

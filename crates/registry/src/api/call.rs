@@ -1,0 +1,214 @@
+//! The input and output of a handler.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use serde_json::Value;
+
+use ottla_access::{Operation, Resource};
+
+use crate::{
+    content::Version,
+    error::{Code, Error, Result},
+    host::Caller,
+    record::Record,
+    settings::Mode,
+    snapshot::Snapshot,
+    state::State,
+    subject::{split, topic_of},
+};
+
+/// A routed request.
+pub(super) struct Request {
+    pub(super) caller: Arc<dyn Caller>,
+    /// The prefix of the context in `/contexts/{context}/...`, or else of the default context.
+    pub(super) context: String,
+    /// The `{subject}` of the path, or else the `subject` parameter where it selects a context.
+    pub(super) subject: String,
+    /// The path's other variable: a version, id, GUID or context name.
+    pub(super) item: String,
+    pub(super) query: Vec<(String, String)>,
+    pub(super) body: Vec<u8>,
+    pub(super) cluster_id: Option<String>,
+}
+
+/// A request with the state to answer it from.
+pub(super) struct Call<'a> {
+    pub(super) request: &'a Request,
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) state: &'a State,
+    /// The stored name of the request's subject or context.
+    pub(super) subject: &'a str,
+}
+
+/// A response, and the records to commit before it is sent.
+#[derive(Default)]
+pub(super) struct Reply {
+    pub(super) body: String,
+    pub(super) records: Vec<Record>,
+    /// Whether a newer state could hold a better match, so that a cached one must not be used.
+    pub(super) is_provisional: bool,
+}
+
+impl Reply {
+    pub(super) fn text(body: String) -> Reply {
+        Reply {
+            body,
+            ..Reply::default()
+        }
+    }
+
+    pub(super) fn json(body: impl Into<Value>) -> Reply {
+        Reply::text(body.into().to_string())
+    }
+
+    pub(super) fn after(self, records: Vec<Record>) -> Reply {
+        Reply { records, ..self }
+    }
+}
+
+impl Request {
+    pub(super) fn params(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        self.query
+            .iter()
+            .filter(move |(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn param(&self, name: &'static str) -> Option<&str> {
+        self.params(name).next()
+    }
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn flag(&self, name: &'static str) -> bool {
+        self.request
+            .param(name)
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns whether a listing includes an item, given `deleted` and `deletedOnly`.
+    pub(super) fn lists(&self, is_deleted: bool) -> bool {
+        if self.flag("deletedOnly") {
+            is_deleted
+        } else {
+            !is_deleted || self.flag("deleted")
+        }
+    }
+
+    /// Returns a non-negative number parameter.
+    pub(super) fn count(&self, name: &'static str) -> Option<usize> {
+        self.request.param(name)?.parse().ok()
+    }
+
+    /// Responds with the part of a list that `offset` and `limit` select.
+    pub(super) fn page(&self, items: impl IntoIterator<Item = impl Into<Value>>) -> Reply {
+        let items = items.into_iter().skip(self.count("offset").unwrap_or(0));
+        Reply::json(Value::from_iter(
+            items.take(self.count("limit").unwrap_or(usize::MAX)),
+        ))
+    }
+
+    pub(super) fn can_see(&self, subject: &str) -> bool {
+        self.request
+            .caller
+            .permits(Operation::Describe, Resource::topic(topic_of(subject)))
+    }
+
+    /// Requires a permission on a subject's topic, or on the cluster if `scope` is a whole context.
+    pub(super) fn authorize(&self, operation: Operation, scope: &str) -> Result<()> {
+        let resource = match split(scope).1 {
+            // Every client needs the settings that its subjects inherit.
+            "" if operation == Operation::Describe => return Ok(()),
+            "" => Resource::CLUSTER,
+            _ => Resource::topic(topic_of(scope)),
+        };
+        if self.request.caller.authorize(operation, resource) {
+            return Ok(());
+        }
+        Err(Code::Forbidden.with(format!("The request needs {operation} on {resource}.")))
+    }
+
+    /// Fails if another registry wrote the topic's last record, because it may still be running.
+    pub(super) fn check_sole_writer(&self) -> Result<()> {
+        self.state.foreign_offset.map_or(Ok(()), |offset| {
+            Err(Code::NotPermitted.with(format!(
+                "Another registry or a mirror wrote to the registry's topic at offset {offset}. Stop it, \
+                 then take over with PUT /mode?force=true and the body {{\"mode\":\"READWRITE\"}}."
+            )))
+        })
+    }
+
+    pub(super) fn check_writable(&self) -> Result<()> {
+        self.check_sole_writer()?;
+        if matches!(
+            self.state.mode(self.subject),
+            Mode::ReadOnly | Mode::ReadOnlyOverride
+        ) {
+            return Err(Code::NotPermitted
+                .with(format!("Subject '{}' is in read-only mode.", self.subject)));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_subject_exists(&self, deleted: bool) -> Result<()> {
+        let first = self.state.versions(self.subject, deleted).next();
+        first
+            .map(|_| ())
+            .ok_or_else(|| Error::subject_not_found(self.subject))
+    }
+
+    /// Parses the path's version. `None` is the latest.
+    pub(super) fn version_number(&self) -> Result<Option<i32>> {
+        let text = &self.request.item;
+        match text.parse() {
+            Ok(number @ 1..) => Ok(Some(number)),
+            _ if text == "-1" || text.eq_ignore_ascii_case("latest") => Ok(None),
+            _ => Err(Code::InvalidVersion.with(format!(
+                "Version '{text}' is neither 'latest' nor from 1 to 2147483647."
+            ))),
+        }
+    }
+
+    /// Returns the version that the path names, which may be soft-deleted if `deleted`.
+    pub(super) fn version(&self, deleted: bool) -> Result<&'a Version> {
+        let number = self.version_number()?;
+        self.check_subject_exists(deleted)?;
+        let found = self
+            .state
+            .versions(self.subject, deleted)
+            .rfind(|version| number.is_none_or(|number| number == version.version));
+        found.ok_or_else(|| self.version_not_found())
+    }
+
+    pub(super) fn version_not_found(&self) -> Error {
+        Code::VersionNotFound.with(format!("Version {} not found.", self.request.item))
+    }
+
+    /// Returns a schema's text in the requested `format`.
+    pub(super) fn text(&self, version: &Version) -> Result<String> {
+        let formatted = match self.request.param("format") {
+            None | Some("") => None,
+            Some(format) => self.snapshot.parse(version)?.formatted(format),
+        };
+        Ok(formatted.unwrap_or_else(|| version.content.text.clone()))
+    }
+
+    pub(super) fn describe(&self, version: &Version) -> Result<Reply> {
+        let mut json = version.to_json();
+        json["schema"] = self.text(version)?.into();
+        Ok(Reply::json(json))
+    }
+
+    /// Parses the body. Valid JSON of the wrong shape is reported with `code`.
+    pub(super) fn body<T: serde::de::DeserializeOwned>(&self, code: Code) -> Result<T> {
+        serde_json::from_slice(&self.request.body).map_err(|error| {
+            let message = format!("Invalid request body: {error}");
+            if error.is_data() {
+                code.with(message)
+            } else {
+                Error::http(StatusCode::BAD_REQUEST, message)
+            }
+        })
+    }
+}

@@ -1,0 +1,114 @@
+//! Soft deletion, which keeps a schema readable by id, and permanent deletion, which must follow it.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::call::{Call, Reply};
+use crate::{
+    content::Version,
+    error::{Code, Result},
+    record::{KeyType, Record},
+    state::Lookup,
+    subject::{context_of, context_prefix},
+};
+
+pub(super) fn subject(call: &Call<'_>) -> Result<Reply> {
+    let (subject, permanent) = (call.subject, call.flag("permanent"));
+    call.check_subject_exists(true)?;
+    let versions: Vec<&Version> = call.state.versions(subject, permanent).collect();
+    if versions.is_empty() {
+        return Err(Code::SubjectSoftDeleted.with(format!(
+            "Subject '{subject}' is already soft-deleted. Use permanent=true."
+        )));
+    }
+    if permanent && versions.iter().any(|version| !version.deleted) {
+        return Err(Code::SubjectNotSoftDeleted
+            .with(format!("Subject '{subject}' must be soft-deleted first.")));
+    }
+    let mut records = delete(call, &versions)?;
+    if !permanent {
+        // Compaction keeps one such record per subject, so it must cover those before it.
+        let last = call
+            .state
+            .versions(subject, true)
+            .next_back()
+            .map(|last| last.version);
+        records.push(Record::new(
+            KeyType::DeleteSubject,
+            subject,
+            json!({"version": last}),
+        ));
+    }
+    Ok(Reply::json(Value::from_iter(
+        versions.iter().map(|version| version.version),
+    ))
+    .after(records))
+}
+
+pub(super) fn version(call: &Call<'_>) -> Result<Reply> {
+    let permanent = call.flag("permanent");
+    let version = call.version(permanent || call.version_number()?.is_some())?;
+    let number = version.version;
+    if version.deleted && !permanent {
+        return Err(Code::VersionSoftDeleted.with(format!(
+            "Version {number} is already soft-deleted. Use permanent=true."
+        )));
+    }
+    if permanent && !version.deleted {
+        return Err(Code::VersionNotSoftDeleted
+            .with(format!("Version {number} must be soft-deleted first.")));
+    }
+    let mut records = delete(call, &[version])?;
+    if !permanent {
+        records.push(Record::schema(version, true));
+    }
+    Ok(Reply::json(number).after(records))
+}
+
+/// A context exists only while it has subjects, so there is nothing to write.
+pub(super) fn context(call: &Call<'_>) -> Result<Reply> {
+    if call
+        .state
+        .in_scope(&context_prefix(&call.request.item))
+        .next()
+        .is_some()
+    {
+        return Err(Code::ContextNotEmpty.with("The context still has subjects."));
+    }
+    Ok(Reply::default())
+}
+
+/// Checks that `versions` can be deleted, and returns all records except a soft deletion's own.
+fn delete(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record>> {
+    call.check_writable()?;
+    let (state, subject, permanent) = (call.state, call.subject, call.flag("permanent"));
+    let remains = |other: &Version| !versions.iter().any(|version| std::ptr::eq(*version, other));
+    for version in versions {
+        // A soft-deleted referrer is still readable by id, so it needs its references.
+        let mut referrers = state.find(&Lookup::ReferrersOf(
+            Arc::clone(&version.subject),
+            version.version,
+        ));
+        if let Some(other) = referrers.find(|other| (permanent || !other.deleted) && remains(other))
+        {
+            return Err(Code::Referenced.with(format!(
+                "Schema {} refers to version {} of '{subject}'.",
+                other.id, version.version
+            )));
+        }
+    }
+    let mut records = Vec::new();
+    if permanent {
+        records.extend(versions.iter().map(|version| Record::tombstone(version)));
+        records.push(Record::id_max(
+            context_of(subject),
+            state.id_max(context_of(subject)),
+        ));
+    } else if state.versions(subject, false).count() == versions.len() {
+        records.extend(
+            [KeyType::Config, KeyType::Mode].map(|kind| Record::new(kind, subject, Value::Null)),
+        );
+    }
+    Ok(records)
+}

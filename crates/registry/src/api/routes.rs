@@ -1,0 +1,210 @@
+//! The table of endpoints, with the permission that each needs on its subject.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::Query,
+    http::{Method, StatusCode, Uri},
+};
+use percent_encoding::percent_decode_str;
+use serde_json::json;
+
+use ottla_access::Operation::{self, AlterConfigs, Delete, Describe, Write};
+
+use super::{
+    call::{Call, Reply, Request},
+    configs, deletion, schemas, subjects,
+};
+use crate::{
+    error::{Error, Result},
+    host::Caller,
+    snapshot::Snapshot,
+    subject::{self, context_of, context_prefix, qualify},
+};
+
+type Handler = fn(&Call<'_>) -> Result<Reply>;
+
+#[derive(Clone, Copy)]
+pub(super) struct Route {
+    method: &'static str,
+    /// The path, with variables in braces. A final `{subject?}` may be missing.
+    path: &'static str,
+    /// `None` if the handler filters its results instead.
+    permission: Option<Operation>,
+    handler: Handler,
+    /// Whether a successful response never changes, except by a permanent deletion.
+    pub(super) may_use_cache: bool,
+}
+
+#[rustfmt::skip]
+const ROUTES: &[Route] = &[
+    cached("schemas/ids/{id}", schemas::get),
+    cached("schemas/ids/{id}/schema", schemas::text),
+    cached("schemas/guids/{guid}", schemas::get),
+    filtered("schemas/ids/{id}/subjects", schemas::subjects),
+    filtered("schemas/ids/{id}/versions", schemas::versions),
+    filtered("schemas/guids/{guid}/ids", schemas::ids),
+    filtered("schemas", subjects::list_schemas),
+    filtered("subjects", subjects::list),
+    filtered("contexts", subjects::list_contexts),
+    route("POST", "subjects/{subject}", Describe, subjects::look_up),
+    route("GET", "subjects/{subject}/metadata", Describe, subjects::with_metadata),
+    route("GET", "subjects/{subject}/versions", Describe, subjects::list_versions),
+    route("POST", "subjects/{subject}/versions", Write, subjects::register),
+    route("GET", "subjects/{subject}/versions/{version}", Describe, subjects::get),
+    route("GET", "subjects/{subject}/versions/{version}/schema", Describe, subjects::text),
+    route("GET", "subjects/{subject}/versions/{version}/referencedby", Describe, subjects::referrers),
+    route("POST", "compatibility/subjects/{subject}/versions", Describe, subjects::check),
+    route("POST", "compatibility/subjects/{subject}/versions/{version}", Describe, subjects::check),
+    route("DELETE", "subjects/{subject}", Delete, deletion::subject),
+    route("DELETE", "subjects/{subject}/versions/{version}", Delete, deletion::version),
+    route("DELETE", "contexts/{context}", AlterConfigs, deletion::context),
+    route("GET", "config/{subject?}", Describe, configs::get),
+    route("PUT", "config/{subject?}", AlterConfigs, configs::set),
+    route("DELETE", "config/{subject?}", AlterConfigs, configs::delete),
+    route("GET", "mode/{subject?}", Describe, configs::get_mode),
+    route("PUT", "mode/{subject?}", AlterConfigs, configs::set_mode),
+    route("DELETE", "mode/{subject?}", AlterConfigs, configs::delete_mode),
+    cached("", |_| Ok(Reply::json(json!({})))),
+    cached("schemas/types", |_| Ok(Reply::json(["AVRO", "JSON", "PROTOBUF"]))),
+    cached("v1/metadata/id", cluster_id),
+    cached("v1/metadata/version", |_| Ok(Reply::json(json!({"version": env!("CARGO_PKG_VERSION")})))),
+    // Serializers ask before they derive a subject from the topic. Associations cannot be created.
+    cached("associations/resources/{namespace}/{name}", |_| Ok(Reply::json(json!([])))),
+];
+
+const fn route(
+    method: &'static str,
+    path: &'static str,
+    permission: Operation,
+    handler: Handler,
+) -> Route {
+    Route {
+        method,
+        permission: Some(permission),
+        ..filtered(path, handler)
+    }
+}
+
+const fn filtered(path: &'static str, handler: Handler) -> Route {
+    Route {
+        method: "GET",
+        path,
+        permission: None,
+        handler,
+        may_use_cache: false,
+    }
+}
+
+const fn cached(path: &'static str, handler: Handler) -> Route {
+    Route {
+        may_use_cache: true,
+        ..filtered(path, handler)
+    }
+}
+
+/// Routes a request. Empty path segments are ignored, and each segment is decoded on its own.
+pub(super) fn find(
+    method: &Method,
+    uri: &Uri,
+    caller: Arc<dyn Caller>,
+) -> Result<(Route, Request)> {
+    let malformed = || Error::http(StatusCode::BAD_REQUEST, "The URL is not valid UTF-8.");
+    let decode = |segment| {
+        percent_decode_str(segment)
+            .decode_utf8()
+            .map(String::from)
+            .map_err(|_| malformed())
+    };
+    let segments: Vec<&str> = uri
+        .path()
+        .split('/')
+        .filter(|segment| !segment.is_empty())
+        .collect();
+    let (context, segments) = match segments.as_slice() {
+        ["contexts", name, rest @ ..] if !rest.is_empty() => (context_prefix(&decode(name)?), rest),
+        all => (String::new(), all),
+    };
+    let method = if method == Method::HEAD {
+        "GET"
+    } else {
+        method.as_str()
+    };
+    let mut status = StatusCode::NOT_FOUND;
+    for route in ROUTES {
+        let Some((subject, item)) = route.variables(segments) else {
+            continue;
+        };
+        if route.method != method {
+            status = StatusCode::METHOD_NOT_ALLOWED;
+            continue;
+        }
+        let Query(query) = Query::try_from_uri(uri).map_err(|_| malformed())?;
+        let mut request = Request {
+            caller,
+            context,
+            subject: decode(subject)?,
+            item: decode(item)?,
+            query,
+            body: Vec::new(),
+            cluster_id: None,
+        };
+        if route.permission.is_none() {
+            request.subject = request.param("subject").unwrap_or_default().to_owned();
+        }
+        return Ok((*route, request));
+    }
+    Err(Error::http(status, format!("HTTP {status}")))
+}
+
+impl Route {
+    /// Resolves the subject, checks the permission on it, and runs the handler.
+    pub(super) fn handle(self, request: &Request, snapshot: &Snapshot) -> Result<Reply> {
+        let state = &*snapshot.state;
+        let mut subject = qualify(&request.context, &request.subject);
+        // Config and mode requests address the alias itself.
+        if !self.path.ends_with("{subject?}")
+            && let Some(alias) = state
+                .configs
+                .get(&subject)
+                .and_then(|config| config.get("alias")?.as_str())
+            && !alias.is_empty()
+            && !request.subject.is_empty()
+        {
+            subject = qualify(context_of(&subject), alias);
+        }
+        let call = Call {
+            request,
+            snapshot,
+            state,
+            subject: &subject,
+        };
+        if let Some(operation) = self.permission {
+            subject::check(&subject)?;
+            call.authorize(operation, &subject)?;
+        }
+        (self.handler)(&call)
+    }
+
+    /// Matches a path, and returns its subject and its other variable, each empty if there is none.
+    fn variables<'a>(&self, segments: &[&'a str]) -> Option<(&'a str, &'a str)> {
+        let (mut subject, mut item, mut segments) = ("", "", segments.iter().copied());
+        for part in self.path.split_terminator('/') {
+            match (part, segments.next()) {
+                ("{subject?}", segment) => subject = segment.unwrap_or_default(),
+                ("{subject}", segment) => subject = segment?,
+                (_, segment) if part.starts_with('{') => item = segment?,
+                (_, segment) if segment == Some(part) => {}
+                _ => return None,
+            }
+        }
+        segments.next().is_none().then_some((subject, item))
+    }
+}
+
+fn cluster_id(call: &Call<'_>) -> Result<Reply> {
+    let clusters = json!({"kafka-cluster": call.request.cluster_id, "schema-registry-cluster": "schema-registry"});
+    Ok(Reply::json(
+        json!({"scope": {"path": [], "clusters": clusters}}),
+    ))
+}

@@ -1,0 +1,333 @@
+//! The rules for a submitted schema: whether it is known, whether it is compatible, and its id.
+
+use std::{sync::Arc, time::Duration};
+
+use serde_json::Value;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use ottla_schema::{Policy, Schema};
+
+use crate::{
+    content::{Content, Version, without_empty},
+    error::{Code, Result},
+    settings::Mode,
+    snapshot::Snapshot,
+    state::Lookup,
+    subject::{context_of, qualify},
+};
+
+/// Maximum size of a schema's metadata and rules, and of a config, as JSON.
+pub(crate) const SETTINGS_BYTES_MAX: usize = 64 << 10;
+/// How many of the newest versions are parsed to find a schema that is stored with another text.
+const EQUIVALENTS_MAX: usize = 100;
+/// Time after which a compatibility check does not continue with the next version.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A valid schema that a client submitted for a subject.
+pub(crate) struct Candidate<'a> {
+    snapshot: &'a Snapshot,
+    subject: &'a str,
+    content: Content,
+    schema: Schema,
+    normalize: bool,
+}
+
+impl<'a> Candidate<'a> {
+    /// Parses `content`. An empty text stands for the latest version's, and a reference to version
+    /// -1 for the latest version of its subject.
+    pub(crate) fn new(
+        snapshot: &'a Snapshot,
+        subject: &'a str,
+        mut content: Content,
+        normalize: bool,
+    ) -> Result<Candidate<'a>> {
+        if content.metadata.to_string().len() + content.rule_set.to_string().len()
+            > SETTINGS_BYTES_MAX
+        {
+            return Err(Code::TooLarge.with(format!(
+                "Metadata and rules exceed {SETTINGS_BYTES_MAX} bytes."
+            )));
+        }
+        if content.text.trim().is_empty() {
+            let latest = snapshot
+                .versions(subject)
+                .next_back()
+                .ok_or_else(|| Code::InvalidSchema.with("The schema is empty."))?;
+            content = Content {
+                metadata: content.metadata,
+                rule_set: content.rule_set,
+                ..Content::clone(&latest.content)
+            };
+        }
+        for reference in content
+            .references
+            .iter_mut()
+            .filter(|reference| reference.version == -1)
+        {
+            let latest = snapshot
+                .versions(&qualify(context_of(subject), &reference.subject))
+                .next_back();
+            reference.version = latest.map_or(-1, |latest| latest.version);
+        }
+        let (schema, _) = snapshot.parse_content(subject, &content)?;
+        let normalize = normalize || snapshot.state.config(subject, "normalize") == true;
+        if normalize {
+            content.text = schema.normalized();
+            content.references.sort();
+        } else {
+            schema.canonical().clone_into(&mut content.text);
+        }
+        Ok(Candidate {
+            snapshot,
+            subject,
+            content,
+            schema,
+            normalize,
+        })
+    }
+
+    /// Finds the newest version with this schema. Metadata and rules count only if they were given.
+    pub(crate) fn registered(&self, deleted: bool) -> Option<&'a Version> {
+        let own = &self.content;
+        let similar = self
+            .snapshot
+            .state
+            .versions(self.subject, deleted)
+            .rev()
+            .filter(|version| {
+                let other = &version.content;
+                own.format == other.format
+                    && own.references.len() == other.references.len()
+                    && own
+                        .references
+                        .iter()
+                        .all(|reference| other.references.contains(reference))
+                    && (own.metadata.is_null() || own.metadata == other.metadata)
+                    && (own.rule_set.is_null() || own.rule_set == other.rule_set)
+            });
+        // A stored text may be unnormalized, or in the canonical form of another registry.
+        let is_equivalent = |schema: Arc<Schema>| {
+            schema.canonical() == own.text || (self.normalize && schema.normalized() == own.text)
+        };
+        let exact = similar
+            .clone()
+            .find(|version| version.content.text == own.text);
+        exact.or_else(|| {
+            similar
+                .take(EQUIVALENTS_MAX)
+                .find(|version| self.snapshot.parse(version).is_ok_and(is_equivalent))
+        })
+    }
+
+    /// Fills in metadata and rules from the latest version and from the subject's config. Returns
+    /// whether there are any.
+    pub(crate) fn inherit(&mut self) -> Result<bool> {
+        let latest = self
+            .snapshot
+            .versions(self.subject)
+            .next_back()
+            .map(|latest| &latest.content);
+        for (own, previous, name) in [
+            (
+                &mut self.content.metadata,
+                latest.map(|latest| &latest.metadata),
+                "Metadata",
+            ),
+            (
+                &mut self.content.rule_set,
+                latest.map(|latest| &latest.rule_set),
+                "RuleSet",
+            ),
+        ] {
+            let config = |kind| {
+                self.snapshot
+                    .state
+                    .config(self.subject, &format!("{kind}{name}"))
+            };
+            let mut merged = config("default").clone();
+            merge(
+                &mut merged,
+                previous.filter(|_| own.is_null()).unwrap_or(own),
+            );
+            merge(&mut merged, config("override"));
+            *own = without_empty(merged);
+        }
+        let lists = self.content.rule_set.as_object().into_iter().flatten();
+        let mut rules = lists.filter_map(|(_, list)| list.as_array()).flatten();
+        if rules.any(|rule| !rule["name"].is_string()) {
+            return Err(Code::InvalidRules.with("Every rule needs a name."));
+        }
+        Ok(!self.content.metadata.is_null() || !self.content.rule_set.is_null())
+    }
+
+    /// Checks the subject's compatibility level against `versions`, newest first. Returns the
+    /// problems with the first incompatible one.
+    pub(crate) fn incompatibilities(
+        &self,
+        versions: &mut dyn Iterator<Item = &'a Version>,
+    ) -> Result<Vec<String>> {
+        let config = |name| self.snapshot.state.config(self.subject, name);
+        let level = self.snapshot.compatibility(self.subject);
+        let policy = if config("compatibilityPolicy") == "LENIENT" {
+            Policy::Lenient
+        } else {
+            Policy::Strict
+        };
+        let group = config("compatibilityGroup").as_str();
+        let in_group = |version: &&Version| {
+            group.is_none_or(|name| {
+                version.content.metadata["properties"][name]
+                    == self.content.metadata["properties"][name]
+            })
+        };
+        let (mut problems, started) = (Vec::new(), Instant::now());
+        for version in versions.filter(in_group).take(level.depth()) {
+            if started.elapsed() > CHECK_TIME_MAX {
+                return Err(Code::TooLarge.with(format!(
+                    "Checking {level} takes too long. Delete old versions."
+                )));
+            }
+            let (old, number) = (self.snapshot.parse(version)?, version.version);
+            if level.is_backward() {
+                let found = self.schema.incompatibilities(&old, policy).into_iter();
+                problems.extend(found.map(|why| {
+                    format!("{level}: the new schema cannot read version {number}: {why}")
+                }));
+            }
+            if level.is_forward() {
+                let found = old.incompatibilities(&self.schema, policy).into_iter();
+                problems.extend(found.map(|why| {
+                    format!("{level}: version {number} cannot read the new schema: {why}")
+                }));
+            }
+            if !problems.is_empty() {
+                break;
+            }
+        }
+        Ok(problems)
+    }
+
+    /// Makes this the subject's next version. `id` and `number` are the client's choices, if any.
+    pub(crate) fn into_version(self, id: Option<i32>, number: Option<i32>) -> Result<Version> {
+        let (state, subject) = (&self.snapshot.state, self.subject);
+        let context = context_of(subject);
+        let exhausted = || Code::NotPermitted.with("No ids or version numbers are left.");
+        let last = state
+            .versions(subject, true)
+            .next_back()
+            .map_or(0, |last| last.version);
+        let version = number.or(last.checked_add(1)).ok_or_else(exhausted)?;
+        match (state.mode(subject) == Mode::Import, id) {
+            (true, Some(id)) => self.check_import(id, version)?,
+            (true, None) => {
+                return Err(Code::NotPermitted.with(format!(
+                    "Subject '{subject}' is in IMPORT mode, which needs an id."
+                )));
+            }
+            (false, Some(_)) => {
+                return Err(
+                    Code::NotPermitted.with(format!("Subject '{subject}' is not in IMPORT mode."))
+                );
+            }
+            (false, None) if version - 1 != last => {
+                return Err(Code::InvalidSchema
+                    .with(format!("Version {version} does not follow version {last}.")));
+            }
+            (false, None) => self.check_new()?,
+        }
+        let digest = self.content.digest();
+        let mut same_digest = state.find(&Lookup::Hash(digest));
+        let mut equal = same_digest
+            .clone()
+            .filter(|other| *other.content == self.content);
+        let guid = match equal.clone().next() {
+            Some(other) => other.content.guid,
+            // The digest omits the format, and MD5 collisions can be constructed.
+            None if same_digest.next().is_some() => Uuid::new_v4(),
+            None => digest,
+        };
+        let known = equal
+            .find(|other| context_of(&other.subject) == context)
+            .map(|other| other.id);
+        let id = id
+            .or(known)
+            .or(state.id_max(context).checked_add(1))
+            .ok_or_else(exhausted)?;
+        Ok(Version {
+            subject: subject.into(),
+            version,
+            id,
+            deleted: false,
+            content: Arc::new(Content {
+                guid,
+                ..self.content
+            }),
+        })
+    }
+
+    fn check_import(&self, id: i32, number: i32) -> Result<()> {
+        let state = &self.snapshot.state;
+        if state
+            .by_id(context_of(self.subject), id)
+            .is_some_and(|other| *other.content != self.content)
+        {
+            return Err(Code::NotPermitted.with(format!("Id {id} belongs to another schema.")));
+        }
+        if state
+            .version(self.subject, number)
+            .is_some_and(|other| other.id != id)
+        {
+            return Err(
+                Code::NotPermitted.with(format!("Version {number} exists with another id."))
+            );
+        }
+        Ok(())
+    }
+
+    fn check_new(&self) -> Result<()> {
+        let (state, subject) = (&self.snapshot.state, self.subject);
+        for reference in &self.content.references {
+            let target = state.version(
+                &qualify(context_of(subject), &reference.subject),
+                reference.version,
+            );
+            if target.is_none_or(|target| target.deleted) {
+                return Err(Code::InvalidSchema
+                    .with(format!("The reference '{}' is deleted.", reference.name)));
+            }
+        }
+        if state.config(subject, "validateNewSchemas") != false {
+            self.schema.check_defaults()?;
+        }
+        let problems = self.incompatibilities(&mut self.snapshot.versions(subject).rev())?;
+        if problems.is_empty() {
+            return Ok(());
+        }
+        Err(Code::Incompatible.with(format!(
+            "The schema is incompatible with an earlier schema of subject '{subject}': {}",
+            problems.join("; ")
+        )))
+    }
+}
+
+/// Merges objects by key and lists by element. Rules with the same name are the same element.
+fn merge(base: &mut Value, over: &Value) {
+    match (base, over) {
+        (_, Value::Null) => {}
+        (Value::Object(base), Value::Object(over)) => {
+            for (name, value) in over {
+                merge(base.entry(name).or_insert(Value::Null), value);
+            }
+        }
+        (Value::Array(base), Value::Array(over)) => {
+            base.retain(|old| {
+                !over
+                    .iter()
+                    .any(|new| new.get("name").unwrap_or(new) == old.get("name").unwrap_or(old))
+            });
+            base.extend_from_slice(over);
+        }
+        (base, over) => base.clone_from(over),
+    }
+}

@@ -1,0 +1,30 @@
+//! What the registry needs from the node that runs it.
+
+use futures::future::BoxFuture;
+
+use ottla_access::{Operation, Resource};
+use ottla_client::TopicId;
+
+/// A node's view of the cluster metadata.
+pub trait Host: Send + Sync {
+    /// Returns a topic's id. `None` must be confirmed by the controller: the topic did not exist when
+    /// the call began. The error says why the metadata is unavailable.
+    fn topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<TopicId>, String>>;
+    /// Returns whether a topic has one partition and no retention.
+    fn is_suitable(&self, name: &str) -> bool;
+    /// Returns the replication factor for a new registry topic, or `None` while the brokers of a new
+    /// cluster are still registering.
+    fn replication_factor(&self) -> Option<i16>;
+    /// Returns the cluster id, once it is known.
+    fn cluster_id(&self) -> Option<String>;
+}
+
+/// The authenticated client of a request, which must carry it as an `Arc<dyn Caller>` extension.
+pub trait Caller: Send + Sync {
+    /// Checks a permission without logging, to filter a listing.
+    fn permits(&self, operation: Operation, resource: Resource<'_>) -> bool;
+    /// Checks a permission, and writes a denial to the audit log.
+    fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool;
+    /// Writes a change to the audit log.
+    fn audit(&self, change: &str);
+}

@@ -1,0 +1,108 @@
+//! The records of the registry's topic, in Confluent's format: JSON keys and JSON values.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::content::Version;
+
+/// The subject of the NOOP record that preserves a context's highest id when its schemas are
+/// permanently deleted. Other registries ignore NOOP records.
+const ID_MAX_SUBJECT: &str = "__ottla_max_id";
+
+/// A record key. Compaction compares bytes, so the fields are in Confluent's order.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Key {
+    pub(crate) keytype: KeyType,
+    /// `None` for the global config and mode.
+    pub(crate) subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<i32>,
+    #[serde(default)]
+    magic: u8,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum KeyType {
+    Schema,
+    Config,
+    Mode,
+    /// Soft-deletes a subject up to the version in the value.
+    DeleteSubject,
+    /// Permanently deletes soft-deleted versions. Only other registries write it.
+    ClearSubject,
+    Noop,
+    #[serde(other)]
+    Other,
+}
+
+/// A change to the registry. A null value is a tombstone.
+#[derive(Clone, Debug)]
+pub(crate) struct Record {
+    pub(crate) key: Key,
+    pub(crate) value: Value,
+}
+
+impl Key {
+    fn new(keytype: KeyType, subject: &str, version: Option<i32>) -> Key {
+        Key {
+            keytype,
+            subject: (!subject.is_empty()).then(|| subject.to_owned()),
+            version,
+            magic: u8::from(keytype == KeyType::Schema),
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a key has only strings and numbers")
+    }
+}
+
+impl Record {
+    /// Creates a record about a subject or a context.
+    pub(crate) fn new(keytype: KeyType, subject: &str, mut value: Value) -> Record {
+        if value.is_object() && !subject.is_empty() {
+            value["subject"] = subject.into();
+        }
+        Record {
+            key: Key::new(keytype, subject, None),
+            value,
+        }
+    }
+
+    pub(crate) fn schema(version: &Version, deleted: bool) -> Record {
+        let mut value = version.to_json();
+        value["deleted"] = deleted.into();
+        Record {
+            value,
+            ..Record::tombstone(version)
+        }
+    }
+
+    pub(crate) fn tombstone(version: &Version) -> Record {
+        Record {
+            key: Key::new(KeyType::Schema, &version.subject, Some(version.version)),
+            value: Value::Null,
+        }
+    }
+
+    pub(crate) fn id_max(context: &str, id: i32) -> Record {
+        Record::new(
+            KeyType::Noop,
+            &format!("{context}{ID_MAX_SUBJECT}"),
+            json!({"maxId": id}),
+        )
+    }
+
+    pub(crate) fn decode(key: &[u8], value: &[u8]) -> serde_json::Result<Record> {
+        let key: Key = serde_json::from_slice(key)?;
+        Ok(Record {
+            key: Key::new(key.keytype, &key.subject.unwrap_or_default(), key.version),
+            value: if value.is_empty() {
+                Value::Null
+            } else {
+                serde_json::from_slice(value)?
+            },
+        })
+    }
+}

@@ -1,0 +1,78 @@
+//! Compatibility levels and modes.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::Value;
+
+/// What a new version must be compatible with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Level {
+    /// Nothing is checked.
+    None,
+    /// It can read the data of the latest version.
+    #[default]
+    Backward,
+    /// It can read the data of all versions.
+    BackwardTransitive,
+    /// The latest version can read its data.
+    Forward,
+    /// All versions can read its data.
+    ForwardTransitive,
+    /// Both `Backward` and `Forward`.
+    Full,
+    /// Both `BackwardTransitive` and `ForwardTransitive`.
+    FullTransitive,
+}
+
+impl Level {
+    pub(crate) fn is_backward(self) -> bool {
+        !matches!(
+            self,
+            Level::None | Level::Forward | Level::ForwardTransitive
+        )
+    }
+
+    pub(crate) fn is_forward(self) -> bool {
+        !matches!(
+            self,
+            Level::None | Level::Backward | Level::BackwardTransitive
+        )
+    }
+
+    /// Returns how many of the newest versions are checked.
+    pub(crate) fn depth(self) -> usize {
+        match self {
+            Level::None => 0,
+            Level::Backward | Level::Forward | Level::Full => 1,
+            Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive => {
+                usize::MAX
+            }
+        }
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum Mode {
+    #[default]
+    ReadWrite,
+    ReadOnly,
+    /// Read-only, whatever the modes of narrower scopes.
+    #[serde(rename = "READONLY_OVERRIDE")]
+    ReadOnlyOverride,
+    /// Registrations bring their own id, and are not checked for compatibility.
+    Import,
+}
+
+/// Parses a level or a mode, in any case.
+pub(crate) fn parse<T: DeserializeOwned>(value: &Value) -> Option<T> {
+    serde_json::from_value(value.as_str()?.to_ascii_uppercase().into()).ok()
+}

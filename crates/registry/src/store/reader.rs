@@ -1,0 +1,175 @@
+//! Brings the state up to the end of the topic when somebody asks. Concurrent callers share a read.
+
+use std::{ops::Range, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::spawn_blocking,
+};
+use tracing::{info, warn};
+
+use ottla_client::{ConsumerRecord, TopicId};
+
+use super::topic::{Topic, is_ours};
+use crate::{
+    error::{Code, Result},
+    state::State,
+};
+
+/// Maximum size of the records that are applied in place, under the lock.
+const IN_PLACE_BYTES_MAX: usize = 64 << 10;
+
+pub(super) struct Reader {
+    topic: Topic,
+    /// Only [`Reader::run`] changes it.
+    state: Mutex<Arc<State>>,
+}
+
+impl Reader {
+    pub(super) fn new(topic: Topic) -> Reader {
+        Reader {
+            topic,
+            state: Mutex::default(),
+        }
+    }
+
+    pub(super) fn state(&self) -> Arc<State> {
+        Arc::clone(&self.state.lock())
+    }
+
+    /// Answers each waiter after a refresh that began after it arrived.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        mut waiting: mpsc::Receiver<oneshot::Sender<Result<()>>>,
+    ) {
+        let mut waiters = Vec::new();
+        while waiting.recv_many(&mut waiters, usize::MAX).await > 0 {
+            let result = self.refresh().await;
+            for waiter in waiters.drain(..) {
+                let _ = waiter.send(result.clone());
+            }
+        }
+    }
+
+    async fn refresh(&self) -> Result<()> {
+        let Some(topic_id) = self.topic.id().await? else {
+            self.publish(Arc::default());
+            return Ok(());
+        };
+        let end = self.topic.end_offset().await?;
+        if self.state().topic_id != Some(topic_id) || self.state().position > end {
+            return self.load(topic_id, end).await;
+        }
+        // Large changes go to a copy, which is published when it is complete.
+        let (mut copy, mut position) = (None, self.state().position);
+        while position < end {
+            let (records, next) = self.read(position).await?;
+            if has_gap(&records, position..next) {
+                // Compaction has overtaken this node, and may have removed tombstones that it needs.
+                return self.load(topic_id, end).await;
+            }
+            if copy.is_some() || !self.apply_in_place(&records, next) {
+                copy =
+                    Some(apply_to_copy(copy.unwrap_or_else(|| self.state()), records, next).await?);
+            }
+            position = next;
+        }
+        if let Some(state) = copy {
+            self.publish(state);
+        }
+        Ok(())
+    }
+
+    async fn load(&self, topic_id: TopicId, mut end: i64) -> Result<()> {
+        let mut state = Arc::new(State::default());
+        Arc::make_mut(&mut state).topic_id = Some(topic_id);
+        while state.position < end {
+            let (records, next) = self.read(state.position).await?;
+            if has_gap(&records, state.position..next) {
+                // Compaction may have dropped a record in favour of one beyond `end`.
+                end = self.topic.end_offset().await?;
+            }
+            state = apply_to_copy(state, records, next).await?;
+        }
+        info!(
+            versions = state.version_count,
+            offset = state.position,
+            "loaded the schema registry"
+        );
+        self.publish(state);
+        Ok(())
+    }
+
+    async fn read(&self, offset: i64) -> Result<(Vec<ConsumerRecord>, i64)> {
+        for _ in 0..20 {
+            // A new leader returns nothing until its high watermark has caught up.
+            let (records, next) = self.topic.read(offset).await?;
+            if next > offset {
+                return Ok((records, next));
+            }
+        }
+        Err(Code::Store.with(format!(
+            "The schema registry's topic has no record at offset {offset}."
+        )))
+    }
+
+    /// Applies a small change if no snapshot shares the state, and returns whether it did.
+    fn apply_in_place(&self, records: &[ConsumerRecord], next: i64) -> bool {
+        let parts = records
+            .iter()
+            .flat_map(|record| record.key.iter().chain(&record.value));
+        parts.map(|part| part.len()).sum::<usize>() <= IN_PLACE_BYTES_MAX
+            && Arc::get_mut(&mut self.state.lock())
+                .map(|state| apply(state, records, next))
+                .is_some()
+    }
+
+    fn publish(&self, state: Arc<State>) {
+        let old = std::mem::replace(&mut *self.state.lock(), state);
+        spawn_blocking(move || drop(old));
+    }
+}
+
+fn has_gap(records: &[ConsumerRecord], offsets: Range<i64>) -> bool {
+    !records.iter().map(|record| record.offset).eq(offsets)
+}
+
+async fn apply_to_copy(
+    mut state: Arc<State>,
+    records: Vec<ConsumerRecord>,
+    next: i64,
+) -> Result<Arc<State>> {
+    let applied = spawn_blocking(move || {
+        apply(Arc::make_mut(&mut state), &records, next);
+        state
+    });
+    applied.await.map_err(|error| Code::Store.with(error))
+}
+
+fn apply(state: &mut State, records: &[ConsumerRecord], next: i64) {
+    for record in records {
+        let [key, value] =
+            [&record.key, &record.value].map(|part| part.as_deref().unwrap_or_default());
+        if let Err(reason) = state.apply(key, value) {
+            state.skipped_records += 1;
+            if state.skipped_records <= 100 {
+                warn!(
+                    offset = record.offset,
+                    reason, "skipped a schema registry record"
+                );
+            }
+        }
+    }
+    if let (Some(last), Some(topic_id)) = (records.last(), state.topic_id) {
+        let foreign = !is_ours(last, topic_id);
+        if foreign && state.foreign_offset.is_none() {
+            warn!(
+                offset = last.offset,
+                "found a record of another schema registry"
+            );
+        }
+        state.foreign_offset = foreign.then_some(last.offset);
+    }
+    state.position = next;
+}

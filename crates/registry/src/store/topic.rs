@@ -1,0 +1,138 @@
+//! Creates, reads and appends to the registry's topic through the Kafka protocol.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use uuid::Uuid;
+
+use ottla_client::{
+    Admin, AdminError, ClientConfig, ConfigError, ConsumerRecord, ErrorCode, IsolationLevel,
+    NewTopic, OffsetSpec, TopicId, TopicPartition,
+};
+
+use crate::{
+    error::{Code, Result},
+    host::Host,
+};
+
+/// Timeout of an operation on the topic, including retries.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of one attempt. A leader that is silent for this long has been replaced.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The header of our records: the topic id, so that mirrored records count as another registry's,
+/// followed by a unique id of the write.
+const WRITER_HEADER: &str = "ottla.writer";
+
+pub(super) struct Topic {
+    pub(super) host: Arc<dyn Host>,
+    partition: TopicPartition,
+    config: ClientConfig,
+    admin: OnceLock<std::result::Result<Admin, ConfigError>>,
+}
+
+impl Topic {
+    pub(super) fn new(name: &str, mut config: ClientConfig, host: Arc<dyn Host>) -> Topic {
+        config.client_id = "ottla-schema-registry".to_owned();
+        config.request_timeout = ATTEMPT_TIMEOUT;
+        Topic {
+            host,
+            partition: TopicPartition::new(name, 0),
+            config,
+            admin: OnceLock::new(),
+        }
+    }
+
+    pub(super) async fn id(&self) -> Result<Option<TopicId>> {
+        let topic = self.host.topic(&self.partition.topic).await;
+        topic.map_err(|reason| {
+            Code::Store.with(format!("The cluster metadata is unavailable: {reason}"))
+        })
+    }
+
+    /// Creates the topic, unless another node does so first.
+    pub(super) async fn create(&self) -> Result<()> {
+        let replicas = self
+            .host
+            .replication_factor()
+            .ok_or_else(|| Code::Store.with("The cluster's brokers are still registering."))?;
+        let topic = NewTopic::new(&*self.partition.topic)
+            .partitions(1)
+            .replication_factor(replicas)
+            .config("cleanup.policy", "compact")
+            .config("flush.messages", "1")
+            .config("max.message.bytes", "8388608")
+            .config("unclean.leader.election.enable", "false");
+        match self.admin()?.create_topic(topic).await {
+            Err(AdminError::Rejected(error)) if error.code == ErrorCode::TopicAlreadyExists => {
+                Ok(())
+            }
+            result => Ok(result?),
+        }
+    }
+
+    /// Returns the end of the committed records. The leader confirms its leadership first (P-42).
+    pub(super) async fn end_offset(&self) -> Result<i64> {
+        let wanted = [(self.partition.clone(), OffsetSpec::Latest)].into();
+        let mut found = self
+            .admin()?
+            .list_offsets(wanted, IsolationLevel::ReadCommitted)
+            .await;
+        let end = found
+            .remove(&self.partition)
+            .transpose()?
+            .and_then(|listed| listed.offset);
+        end.ok_or_else(|| Code::Store.with("The schema registry's topic has no end offset."))
+    }
+
+    pub(super) async fn read(&self, offset: i64) -> Result<(Vec<ConsumerRecord>, i64)> {
+        Ok(self.admin()?.read_log(&self.partition, offset).await?)
+    }
+
+    /// Appends records if the topic still has this id and ends at `offset`.
+    pub(super) async fn append(
+        &self,
+        id: TopicId,
+        offset: i64,
+        records: &[(Vec<u8>, Option<Vec<u8>>)],
+    ) -> Result<bool> {
+        if self.id().await? != Some(id) {
+            return Ok(false);
+        }
+        if !self.host.is_suitable(&self.partition.topic) {
+            return Err(Code::Store.with(format!(
+                "Topic '{}' must have one partition and cleanup.policy=compact.",
+                self.partition.topic
+            )));
+        }
+        let writer = format!("{id}/{}", Uuid::new_v4().simple());
+        Ok(self
+            .admin()?
+            .append_at(
+                &self.partition,
+                offset,
+                records,
+                (WRITER_HEADER, writer.as_bytes()),
+            )
+            .await?)
+    }
+
+    fn admin(&self) -> Result<&Admin> {
+        let admin = self
+            .admin
+            .get_or_init(|| Admin::new(self.config.clone()).map(|admin| admin.timeout(TIMEOUT)));
+        admin.as_ref().map_err(|error| Code::Store.with(error))
+    }
+}
+
+/// Returns whether a node of this cluster wrote the record to the topic with this id.
+pub(super) fn is_ours(record: &ConsumerRecord, id: TopicId) -> bool {
+    let writer = record
+        .headers
+        .iter()
+        .find(|(name, _)| name == WRITER_HEADER);
+    writer
+        .and_then(|(_, value)| value.as_ref())
+        .is_some_and(|value| value.starts_with(id.to_string().as_bytes()))
+}
