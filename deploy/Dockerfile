@@ -16,7 +16,7 @@ RUN groupadd --system --gid 10001 ottla \
     && chown ottla:ottla /var/lib/ottla /etc/ottla/credentials
 ENV KAFKA_LOG_DIRS=/var/lib/ottla
 VOLUME /var/lib/ottla
-EXPOSE 9092 9093 8080
+EXPOSE 9092 9093 8080 8081
 USER ottla
 # SIGTERM starts a graceful shutdown. Set the stop timeout higher than ottla.shutdown.timeout.ms.
 STOPSIGNAL SIGTERM

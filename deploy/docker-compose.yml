@@ -1,6 +1,7 @@
 # Three combined nodes (broker and controller each). From the host: localhost:9092, :19092, :29092;
 # from other containers on the same network: broker-1:19091, broker-2:19091, broker-3:19091.
 # Console, metrics, health and readiness: localhost:8080, :18080, :28080.
+# Schema registry: localhost:8081, :18081, :28081.
 # Nothing is encrypted or authenticated, so the ports are published on loopback only: see docker-compose.secure.yml.
 version: "2.4"
 
@@ -35,6 +36,7 @@ x-environment: &environment
   KAFKA_HTTP_LISTENER: 0.0.0.0:8080
   # The console has no login here. Remove this before you publish its port beyond 127.0.0.1.
   KAFKA_OTTLA_CONSOLE_ANONYMOUS_FULL_ACCESS: "true"
+  KAFKA_OTTLA_SCHEMA_REGISTRY_LISTENER: 0.0.0.0:8081
   KAFKA_LOG_DIRS: /var/lib/ottla
 
 services:
@@ -46,7 +48,7 @@ services:
       KAFKA_NODE_ID: 1
       KAFKA_LISTENERS: HOST://0.0.0.0:9092,DOCKER://0.0.0.0:19091,CONTROLLER://0.0.0.0:9093
       KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9092,DOCKER://broker-1:19091
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8080:8080"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8080:8080", "127.0.0.1:8081:8081"]
     volumes: ["data-1:/var/lib/ottla"]
 
   broker-2:
@@ -57,7 +59,7 @@ services:
       KAFKA_NODE_ID: 2
       KAFKA_LISTENERS: HOST://0.0.0.0:19092,DOCKER://0.0.0.0:19091,CONTROLLER://0.0.0.0:9093
       KAFKA_ADVERTISED_LISTENERS: HOST://localhost:19092,DOCKER://broker-2:19091
-    ports: ["127.0.0.1:19092:19092", "127.0.0.1:18080:8080"]
+    ports: ["127.0.0.1:19092:19092", "127.0.0.1:18080:8080", "127.0.0.1:18081:8081"]
     volumes: ["data-2:/var/lib/ottla"]
 
   broker-3:
@@ -68,7 +70,7 @@ services:
       KAFKA_NODE_ID: 3
       KAFKA_LISTENERS: HOST://0.0.0.0:29092,DOCKER://0.0.0.0:19091,CONTROLLER://0.0.0.0:9093
       KAFKA_ADVERTISED_LISTENERS: HOST://localhost:29092,DOCKER://broker-3:19091
-    ports: ["127.0.0.1:29092:29092", "127.0.0.1:28080:8080"]
+    ports: ["127.0.0.1:29092:29092", "127.0.0.1:28080:8080", "127.0.0.1:28081:8081"]
     volumes: ["data-3:/var/lib/ottla"]
 
   # `docker compose --profile monitoring up` adds Prometheus on localhost:9090 and Grafana on localhost:3000.

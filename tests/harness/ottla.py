@@ -86,6 +86,10 @@ class OttlaProcesses(LocalCluster):
         command = [*launch.prefix, str(self._binary), "server", "--config", str(config)]
         return Process.spawn(command, log, {**os.environ, **launch.env}), log
 
+    def registry_url(self, node: int) -> str:
+        """Returns the URL of a node's schema registry, which `harness.properties.REGISTRY` turns on."""
+        return f"http://{self.nodes[node].registry}"
+
     def data_dir(self, node: int) -> Path:
         return self.nodes[node].data
 

@@ -6,7 +6,9 @@ from pathlib import Path
 
 Properties = dict[str, str]
 
-PORTS_PER_NODE = 3
+PORTS_PER_NODE = 4
+#: Server properties that turn on the schema registry, at `Node.registry`.
+REGISTRY = {"ottla.schema.registry.listener": "auto"}
 
 
 @dataclass(frozen=True)
@@ -46,6 +48,11 @@ class Node:
         return self.host, self.first_port + 2
 
     @property
+    def registry(self) -> str:
+        """The `host:port` of the schema registry."""
+        return f"{self.host}:{self.first_port + 3}"
+
+    @property
     def data(self) -> Path:
         """The node's log directory (`log.dirs`)."""
         return Path(self.extra.get("log.dirs", self.directory / f"data-{self.id}"))
@@ -77,4 +84,5 @@ def render(node: Node, voters: Iterable[Node]) -> str:
     if node.is_broker:
         values["advertised.listeners"] = ",".join(advertised)
     values |= node.extra
+    values |= {key: node.registry for key, auto in REGISTRY.items() if values.get(key) == auto}
     return "".join(f"{key}={value}\n" for key, value in values.items())

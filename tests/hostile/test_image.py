@@ -7,7 +7,7 @@ import pytest
 from harness import containers
 
 #: The ports that each node publishes, as documented in the README.
-PORTS = {1: {9092, 8080}, 2: {19092, 18080}, 3: {29092, 28080}}
+PORTS = {1: {9092, 8080, 8081}, 2: {19092, 18080, 18081}, 3: {29092, 28080, 28081}}
 
 
 @pytest.mark.full

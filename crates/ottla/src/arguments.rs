@@ -125,7 +125,7 @@ pub(crate) struct DevArguments {
     /// Kafka port of the first node; its controller port is 10 higher
     #[arg(long, default_value_t = 9092)]
     pub(crate) port: u16,
-    /// HTTP port of the first node
+    /// HTTP port of the first node; its schema registry port is 1 higher, and the next two nodes add 10000 each
     #[arg(long, default_value_t = 8080)]
     pub(crate) http_port: u16,
     /// Require TLS, SCRAM and ACLs, with generated certificates and passwords

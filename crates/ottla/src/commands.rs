@@ -120,6 +120,7 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
             println!("Kafka's tools: --command-config {path}/client.properties");
             println!("kcat: kcat -b {bootstrap} -F {path}/librdkafka.properties");
         }
+        println!("schema registry: {scheme}://127.0.0.1:{}", http_port + 1);
         println!("console: {scheme}://127.0.0.1:{http_port}/");
         println!("metrics: {scheme}://127.0.0.1:{http_port}/metrics");
         println!("data: {path} ({kept}); stop with ctrl-c");

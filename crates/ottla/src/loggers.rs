@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
-const LOGGERS: [&str; 25] = [
+const LOGGERS: [&str; 26] = [
     "audit",
     "h2",
     "hyper",
@@ -31,6 +31,7 @@ const LOGGERS: [&str; 25] = [
     "ottla_link",
     "ottla_metadata",
     "ottla_records",
+    "ottla_registry",
     "ottla_replication",
     "ottla_rpc",
     "ottla_security",

@@ -3,7 +3,7 @@
 //! They are ordinary properties files and are loaded like an operator's, so a dev cluster behaves
 //! like a real one.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use ottla_config::{ConfigFile, Sources};
 
@@ -33,12 +33,7 @@ const CONTROLLER_PORT_OFFSET: u16 = 10;
 pub fn dev_sources(options: &DevOptions) -> Result<Vec<Sources>, ExitReason> {
     check(options)?;
     let voters: Vec<String> = (1..=options.brokers)
-        .map(|node| {
-            format!(
-                "{node}@127.0.0.1:{}",
-                options.port + CONTROLLER_PORT_OFFSET + node - 1
-            )
-        })
+        .map(|node| format!("{node}@127.0.0.1:{}", ports(options, node)[1]))
         .collect();
     let voters = voters.join(",");
     Ok((1..=options.brokers)
@@ -63,34 +58,34 @@ fn check(options: &DevOptions) -> Result<(), ExitReason> {
             "--brokers {count}: must be from 1 to {CONTROLLER_PORT_OFFSET}"
         ));
     }
-    let fits = |first: u16, offset: u16| first.checked_add(offset + count - 1).is_some();
-    if options.port == 0 || !fits(options.port, CONTROLLER_PORT_OFFSET) {
-        return reject(format!(
-            "--port {}: the nodes' ports must be in the range 1 to 65535",
-            options.port
-        ));
-    }
-    if options.http_port == 0 || !fits(options.http_port, 0) {
-        return reject(format!(
-            "--http-port {}: the nodes' ports must be in the range 1 to 65535",
-            options.http_port
-        ));
-    }
-    for first in [0, CONTROLLER_PORT_OFFSET].map(|offset| options.port + offset) {
-        if first < options.http_port + count && options.http_port < first + count {
+    let mut taken = BTreeSet::new();
+    for port in (1..=count).flat_map(|node| ports(options, node)) {
+        if !(1..=65_535).contains(&port) || !taken.insert(port) {
             return reject(format!(
-                "--http-port {} overlaps the Kafka or controller ports derived from --port",
-                options.http_port
+                "--port {} and --http-port {} lead to port {port}, which is invalid or used twice",
+                options.port, options.http_port
             ));
         }
     }
     Ok(())
 }
 
+/// Returns a node's Kafka, controller, HTTP and schema registry ports. The last two are those of the
+/// compose file for three nodes; further nodes also stay below the kernel's ephemeral ports.
+fn ports(options: &DevOptions, node: u16) -> [u32; 4] {
+    let index = u32::from(node - 1);
+    let kafka = u32::from(options.port) + index;
+    let http = u32::from(options.http_port) + index % 3 * 10_000 + index / 3 * 10;
+    [
+        kafka,
+        kafka + u32::from(CONTROLLER_PORT_OFFSET),
+        http,
+        http + 1,
+    ]
+}
+
 fn node_file(options: &DevOptions, node: u16, voters: &str) -> String {
-    let kafka = options.port + node - 1;
-    let controller = kafka + CONTROLLER_PORT_OFFSET;
-    let http = options.http_port + node - 1;
+    let [kafka, controller, http, registry] = ports(options, node);
     let (listener, security) = options
         .security
         .as_deref()
@@ -106,6 +101,7 @@ listeners={listener}://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller}
 advertised.listeners={listener}://localhost:{kafka}
 controller.listener.names=CONTROLLER
 http.listener=127.0.0.1:{http}
+ottla.schema.registry.listener=127.0.0.1:{registry}
 log.dirs={data}
 group.initial.rebalance.delay.ms=0
 {security}"
@@ -145,7 +141,8 @@ mod tests {
         assert_eq!(last.clients[0].port, 9094);
         assert_eq!(last.controllers[0].port, 9104);
         assert_eq!(last.inter_broker.as_deref(), Some("PLAINTEXT"));
-        assert_eq!(last.http, Some(("127.0.0.1".to_owned(), 8082)));
+        assert_eq!(last.http, Some(("127.0.0.1".to_owned(), 28_080)));
+        assert_eq!(last.registry, Some(("127.0.0.1".to_owned(), 28_081)));
         assert_eq!(nodes[0].groups.group_initial_rebalance_delay_ms, 0);
         assert_eq!(nodes[0].quorum.voters().len(), 3);
     }

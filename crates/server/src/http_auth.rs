@@ -64,6 +64,7 @@ impl HttpAuth {
             .as_ref()
             .map(|(name, _)| security.listener(name));
         if is_secured(config)
+            && listeners.http.is_some()
             && config
                 .statics()
                 .explicit("ottla.http.metrics.public")

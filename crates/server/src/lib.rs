@@ -24,6 +24,7 @@ mod node;
 mod peers;
 mod preflight;
 mod quorum;
+mod registry;
 mod routes;
 mod run;
 mod scrub;

@@ -11,7 +11,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::exit::ExitReason;
 
-/// A node's bound sockets. All except the Kafka client sockets are already listening.
+/// A node's bound sockets. All except the Kafka and registry sockets are already listening.
 pub(crate) struct BoundListeners {
     /// Sockets for Kafka clients and replication. The gateway calls `listen` on them later.
     pub(crate) clients: Vec<Bound>,
@@ -19,6 +19,8 @@ pub(crate) struct BoundListeners {
     pub(crate) controllers: Vec<Bound>,
     /// Socket for metrics and health checks; `None` if HTTP is disabled.
     pub(crate) http: Option<TcpListener>,
+    /// Socket of the schema registry, if it is enabled.
+    pub(crate) registry: Option<TcpListener>,
 }
 
 /// A named listener and its bound socket.
@@ -48,6 +50,7 @@ impl BoundListeners {
                 .iter()
                 .map(bind)
                 .collect::<Result<_, _>>()?,
+            registry: listeners.registry.as_ref().map(bind_registry).transpose()?,
             http: bind_http(config, backlog)?,
         })
     }
@@ -74,6 +77,11 @@ fn bind_http(config: &ServerConfig, backlog: i32) -> Result<Option<TcpListener>,
         }
         Err(error) => Err(bind_error("http.listener", host, *port, &error)),
     }
+}
+
+fn bind_registry((host, port): &(String, u16)) -> Result<TcpListener, ExitReason> {
+    bind_address(host, *port, None)
+        .map_err(|error| bind_error("ottla.schema.registry.listener", host, *port, &error))
 }
 
 fn bind_listener(listener: &Listener, backlog: Option<i32>) -> Result<Bound, ExitReason> {

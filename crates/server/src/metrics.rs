@@ -16,6 +16,7 @@ mod named;
 mod pages;
 mod process;
 mod recent;
+mod registry;
 mod series;
 mod share;
 mod topics;
@@ -47,6 +48,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) groups: Option<GroupMetrics>,
     pub(crate) transactions: Option<TransactionMetrics>,
     pub(crate) shares: Option<ShareMetrics>,
+    pub(crate) registry: Option<ottla_registry::RegistryMetrics>,
     pub(crate) gateway: Option<GatewaySnapshot>,
     pub(crate) controller: Option<ControllerMetrics>,
 }
@@ -85,6 +87,9 @@ impl Collector for NodeMetrics {
         }
         if let Some(stats) = &self.gateway {
             gateway::encode(encoder, stats)?;
+        }
+        if let Some(stats) = &self.registry {
+            registry::encode(encoder, stats)?;
         }
         if let Some(stats) = &self.controller {
             controller::encode(encoder, stats)?;

@@ -1,6 +1,7 @@
 //! Starts, monitors and stops the roles of one node.
 
 mod console;
+mod registry;
 mod state;
 
 use std::{sync::Arc, time::Duration};
@@ -55,6 +56,7 @@ pub(crate) struct Node {
     groups: Option<Groups>,
     transactions: Option<Transactions>,
     gateway: Option<Gateway>,
+    stop_registry: CancellationToken,
     shutdown: CancellationToken,
     tasks: TaskTracker,
 }
@@ -82,6 +84,7 @@ impl Node {
             groups: None,
             transactions: None,
             gateway: None,
+            stop_registry: CancellationToken::new(),
             shutdown: CancellationToken::new(),
             tasks: TaskTracker::new(),
         };
@@ -117,8 +120,18 @@ impl Node {
         let (client, local_sockets) =
             wiring::client_config(&self.config, &bound, &self.state.security).unzip();
         self.client = client;
+        let access = if self.config.roles.broker {
+            &self.peers.broker
+        } else {
+            &self.peers.controller
+        };
+        let auth = Arc::new(HttpAuth::new(
+            &self.config,
+            &self.state.security,
+            Arc::clone(access),
+        ));
         if let Some(socket) = bound.http.take() {
-            self.start_http(socket, Arc::clone(&self.state), control)?;
+            self.start_http(socket, Arc::clone(&auth), control)?;
         }
         if !bound.controllers.is_empty() {
             let voters = quorum::voters(&self.config, &bound.controllers, &self.peers);
@@ -155,6 +168,9 @@ impl Node {
         }
         if let Some((gateway, sockets)) = self.gateway.as_ref().zip(local_sockets) {
             gateway.serve_local(sockets);
+        }
+        if let Some(socket) = bound.registry {
+            self.serve_registry(socket, auth)?;
         }
         if let Some(controller) = &self.controller {
             let recording = members::keep_current(config, controller.handle());
@@ -239,9 +255,10 @@ impl Node {
             gate.accept_shared(Box::pin(followers)),
             monitor.add_to(peer_routes(groups.handle(), transactions.handle())),
         );
+        self.start_registry(broker.handle());
         let gateway = start_gateway(
             &self.config,
-            &self.state.security,
+            &self.state,
             broker.handle(),
             (groups.handle(), transactions.handle()),
             clients,
@@ -266,7 +283,7 @@ impl Node {
     fn start_http(
         &self,
         socket: std::net::TcpListener,
-        state: Arc<NodeState>,
+        auth: Arc<HttpAuth>,
         control: &Handle,
     ) -> Result<(), ExitReason> {
         let address = format_address(socket.local_addr());
@@ -275,18 +292,8 @@ impl Node {
             .map_err(|error| ExitReason::Start(format!("http.listener: {error}")))?;
         info!(%address, "listening for http");
         let tasks = self.tasks.clone();
-        let access = if self.config.roles.broker {
-            &self.peers.broker
-        } else {
-            &self.peers.controller
-        };
-        let auth = Arc::new(HttpAuth::new(
-            &self.config,
-            &state.security,
-            Arc::clone(access),
-        ));
         let check = axum::middleware::from_fn_with_state(Arc::clone(&auth), http_auth::check);
-        let mut router = routes::router(state).layer(check);
+        let mut router = routes::router(self.state.clone()).layer(check);
         if self.config.console.enable {
             let is_loopback = listener
                 .local_addr()
@@ -342,6 +349,7 @@ impl Node {
         {
             broker.controlled_shutdown().await;
         }
+        self.stop_registry.cancel();
         if let Some(gateway) = self.gateway.take() {
             gateway.stop().await;
         }
@@ -385,7 +393,7 @@ async fn wait_for_rejection(broker: &BrokerHandle) -> String {
 
 fn start_gateway(
     config: &Arc<ServerConfig>,
-    security: &NodeSecurity,
+    state: &NodeState,
     broker: BrokerHandle,
     (groups, transactions): (GroupsHandle, TransactionsHandle),
     clients: Vec<Bound>,
@@ -401,7 +409,7 @@ fn start_gateway(
         info!(listener = bound.name, %address, %advertised, "bound kafka listener, which opens once the broker is live");
         let is_inter_broker = config.listeners.inter_broker.as_ref() == Some(&bound.name);
         listeners.push(GatewayListener {
-            security: security.listener(&bound.name),
+            security: state.security.listener(&bound.name),
             name: bound.name,
             socket: bound.socket,
             replication: is_inter_broker.then(|| replication.clone()),
@@ -409,7 +417,12 @@ fn start_gateway(
     }
     let mut config = GatewayConfig::new(Arc::clone(config));
     config.loggers = loggers;
-    config.initial_users.clone_from(&security.initial_users);
+    config
+        .initial_users
+        .clone_from(&state.security.initial_users);
+    if let Some(registry) = state.registry.lock().clone() {
+        config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
+    }
     Gateway::start(
         broker,
         groups,

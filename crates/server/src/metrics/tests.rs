@@ -57,6 +57,7 @@ fn page(api: &'static str) -> String {
         transactions: Some(Default::default()),
         shares: Some(Default::default()),
         gateway: Some(gateway),
+        registry: Some(Default::default()),
         controller: Some(Default::default()),
     };
     pages::render(metrics).unwrap()

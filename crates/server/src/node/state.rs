@@ -14,6 +14,7 @@ use ottla_coordinator_runtime::{
 };
 use ottla_gateway::GatewayMetrics;
 use ottla_monitor::Monitor;
+use ottla_registry::Registry;
 use parking_lot::Mutex;
 
 use crate::{
@@ -36,6 +37,7 @@ pub(super) struct NodeState {
     pub(super) groups: Mutex<Option<GroupsHandle>>,
     pub(super) transactions: Mutex<Option<TransactionsHandle>>,
     pub(super) shares: Mutex<Option<ShareHandle>>,
+    pub(super) registry: Mutex<Option<Registry>>,
     pub(super) gateway: Mutex<Option<Arc<GatewayMetrics>>>,
 }
 
@@ -61,6 +63,7 @@ impl NodeState {
             groups: Mutex::new(None),
             transactions: Mutex::new(None),
             shares: Mutex::new(None),
+            registry: Mutex::new(None),
             gateway: Mutex::new(None),
         }
     }
@@ -122,6 +125,7 @@ impl NodeStatus for NodeState {
                 .map(|broker| (broker.state(), broker.log_dir_info())),
             started_at_seconds: self.started_at_seconds,
             certificate_expiries: self.security.certificate_expiries(),
+            registry: self.registry.lock().as_ref().map(Registry::metrics),
             broker: broker.as_ref().map(BrokerHandle::metrics_snapshot),
             groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
             shares: self.shares.lock().as_ref().map(ShareHandle::metrics),

@@ -153,6 +153,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "monitor",
             "controller",
             "gateway",
+            "registry",
             "access",
             "rpc",
             "client",

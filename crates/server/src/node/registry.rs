@@ -1,0 +1,65 @@
+//! Starts the schema registry and its listener.
+
+use std::sync::Arc;
+
+use ottla_broker::BrokerHandle;
+use ottla_registry::Registry;
+use socket2::SockRef;
+use tokio::{net::TcpListener, time::Instant};
+
+use super::{Node, format_address};
+use crate::{
+    exit::ExitReason,
+    http,
+    http_auth::HttpAuth,
+    registry::{self, BrokerHost},
+};
+
+const CONNECTIONS_MAX: usize = 1024;
+
+impl Node {
+    /// Starts the registry's store. Every broker has one, because any topic may validate schemas.
+    pub(super) fn start_registry(&self, broker: BrokerHandle) {
+        let topic = self.config.statics().value("ottla.schema.registry.topic");
+        let Some((topic, client)) = topic.zip(self.client.clone()) else {
+            return;
+        };
+        let host = BrokerHost {
+            broker,
+            config: Arc::clone(&self.config),
+            started: Instant::now(),
+        };
+        let (registry, task) = Registry::new(topic, client, Arc::new(host));
+        self.tasks
+            .spawn(self.stop_registry.clone().run_until_cancelled_owned(task));
+        self.state.registry.lock().replace(registry);
+    }
+
+    /// Opens the bound socket. Until now it refused connections, so clients tried another node.
+    pub(super) fn serve_registry(
+        &self,
+        socket: std::net::TcpListener,
+        auth: Arc<HttpAuth>,
+    ) -> Result<(), ExitReason> {
+        let Some(registry) = self.state.registry.lock().clone() else {
+            return Ok(());
+        };
+        let listening =
+            SockRef::from(&socket).listen(self.config.network.socket_listen_backlog_size);
+        let listener = listening
+            .and_then(|()| TcpListener::from_std(socket))
+            .map_err(|error| {
+                ExitReason::Start(format!("ottla.schema.registry.listener: {error}"))
+            })?;
+        tracing::info!(address = %format_address(listener.local_addr()), "serving the schema registry");
+        self.tasks.spawn(http::serve(
+            listener,
+            Arc::clone(&auth.listener),
+            registry::router(registry, auth),
+            CONNECTIONS_MAX,
+            self.tasks.clone(),
+            self.stop_registry.clone(),
+        ));
+        Ok(())
+    }
+}

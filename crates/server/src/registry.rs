@@ -1,0 +1,70 @@
+//! Connects the schema registry to the node's metadata, HTTP logins and gateway.
+
+mod auth;
+mod validation;
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use ottla_broker::BrokerHandle;
+use ottla_config::{ServerConfig, TopicConfig};
+use ottla_metadata::ConfigResource;
+use ottla_registry::Host;
+use ottla_types::TopicId;
+use tokio::time::Instant;
+
+use crate::wiring;
+pub(crate) use auth::router;
+pub(crate) use validation::Validation;
+
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after the start for which a new topic waits for the rest of a new cluster.
+const BROKERS_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) struct BrokerHost {
+    pub(crate) broker: BrokerHandle,
+    pub(crate) config: Arc<ServerConfig>,
+    pub(crate) started: Instant,
+}
+
+impl Host for BrokerHost {
+    fn topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<TopicId>, String>> {
+        Box::pin(async move {
+            let find = || self.broker.image().topic(name).map(|topic| topic.topic_id);
+            if find().is_none() {
+                let caught_up = self.broker.barrier(Instant::now() + BARRIER_TIMEOUT).await;
+                caught_up.map_err(|error| error.to_string())?;
+            }
+            Ok(find())
+        })
+    }
+
+    fn is_suitable(&self, name: &str) -> bool {
+        let image = self.broker.image();
+        let config = TopicConfig::resolve(
+            image.configs_of(&ConfigResource::Topic(name.to_owned())),
+            image.configs_of(&ConfigResource::Broker(self.config.node_id)),
+            image.configs_of(&ConfigResource::ClusterDefault),
+            &self.config,
+        );
+        !config.cleanup_policy.delete
+            && image
+                .topic(name)
+                .is_some_and(|topic| topic.partitions.len() == 1)
+    }
+
+    fn replication_factor(&self) -> Option<i16> {
+        let (groups, brokers) = (
+            wiring::groups_config(&self.config),
+            self.broker.image().brokers.len(),
+        );
+        let is_complete =
+            brokers >= groups.brokers_expected || self.started.elapsed() > BROKERS_TIMEOUT;
+        let automatic = i16::try_from(brokers.min(3)).ok().filter(|_| is_complete);
+        groups.offsets_topic_replication_factor.or(automatic)
+    }
+
+    fn cluster_id(&self) -> Option<String> {
+        self.broker.image().cluster_id.clone()
+    }
+}

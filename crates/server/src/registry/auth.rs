@@ -1,0 +1,92 @@
+//! Authenticates registry requests like those of the HTTP port, and checks them against the ACLs.
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::{
+    Extension, Router,
+    extract::{Request, State},
+    http::{StatusCode, header::WWW_AUTHENTICATE},
+    middleware::{Next, from_fn_with_state},
+    response::{IntoResponse as _, Response},
+};
+use ottla_access::{Operation, Resource, Subject};
+use ottla_registry::{Caller, Error, Registry};
+use ottla_security::Principal;
+
+use crate::{
+    access::Access,
+    http_auth::{HttpAuth, HttpClient},
+};
+
+pub(crate) fn router(registry: Registry, auth: Arc<HttpAuth>) -> Router {
+    ottla_registry::router(registry).layer(from_fn_with_state(auth, identify))
+}
+
+async fn identify(
+    State(auth): State<Arc<HttpAuth>>,
+    Extension(client): Extension<HttpClient>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    // The API accepts any content type, so any web page could make a browser post to it.
+    let site = request.headers().get("sec-fetch-site");
+    let is_cross_site = site.map_or(request.headers().contains_key("origin"), |site| {
+        site != "same-origin"
+    });
+    let principal = if !auth.access.is_loaded() {
+        Err((StatusCode::SERVICE_UNAVAILABLE, "the broker is starting"))
+    } else if is_cross_site && !request.method().is_safe() {
+        Err((StatusCode::FORBIDDEN, "cross-site requests are not allowed"))
+    } else {
+        auth.authenticate(&client, request.headers()).await
+    };
+    match principal {
+        Ok(principal) => {
+            let user = User {
+                access: Arc::clone(&auth.access),
+                principal,
+                address: client.address,
+            };
+            request
+                .extensions_mut()
+                .insert::<Arc<dyn Caller>>(Arc::new(user));
+            next.run(request).await
+        }
+        Err((status, reason)) => {
+            let challenge = (status == StatusCode::UNAUTHORIZED)
+                .then_some([(WWW_AUTHENTICATE, "Basic realm=\"ottla\"")]);
+            (challenge, Error::http(status, reason)).into_response()
+        }
+    }
+}
+
+struct User {
+    access: Arc<Access>,
+    principal: Principal,
+    address: IpAddr,
+}
+
+impl User {
+    fn subject(&self) -> Subject<'_> {
+        Subject {
+            principal: self.principal.as_str(),
+            address: self.address,
+        }
+    }
+}
+
+impl Caller for User {
+    fn permits(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.access.permits(self.subject(), operation, resource)
+    }
+
+    fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.access
+            .authorize_resource(self.subject(), operation, resource)
+    }
+
+    fn audit(&self, change: &str) {
+        let (Subject { principal, address }, change) = (self.subject(), format!("{change:.512}"));
+        tracing::info!(target: "audit", principal, %address, change, "schema registry change");
+    }
+}
