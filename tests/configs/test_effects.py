@@ -9,6 +9,7 @@ import pytest
 from configs.bench import Bench, Record, check, now_ms, rows
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
+from registry import test_validation as validation
 from security.access import test_replication_throttle as throttling
 
 pytestmark = pytest.mark.full
@@ -37,7 +38,7 @@ def test_every_config_with_an_effect_is_tested_and_listed() -> None:
     used = {row[0] for row in rows("topic") if row[7] == "used"}
     marks = [mark for name, test in globals().items() if name.startswith("test_") for mark in test.pytestmark]
     marks += throttling.test_a_reassignment_copies_at_the_throttled_rate.pytestmark
-    assert used <= {mark.args[0] for mark in marks if mark.name == "config"}
+    assert used - validation.KEYS <= {mark.args[0] for mark in marks if mark.name == "config"}
     readme = Path(__file__).with_name("README.md").read_text()
     assert [key for key in used if f"| `{key}` |" not in readme] == []
 

@@ -1,0 +1,1 @@
+"""The flights through the Avro, Protobuf and JSON Schema serializers of confluent-kafka."""
