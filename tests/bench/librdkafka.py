@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import struct
 import subprocess
 from pathlib import Path
 
@@ -29,7 +30,17 @@ def run(
     """Runs the "produce" or "consume" `action`. `config` holds librdkafka settings, with underscores for dots."""
     settings = [f"{key.replace('_', '.')}={value}" for key, value in config.items()]
     command = [str(program), action, bootstrap, topic, str(records), str(size), *settings]
-    report = json.loads(subprocess.run(command, check=True, capture_output=True, text=True, timeout=_LIMIT_S).stdout)
+    return _measure(command, b"")
+
+
+def replay(program: Path, bootstrap: str, topic: str, records: int, values: list[bytes]) -> ClientResult:
+    """Produces `records` records, cycling through `values`."""
+    data = b"".join(struct.pack("I", len(value)) + value for value in values)
+    return _measure([str(program), "replay", bootstrap, topic, str(records), str(len(data))], data)
+
+
+def _measure(command: list[str], stdin: bytes) -> ClientResult:
+    report = json.loads(subprocess.run(command, check=True, capture_output=True, input=stdin, timeout=_LIMIT_S).stdout)
     return ClientResult(
         report["records"], report["records"] / report["seconds"], report["p50_ms"], report["p99_ms"],
         report["client_cpu_s"],

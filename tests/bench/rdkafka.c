@@ -1,8 +1,9 @@
 /* A load generator on librdkafka, the client that most language bindings wrap:
  *
- *   rdkafka produce|consume BOOTSTRAP TOPIC RECORDS RECORD_BYTES [KEY=VALUE...]
+ *   rdkafka produce|replay|consume BOOTSTRAP TOPIC RECORDS RECORD_BYTES [KEY=VALUE...]
  *
  * Produces RECORDS records unthrottled (acks=all, idempotent), or consumes that many from the start of the topic.
+ * `replay` produces in a cycle the values in RECORD_BYTES bytes of standard input, each after its native 32-bit length.
  * Prints the results as JSON, and exits with code 1 if a record fails. */
 
 #include <librdkafka/rdkafka.h>
@@ -88,7 +89,7 @@ static void report(uint64_t records, double seconds, double cpu) {
            (unsigned long long)records, seconds, cpu, percentile_ms(0.5), percentile_ms(0.99), max_us / 1000.0);
 }
 
-static void produce(rd_kafka_conf_t *conf, const char *name, uint64_t records, size_t bytes) {
+static void produce(rd_kafka_conf_t *conf, const char *name, uint64_t records, size_t bytes, int replay) {
     set(conf, "acks", "all");
     set(conf, "enable.idempotence", "true");
     rd_kafka_conf_set_dr_msg_cb(conf, on_delivery);
@@ -99,10 +100,17 @@ static void produce(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
         stop(name, "cannot begin");
     for (size_t at = 0; at < bytes; at++)
         value[at] = (char)('a' + rand() % 26);
+    if (replay && fread(value, 1, bytes, stdin) != bytes)
+        stop("replay", "too little input");
+    size_t next = 0, prefix = replay ? sizeof(uint32_t) : 0;
     double began = seconds_now(), cpu = cpu_seconds();
     for (uint64_t sent = 0; sent < records;) {
+        uint32_t size = (uint32_t)bytes;
+        memcpy(&size, value + next, prefix);
         /* The value outlives the producer, so librdkafka need not copy it. */
-        if (!rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, 0, value, bytes, NULL, 0, NULL)) {
+        if (!rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, 0, value + next + prefix, size, NULL, 0, NULL)) {
+            if ((next += prefix + size) >= bytes)
+                next = 0;
             if (++sent % 1024 == 0)
                 rd_kafka_poll(client, 0);
         } else if (rd_kafka_last_error() == RD_KAFKA_RESP_ERR__QUEUE_FULL) {
@@ -173,7 +181,7 @@ static void consume(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
 
 int main(int argc, char **argv) {
     if (argc < 6)
-        stop("usage", "rdkafka produce|consume BOOTSTRAP TOPIC RECORDS RECORD_BYTES [KEY=VALUE...]");
+        stop("usage", "rdkafka produce|replay|consume BOOTSTRAP TOPIC RECORDS RECORD_BYTES [KEY=VALUE...]");
     rd_kafka_conf_t *conf = rd_kafka_conf_new();
     set(conf, "bootstrap.servers", argv[2]);
     for (int at = 6; at < argc; at++) {
@@ -185,11 +193,12 @@ int main(int argc, char **argv) {
     }
     uint64_t records = strtoull(argv[4], NULL, 10);
     size_t bytes = strtoul(argv[5], NULL, 10);
-    if (!strcmp(argv[1], "produce"))
-        produce(conf, argv[3], records, bytes);
+    int replay = !strcmp(argv[1], "replay");
+    if (replay || !strcmp(argv[1], "produce"))
+        produce(conf, argv[3], records, bytes, replay);
     else if (!strcmp(argv[1], "consume"))
         consume(conf, argv[3], records, bytes);
     else
-        stop(argv[1], "is neither produce nor consume");
+        stop(argv[1], "is not an action");
     return failed > 0;
 }
