@@ -4,16 +4,18 @@ Each received record is appended to a file as a fixed-size entry, and to the ver
 """
 
 import argparse
+import faulthandler
 import json
 import logging
 import os
 import struct
 import sys
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
 from pathlib import Path
 
-from kafka import ConsumerRebalanceListener, KafkaConsumer, TopicPartition
+from kafka import BrokerConnection, ConsumerRebalanceListener, KafkaConsumer, TopicPartition
 
 from flights.data import row_of
 from harness.history import Fields, History, place, polled
@@ -23,6 +25,8 @@ ENTRY = struct.Struct("<iqq")
 ASSIGNED = -1
 #: The environment variable with the TLS and SASL settings of the consumer, as JSON.
 SECURITY_VARIABLE = "FLIGHTS_SECURITY"
+#: A poll that takes this long prints the stacks of all threads.
+_STUCK_S = 25
 
 
 class _Marker(ConsumerRebalanceListener):  # type: ignore[misc]
@@ -60,12 +64,14 @@ def main() -> None:
         reconnect_backoff_ms=50, reconnect_backoff_max_ms=500, retry_backoff_ms=50, metadata_max_age_ms=10_000,
         max_poll_records=2_000, **json.loads(os.environ.get(SECURITY_VARIABLE, "{}")),
     )
+    _lock_logins(consumer._client._lock)
     process = Path(arguments.file).stem
     with open(arguments.file, "ab") as file, History(Path(arguments.history)) as history:
         marker = _Marker(assigned, history, process, arguments.group)
         history.note(process, "subscribe", topics=[arguments.topic], group=arguments.group)
         consumer.subscribe([arguments.topic], listener=marker)
         while not stop.is_set():
+            faulthandler.dump_traceback_later(_STUCK_S)
             number = history.invoke(process, "poll")
             received = consumer.poll(timeout_ms=200)
             polls = [
@@ -83,6 +89,20 @@ def main() -> None:
             file.flush()
         consumer.close()
         history.note(process, "crash-client")
+
+
+def _lock_logins(lock: AbstractContextManager[object]) -> None:
+    """Runs SASL logins under the client's lock. kafka-python 2.3 omits it and can freeze, also against Apache Kafka."""
+
+    def locked(method: Callable[..., object]) -> Callable[..., object]:
+        def call(*arguments: object) -> object:
+            with lock:
+                return method(*arguments)
+
+        return call
+
+    for name in ("connect", "_handle_sasl_handshake_response"):
+        setattr(BrokerConnection, name, locked(getattr(BrokerConnection, name)))
 
 
 def _await_end_of_input(stop: threading.Event) -> None:
