@@ -37,6 +37,7 @@ pub use features::{
     ApiRange, BrokerVersions, FeatureRange, FeatureUpdate, FinalizedFeature, UpgradeType,
 };
 pub use groups::{GroupDescription, GroupListing, GroupMember, MemberToRemove};
+pub use log::FetchedBatches;
 pub use partitions::{ElectionType, ProducerState, Reassignment};
 pub use quotas::QuotaEntity;
 pub use replica_log::ReplicaLog;

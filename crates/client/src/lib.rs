@@ -40,10 +40,10 @@ mod producer;
 pub use admin::{
     Admin, AdminError, AlterConfig, ApiRange, BrokerError, BrokerVersions, ClusterDescription,
     ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, ElectionType, FeatureRange,
-    FeatureUpdate, FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir,
-    LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset, ProducerState,
-    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog, ResetTarget,
-    ShareOffset, TransactionDescription, TransactionListing, UpgradeType,
+    FeatureUpdate, FetchedBatches, FinalizedFeature, GroupDescription, GroupListing, GroupMember,
+    LogDir, LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset,
+    ProducerState, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog,
+    ResetTarget, ShareOffset, TransactionDescription, TransactionListing, UpgradeType,
 };
 pub use cluster::TopicError;
 pub use config::{ClientConfig, LocalBroker};

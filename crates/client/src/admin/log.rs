@@ -1,15 +1,16 @@
-//! Reads and conditional appends, for programs that keep a state machine in one partition.
+//! Single reads and conditional appends, for programs that manage their own offsets.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use ottla_records::BatchBuilder;
+use ottla_records::{BatchBuilder, Record, batches};
 use ottla_wire::{
     EXPECTED_OFFSET_TAG, ErrorCode, Request,
     messages::{
         ProduceRequest,
+        fetch_response::PartitionData,
         produce_request::{PartitionProduceData, TopicProduceData},
     },
 };
@@ -19,7 +20,10 @@ use super::{
     replica_log::{LAST_BY_NAME, fetch_request},
 };
 use crate::{
-    consumer::{ConsumerRecord, decode::decode},
+    consumer::{
+        ConsumerRecord,
+        decode::{decode, visit_records},
+    },
     error::check,
     leaders::{PartitionError, query_leaders_capped, wire_name},
     metadata::TopicPartition,
@@ -28,8 +32,86 @@ use crate::{
 
 const READ_BYTES: i32 = 1 << 20;
 const READ_WAIT_MS: i32 = 100;
+/// Maximum size of a decompressed batch.
+const BATCH_BYTES_MAX: usize = 128 << 20;
+
+/// The undecoded result of one fetch.
+#[derive(Clone, Debug)]
+pub struct FetchedBatches {
+    /// Consecutive record batches. The last one may be incomplete.
+    pub bytes: Bytes,
+    /// The transactions to hide, as `(producer id, first offset)`.
+    pub aborted: Vec<(i64, i64)>,
+}
+
+impl FetchedBatches {
+    fn new(row: PartitionData) -> FetchedBatches {
+        let aborted = row.aborted_transactions.iter().flatten();
+        FetchedBatches {
+            aborted: aborted
+                .map(|txn| (txn.producer_id.0, txn.first_offset))
+                .collect(),
+            bytes: row.records.unwrap_or_default(),
+        }
+    }
+
+    /// Returns the offset after the last complete batch, or CORRUPT_MESSAGE if there is none.
+    pub fn end_offset(&self) -> Result<i64, BrokerError> {
+        let last = batches(&self.bytes).map_while(Result::ok).last();
+        let (header, _) = last.ok_or_else(|| corrupt("the response has no complete batch"))?;
+        Ok(header.last_offset().get() + 1)
+    }
+
+    /// Visits the records in `offsets`, without control and aborted records. It decompresses one
+    /// batch at a time, and stops with CORRUPT_MESSAGE at one that is damaged or exceeds 128 MiB.
+    pub fn for_each(
+        &self,
+        offsets: Range<i64>,
+        mut visit: impl FnMut(&Record<'_>),
+    ) -> Result<(), BrokerError> {
+        visit_records(
+            &self.bytes,
+            offsets,
+            &self.aborted,
+            BATCH_BYTES_MAX,
+            &mut visit,
+        )
+        .map_err(corrupt)
+    }
+}
+
+fn corrupt(reason: impl ToString) -> BrokerError {
+    BrokerError {
+        code: ErrorCode::CorruptMessage,
+        message: Some(reason.to_string()),
+    }
+}
 
 impl Admin {
+    /// Fetches up to `bytes_max`, but at least one batch, from an offset below the end of the log.
+    ///
+    /// # Errors
+    /// The offset is out of range, or no leader returned data in time.
+    pub async fn fetch_batches(
+        &self,
+        partition: &TopicPartition,
+        offset: i64,
+        bytes_max: i32,
+        isolation: IsolationLevel,
+    ) -> Result<FetchedBatches, AdminError> {
+        let request =
+            fetch_request(partition, offset, bytes_max).with_isolation_level(isolation.to_wire());
+        let fetching = self.send_to_leader(partition, request, |mut response| {
+            let row = response.responses.pop()?.partitions.pop()?;
+            match check(row.error_code).map(|()| FetchedBatches::new(row)) {
+                // A quota, or a new leader's lower high watermark, withholds the data for now.
+                Ok(fetched) if fetched.bytes.is_empty() => None,
+                result => Some(result),
+            }
+        });
+        Ok(fetching.await?)
+    }
+
     /// Reads about 1 MiB of committed records from `offset` on, and returns them with the offset
     /// to read next. At the end of the log it waits up to 100 ms.
     ///
@@ -50,21 +132,9 @@ impl Admin {
                 Some(check(row.error_code).map(|()| row))
             })
             .await?;
-        let aborted = row.aborted_transactions.iter().flatten();
-        let aborted: Vec<_> = aborted
-            .map(|txn| (txn.producer_id.0, txn.first_offset))
-            .collect();
-        let (bytes, bytes_max) = (
-            row.records.unwrap_or_default(),
-            self.cluster.config().response_bytes_max,
-        );
+        let FetchedBatches { bytes, aborted } = FetchedBatches::new(row);
         let decoded =
-            decode(partition, &bytes, offset, Some(&aborted), bytes_max).map_err(|error| {
-                BrokerError {
-                    code: ErrorCode::CorruptMessage,
-                    message: Some(error.to_string()),
-                }
-            })?;
+            decode(partition, &bytes, offset, Some(&aborted), BATCH_BYTES_MAX).map_err(corrupt)?;
         Ok((
             decoded.records,
             decoded.next.map_or(offset, |(next, _)| next),

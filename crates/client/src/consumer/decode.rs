@@ -1,10 +1,13 @@
 //! Decodes fetched batches: checks CRCs, decompresses, and skips control and aborted records.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet, ops::Range};
 
 use bytes::Bytes;
 
-use ottla_records::{BatchError, ControlType, batches, check_crc, control_type, decode_records};
+use ottla_records::{
+    BATCH_OVERHEAD, BatchError, BatchHeader, Codec, ControlType, Record, RecordIter, batches,
+    check_crc, control_type, decode_records, decompress,
+};
 
 use super::record::ConsumerRecord;
 use crate::metadata::TopicPartition;
@@ -39,32 +42,84 @@ pub(crate) fn decode(
     aborted: Option<&[(i64, i64)]>,
     batch_bytes_max: usize,
 ) -> Result<Decoded, Corrupt> {
-    let mut decoded = Decoded::default();
-    match decode_into(
-        &mut decoded,
-        partition,
+    let (mut records, mut next) = (Vec::new(), None);
+    let result = visit_batches(
         bytes,
-        from,
+        from..i64::MAX,
         aborted,
-        batch_bytes_max,
-    ) {
-        Err(corrupt) if decoded.next.is_none() => Err(corrupt),
-        Ok(()) | Err(_) => Ok(decoded),
+        &mut next,
+        |header, batch| {
+            let all = decode_records(batch, batch_bytes_max)?;
+            let visible = all.into_iter().filter(|record| record.offset >= from);
+            records.extend(visible.map(|record| {
+                ConsumerRecord {
+                    partition: partition.clone(),
+                    offset: record.offset,
+                    timestamp: record.timestamp,
+                    leader_epoch: (header.partition_leader_epoch >= 0)
+                        .then_some(header.partition_leader_epoch),
+                    key: record.key,
+                    value: record.value,
+                    headers: record
+                        .headers
+                        .into_iter()
+                        .map(|h| (h.key, h.value))
+                        .collect(),
+                }
+            }));
+            Ok(())
+        },
+    );
+    match result {
+        Err(corrupt) if next.is_none() => Err(corrupt),
+        Ok(()) | Err(_) => Ok(Decoded { records, next }),
     }
 }
 
-/// Decodes batches until the input ends or a batch is corrupt.
-fn decode_into(
-    decoded: &mut Decoded,
-    partition: &TopicPartition,
-    bytes: &Bytes,
-    from: i64,
-    aborted: Option<&[(i64, i64)]>,
+/// Like [`decode`], but lends each record in `offsets` to `visit`, and fails on any corrupt batch.
+pub(crate) fn visit_records(
+    bytes: &[u8],
+    offsets: Range<i64>,
+    aborted: &[(i64, i64)],
     batch_bytes_max: usize,
+    visit: &mut dyn FnMut(&Record<'_>),
+) -> Result<(), Corrupt> {
+    visit_batches(
+        bytes,
+        offsets.clone(),
+        Some(aborted),
+        &mut None,
+        |header, batch| {
+            let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
+            let body = match header.attributes.codec()? {
+                Codec::None => Cow::Borrowed(body),
+                codec => Cow::Owned(decompress(codec, body, batch_bytes_max)?),
+            };
+            for record in RecordIter::new(header, &body) {
+                let record = record?;
+                if offsets.contains(&record.offset) {
+                    visit(&record);
+                }
+            }
+            Ok(())
+        },
+    )
+}
+
+/// Visits the visible batches that overlap `offsets`, and keeps `position` as in [`Decoded::next`].
+fn visit_batches(
+    bytes: &[u8],
+    offsets: Range<i64>,
+    aborted: Option<&[(i64, i64)]>,
+    position: &mut Option<(i64, i32)>,
+    mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<(), BatchError>,
 ) -> Result<(), Corrupt> {
     let mut open_aborted = Aborted::new(aborted);
     for batch in batches(bytes) {
-        let at = decoded.next.map_or(from, |(next, _)| next);
+        let at = position.map_or(offsets.start, |(next, _)| next);
+        if at >= offsets.end {
+            break;
+        }
         let corrupt = |error: BatchError| Corrupt { offset: at, error };
         let (header, batch) = match batch {
             Ok(found) => found,
@@ -86,28 +141,11 @@ fn decode_into(
         {
             open_aborted.end(header.producer_id);
         }
-        if next > from {
+        if next > offsets.start {
             if !is_control && !is_hidden {
-                let records = decode_records(batch, batch_bytes_max).map_err(corrupt)?;
-                let visible = records.into_iter().filter(|record| record.offset >= from);
-                decoded.records.extend(visible.map(|record| {
-                    ConsumerRecord {
-                        partition: partition.clone(),
-                        offset: record.offset,
-                        timestamp: record.timestamp,
-                        leader_epoch: (header.partition_leader_epoch >= 0)
-                            .then_some(header.partition_leader_epoch),
-                        key: record.key,
-                        value: record.value,
-                        headers: record
-                            .headers
-                            .into_iter()
-                            .map(|h| (h.key, h.value))
-                            .collect(),
-                    }
-                }));
+                visit(&header, batch).map_err(corrupt)?;
             }
-            decoded.next = Some((next, header.partition_leader_epoch));
+            *position = Some((next, header.partition_leader_epoch));
         }
     }
     Ok(())
