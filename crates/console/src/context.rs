@@ -10,6 +10,7 @@ use axum::{
 use ottla_access::{Operation, Resource, Subject};
 use ottla_client::{Admin, Identity};
 use ottla_metadata::Image;
+use ottla_registry::Snapshot;
 use ottla_security::Principal;
 use ottla_stats::ClusterStats;
 
@@ -73,6 +74,14 @@ impl Context {
     pub(crate) fn stats(&self) -> Result<Box<dyn ClusterStats>, PageError> {
         let stats = self.console.node.stats();
         stats.ok_or_else(|| PageError::unavailable("This broker is still starting."))
+    }
+
+    /// Returns the current state of the schema registry. Filter it with [`Context::allows`].
+    pub(crate) async fn schemas(&self) -> Result<Snapshot, PageError> {
+        let registry = self.console.node.registry();
+        let registry =
+            registry.ok_or_else(|| PageError::unavailable("The schema registry is starting."))?;
+        registry.snapshot().await.map_err(PageError::unavailable)
     }
 
     pub(crate) fn identity(&self) -> Identity {

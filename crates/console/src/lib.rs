@@ -14,6 +14,7 @@ mod error;
 mod format;
 mod guard;
 mod login;
+mod messages;
 mod node;
 mod pages;
 mod router;

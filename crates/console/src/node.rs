@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use futures::future::BoxFuture;
 use ottla_access::{Operation, Resource, Subject};
 use ottla_metadata::Image;
+use ottla_registry::Registry;
 use ottla_security::Principal;
 use ottla_stats::ClusterStats;
 
@@ -41,6 +42,9 @@ pub trait Node: Send + Sync + 'static {
 
     /// Returns the cluster's statistics, or `None` until the broker has started.
     fn stats(&self) -> Option<Box<dyn ClusterStats>>;
+
+    /// Returns the schema registry, once the broker has started.
+    fn registry(&self) -> Option<Registry>;
 
     /// Identifies a request by its client certificate or `Authorization` header.
     fn authenticate<'a>(

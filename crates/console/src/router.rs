@@ -5,7 +5,7 @@ use axum::{Router, middleware};
 use crate::{
     assets,
     error::PageError,
-    guard, login, pages,
+    guard, login, messages, pages,
     state::{Console, ConsoleConfig},
 };
 
@@ -14,6 +14,7 @@ use crate::{
 pub fn router(config: ConsoleConfig) -> Router {
     let console = Console::new(config);
     pages::routes()
+        .merge(messages::routes())
         .merge(login::routes())
         .fallback(async || PageError::not_found("There is no page at this address."))
         .layer(middleware::from_fn_with_state(

@@ -5,9 +5,13 @@ use std::{collections::HashMap, ops::Deref, sync::Arc, time::Duration};
 use ottla_client::{Admin, ClientConfig, Identity};
 use ottla_security::ListenerSecurity;
 use parking_lot::Mutex;
+use tokio::{
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::node::Node;
+use crate::{error::PageError, node::Node};
 
 /// The time limit of a call to the cluster, including retries.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -15,6 +19,9 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const CLIENTS_MAX: usize = 32;
 /// The interval at which cached clients are dropped, so that an unused console has no connections.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(300);
+/// Maximum number of blocking requests, and separately of downloads. This bounds their memory, and
+/// leaves threads for logins and metrics.
+const WORKERS_MAX: usize = 4;
 
 /// The settings and dependencies of a console.
 pub struct ConsoleConfig {
@@ -43,6 +50,8 @@ pub struct ConsoleConfig {
 pub(crate) struct Console {
     config: Arc<ConsoleConfig>,
     admins: Arc<Mutex<HashMap<Identity, Admin>>>,
+    workers: Arc<Semaphore>,
+    downloads: Arc<Semaphore>,
 }
 
 impl Console {
@@ -50,6 +59,8 @@ impl Console {
         let console = Console {
             config: Arc::new(config),
             admins: Arc::default(),
+            workers: Arc::new(Semaphore::new(WORKERS_MAX)),
+            downloads: Arc::new(Semaphore::new(WORKERS_MAX)),
         };
         let admins = Arc::clone(&console.admins);
         console.tasks.spawn(
@@ -90,6 +101,30 @@ impl Console {
                 .timeout(CALL_TIMEOUT)
         });
         admin.clone()
+    }
+
+    /// Runs CPU-bound work on a blocking thread. Once started, it outlives a closed connection.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, PageError> + Send + 'static,
+    ) -> Result<T, PageError> {
+        let permit = Arc::clone(&self.workers).acquire_owned().await;
+        let working = self.tasks.spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        });
+        working.await.map_err(PageError::unavailable)?
+    }
+
+    /// Waits for a future on a blocking thread. Fails when the node stops.
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> Result<T, PageError> {
+        let output = Handle::current().block_on(self.shutdown.run_until_cancelled(future));
+        output.ok_or_else(|| PageError::unavailable("This node is shutting down."))
+    }
+
+    pub(crate) fn admit_download(&self) -> Result<OwnedSemaphorePermit, PageError> {
+        let permit = Arc::clone(&self.downloads).try_acquire_owned();
+        permit.map_err(|_| PageError::unavailable("Too many downloads are running on this node."))
     }
 
     /// Returns the name of the session cookie. Browsers share cookies between the ports of a host.

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use ottla_access::{Operation, Resource, Subject};
 use ottla_console::{ConsoleConfig, Credentials, HttpClient, Refusal};
 use ottla_metadata::Image;
+use ottla_registry::Registry;
 use ottla_security::Principal;
 
 use super::{Node, state::NodeState};
@@ -65,6 +66,10 @@ impl ottla_console::Node for ConsoleNode {
 
     fn stats(&self) -> Option<Box<dyn ottla_stats::ClusterStats>> {
         Some(Box::new(self.state.monitor.lock().clone()?))
+    }
+
+    fn registry(&self) -> Option<Registry> {
+        self.state.registry.lock().clone()
     }
 
     fn authenticate<'a>(

@@ -1,0 +1,77 @@
+//! The message list: one step of a search or of a live tail.
+
+use std::time::Duration;
+
+use askama::Template;
+use axum::{Form, response::Response};
+use tokio::time::Instant;
+
+use super::{
+    cursor::{Cursor, Position},
+    decode::Encoding,
+    row::Row,
+    scan::Scan,
+    search::{Order, Search, TopicRequest, View},
+};
+use crate::{
+    context::Context,
+    error::{PageError, render},
+    format::Figure as _,
+};
+
+const PAGE_ROWS: usize = 50;
+/// The time after which a search returns what it has found so far.
+const STEP_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Template)]
+#[template(path = "messages.html")]
+struct MessagesPage<'a> {
+    cx: &'a Context,
+    topic: &'a str,
+    search: &'a Search,
+    rows: Vec<Row>,
+    /// Whether the request is a link to one message.
+    is_single: bool,
+    /// The offsets of the whole search, and those that are left.
+    total: u64,
+    unread: u64,
+    /// The cursor of the next request; empty at the end.
+    next: String,
+    problem: Option<PageError>,
+}
+
+pub(super) async fn page(
+    request: TopicRequest,
+    Form(position): Form<Position>,
+) -> Result<Response, PageError> {
+    let console = request.cx.console.clone();
+    console
+        .run_blocking(move || step(&request, position.cursor.as_ref()))
+        .await
+}
+
+fn step(request: &TopicRequest, cursor: Option<&Cursor>) -> Result<Response, PageError> {
+    let TopicRequest { cx, topic, search } = request;
+    let mut scan = Scan::open(request, cursor, search.order)?;
+    let (mut rows, deadline) = (Vec::new(), Instant::now() + STEP_TIME);
+    while rows.len() < PAGE_ROWS
+        && let Some(message) = scan.next(deadline)?
+    {
+        rows.push(Row::new(&message, &mut scan.decoder));
+    }
+    let next = match search.order {
+        Order::Live => scan.following(),
+        Order::Newest | Order::Oldest => scan.remaining(),
+    };
+    render(&MessagesPage {
+        cx,
+        topic,
+        search,
+        rows,
+        is_single: cursor.is_some_and(|cursor| cursor.offsets() == 1),
+        total: scan.total,
+        unread: scan.unread(),
+        next: next.to_string(),
+        problem: scan.require_complete().err(),
+    })
+}

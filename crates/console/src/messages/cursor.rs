@@ -1,0 +1,61 @@
+//! Offset ranges by partition, in the form `0:100-250,2:0-17`. Ends are exclusive.
+
+use std::{collections::BTreeMap, fmt, ops::Range};
+
+use serde::Deserialize;
+
+/// The part of a topic that a request reads. Partitions that it does not name are left out.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Cursor(pub(super) BTreeMap<i32, Range<i64>>);
+
+/// The `cursor` parameter of a query string or a form.
+#[derive(Deserialize)]
+pub(super) struct Position {
+    pub(super) cursor: Option<Cursor>,
+}
+
+impl Cursor {
+    /// Returns the cursor of a single record.
+    pub(super) fn at(partition: i32, offset: i64) -> Cursor {
+        Cursor([(partition, offset..offset.saturating_add(1))].into())
+    }
+
+    /// Returns the number of offsets. Compaction and transactions leave fewer records.
+    pub(super) fn offsets(&self) -> u64 {
+        let ranges = self.0.values().filter(|range| !range.is_empty());
+        ranges.fold(0, |sum, range| {
+            range.end.abs_diff(range.start).saturating_add(sum)
+        })
+    }
+}
+
+impl TryFrom<String> for Cursor {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Cursor, &'static str> {
+        let ranges = text.split_terminator(',').map(|entry| {
+            let (partition, range) = entry.split_once(':')?;
+            let (start, end) = range.split_once('-')?;
+            Some((
+                partition.parse().ok()?,
+                start.parse().ok()?..end.parse().ok()?,
+            ))
+        });
+        ranges
+            .collect::<Option<_>>()
+            .map(Cursor)
+            .ok_or("expected partition:start-end")
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut separator = "";
+        for (partition, range) in self.0.iter().filter(|(_, range)| !range.is_empty()) {
+            write!(f, "{separator}{partition}:{}-{}", range.start, range.end)?;
+            separator = ",";
+        }
+        Ok(())
+    }
+}

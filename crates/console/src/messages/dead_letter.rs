@@ -1,0 +1,75 @@
+//! Reads the headers that frameworks add to the records of a dead-letter topic.
+
+use bytes::Bytes;
+use ottla_client::ProducerRecord;
+use ottla_records::Record;
+
+use super::{
+    decode::{header, integer, printable},
+    merge::Message,
+};
+
+/// For Kafka Connect (KIP-298), Kafka Streams (KIP-1034), Spring and SmallRye: the prefix of all
+/// their headers, and what follows it in the headers with the original `topic` and `partition`.
+const CONVENTIONS: [(&str, &str); 4] = [
+    ("__connect.errors.", ""),
+    ("__streams.errors.", ""),
+    ("kafka_dlt-", "original-"),
+    ("dead-letter-", ""),
+];
+const TOPIC_NAME_BYTES_MAX: usize = 249;
+
+/// Returns the topic and partition that a record originally came from.
+fn origin<'a>(record: &Record<'a>) -> Option<(&'a str, Option<i32>)> {
+    CONVENTIONS.iter().find_map(|(prefix, infix)| {
+        let read = |name| header(record, &format!("{prefix}{infix}{name}"));
+        let topic =
+            printable(read("topic")?).filter(|topic| topic.len() <= TOPIC_NAME_BYTES_MAX)?;
+        // Spring writes a binary integer; the others write text.
+        let partition = read("partition").and_then(|bytes| match printable(bytes) {
+            Some(text) => text.parse().ok(),
+            None => integer(bytes)?.try_into().ok(),
+        });
+        Some((topic, partition))
+    })
+}
+
+/// Copies a message of the topic `source` for `destination`, or for its original topic if that is
+/// empty. Returns `None` if it names none.
+///
+/// A message that returns to a topic returns to its partition, because clients hash keys differently.
+pub(super) fn copy(
+    message: &Message,
+    source: &str,
+    destination: &str,
+    keep_headers: bool,
+) -> Option<ProducerRecord> {
+    let record = message.record();
+    let (topic, partition) = match origin(&record) {
+        Some(origin) if destination.is_empty() || destination == origin.0 => origin,
+        None if destination.is_empty() => return None,
+        Some(_) | None => (
+            destination,
+            (destination == source).then_some(message.partition),
+        ),
+    };
+    let headers = record.headers.iter().filter(|header| {
+        keep_headers
+            || !CONVENTIONS
+                .iter()
+                .any(|(prefix, _)| header.key.starts_with(prefix.as_bytes()))
+    });
+    let headers = headers.map(|header| {
+        (
+            String::from_utf8_lossy(header.key).into_owned(),
+            header.value.map(Bytes::copy_from_slice),
+        )
+    });
+    Some(ProducerRecord {
+        partition,
+        key: record.key.map(Bytes::copy_from_slice),
+        value: record.value.map(Bytes::copy_from_slice),
+        headers: headers.collect(),
+        ..ProducerRecord::to(topic)
+    })
+}

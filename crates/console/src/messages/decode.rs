@@ -1,0 +1,239 @@
+//! Turns keys and values into text, through the schema registry where it knows them.
+//!
+//! JSON stays text throughout, so no number is ever rounded.
+
+use std::{borrow::Cow, cell::OnceCell, collections::HashMap, sync::Arc};
+
+use ottla_access::{Operation, Resource};
+use ottla_records::Record;
+use ottla_registry::{Snapshot, topic_of};
+use ottla_schema::{Format, Frame, KEY_SCHEMA_ID_HEADER, Schema, SchemaId, VALUE_SCHEMA_ID_HEADER};
+use serde::de::IgnoredAny;
+
+use super::search::{TopicRequest, View};
+use crate::{context::Context, error::PageError};
+
+/// Maximum number of remembered lookups. Binary data can look like any schema id.
+const SCHEMAS_MAX: usize = 256;
+
+/// The key or the value of a record.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    /// Returns the subject under the TopicNameStrategy.
+    pub(super) fn subject(self, topic: &str) -> String {
+        match self {
+            Part::Key => format!("{topic}-key"),
+            Part::Value => format!("{topic}-value"),
+        }
+    }
+}
+
+/// How bytes were turned into text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Encoding {
+    Null,
+    Text,
+    Hex,
+    Integer,
+    Json,
+    Schema(Format, SchemaId),
+}
+
+impl Encoding {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Encoding::Null => "null",
+            Encoding::Text => "text",
+            Encoding::Hex => "hex",
+            Encoding::Integer => "integer",
+            Encoding::Json => "json",
+            Encoding::Schema(Format::Avro, _) => "avro",
+            Encoding::Schema(Format::Protobuf, _) => "protobuf",
+            Encoding::Schema(Format::Json, _) => "json-schema",
+        }
+    }
+
+    pub(super) fn is_json(self) -> bool {
+        !matches!(self, Encoding::Text | Encoding::Hex)
+    }
+}
+
+/// A key, value or header value as text.
+pub(super) struct Decoded<'a> {
+    pub(super) encoding: Encoding,
+    pub(super) text: Cow<'a, str>,
+    /// Why data that starts like a schema's was not decoded.
+    pub(super) problem: Option<String>,
+}
+
+impl Decoded<'_> {
+    /// Decodes without a schema. Data that does not fit `view` is shown as hex.
+    pub(super) fn plain(bytes: Option<&[u8]>, view: View) -> Decoded<'_> {
+        let (encoding, text) = bytes.map_or((Encoding::Null, "null".into()), |bytes| {
+            let decoded = match view {
+                View::Auto => printable(bytes).map(|text| {
+                    let is_json = text.trim_start().starts_with(['{', '['])
+                        && serde_json::from_str::<IgnoredAny>(text).is_ok();
+                    (
+                        if is_json {
+                            Encoding::Json
+                        } else {
+                            Encoding::Text
+                        },
+                        text.into(),
+                    )
+                }),
+                View::Text => Some((Encoding::Text, String::from_utf8_lossy(bytes))),
+                View::Integer => {
+                    integer(bytes).map(|number| (Encoding::Integer, number.to_string().into()))
+                }
+                View::Hex => None,
+            };
+            decoded.unwrap_or_else(|| (Encoding::Hex, hex::encode(bytes).into()))
+        });
+        Decoded {
+            encoding,
+            text,
+            problem: None,
+        }
+    }
+}
+
+/// Returns UTF-8 without control characters other than white space.
+pub(super) fn printable(bytes: &[u8]) -> Option<&str> {
+    let is_binary = bytes
+        .iter()
+        .any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace());
+    str::from_utf8(bytes).ok().filter(|_| !is_binary)
+}
+
+/// Reads a signed big-endian integer, as Kafka's Short, Integer and Long serializers write it.
+pub(super) fn integer(bytes: &[u8]) -> Option<i64> {
+    let (first, rest) = bytes
+        .split_first()
+        .filter(|_| matches!(bytes.len(), 2 | 4 | 8))?;
+    Some(
+        rest.iter()
+            .fold(first.cast_signed().into(), |number: i64, byte| {
+                number << 8 | i64::from(*byte)
+            }),
+    )
+}
+
+/// Returns the value of the last header with this name.
+pub(super) fn header<'a>(record: &Record<'a>, name: &str) -> Option<&'a [u8]> {
+    record
+        .headers
+        .iter()
+        .rfind(|header| header.key == name.as_bytes())?
+        .value
+}
+
+/// Returns the registry's state. Call this on a blocking thread.
+pub(super) fn registry_snapshot(cx: &Context) -> Result<Snapshot, PageError> {
+    cx.console.block_on(cx.schemas())?
+}
+
+/// Decodes the records of one request with the schemas that its user may see. It blocks.
+pub(super) struct Decoder {
+    request: TopicRequest,
+    snapshot: OnceCell<Result<Snapshot, PageError>>,
+    schemas: HashMap<SchemaId, Result<Arc<Schema>, String>>,
+}
+
+impl Decoder {
+    pub(super) fn new(request: TopicRequest) -> Decoder {
+        Decoder {
+            request,
+            snapshot: OnceCell::new(),
+            schemas: HashMap::new(),
+        }
+    }
+
+    pub(super) fn decode<'a>(&mut self, record: &Record<'a>, part: Part) -> Decoded<'a> {
+        let (bytes, view, frame) = self.select(record, part);
+        match frame
+            .map(|frame| self.decode_frame(&frame, part))
+            .transpose()
+        {
+            Ok(Some(decoded)) => decoded,
+            other => Decoded {
+                problem: other.err(),
+                ..Decoded::plain(bytes, view)
+            },
+        }
+    }
+
+    /// Returns the bytes that filters match: the decoded text, or else the data itself.
+    pub(super) fn searchable<'a>(&mut self, record: &Record<'a>, part: Part) -> Cow<'a, [u8]> {
+        let (bytes, view, frame) = self.select(record, part);
+        let decoded = match view {
+            View::Auto | View::Text => frame.and_then(|frame| self.decode_frame(&frame, part).ok()),
+            View::Hex | View::Integer => bytes.map(|bytes| Decoded::plain(Some(bytes), view)),
+        };
+        match decoded {
+            Some(decoded) => decoded.text.into_owned().into_bytes().into(),
+            None => bytes.unwrap_or_default().into(),
+        }
+    }
+
+    /// Returns the error of a registry that was needed but unavailable.
+    pub(super) fn registry_error(&self) -> Option<&PageError> {
+        self.snapshot.get()?.as_ref().err()
+    }
+
+    fn select<'a>(
+        &self,
+        record: &Record<'a>,
+        part: Part,
+    ) -> (Option<&'a [u8]>, View, Option<Frame<'a>>) {
+        let search = &self.request.search;
+        let (bytes, view, id_header) = match part {
+            Part::Key => (record.key, search.key_as, KEY_SCHEMA_ID_HEADER),
+            Part::Value => (record.value, search.value_as, VALUE_SCHEMA_ID_HEADER),
+        };
+        let id_header = header(record, id_header);
+        // Checking the magic byte here saves building an error for every unframed record.
+        let framed = bytes.filter(|bytes| {
+            view == View::Auto && (id_header.is_some() || matches!(bytes, [0 | 1, ..]))
+        });
+        let frame = framed.and_then(|bytes| Frame::parse(bytes, id_header).ok());
+        // A small 64-bit integer looks like schema id 0, which is never assigned.
+        (
+            bytes,
+            view,
+            frame.filter(|frame| frame.id != SchemaId::Id(0)),
+        )
+    }
+
+    fn decode_frame(&mut self, frame: &Frame<'_>, part: Part) -> Result<Decoded<'static>, String> {
+        let (TopicRequest { cx, topic, .. }, id) = (&self.request, frame.id);
+        if self.schemas.len() >= SCHEMAS_MAX {
+            self.schemas.clear();
+        }
+        let schema = self.schemas.entry(id).or_insert_with(|| {
+            let snapshot = self.snapshot.get_or_init(|| registry_snapshot(cx));
+            let snapshot = snapshot.as_ref().map_err(ToString::to_string)?;
+            let visible =
+                |subject: &str| cx.allows(Operation::Describe, Resource::topic(topic_of(subject)));
+            let version = snapshot.find(id, &part.subject(topic), &visible);
+            let version = version
+                .ok_or_else(|| format!("schema {id} is not registered, or you may not see it"))?;
+            snapshot.parse(version).map_err(|error| error.to_string())
+        });
+        let schema = schema.clone()?;
+        let text = schema
+            .decode(frame)
+            .map_err(|error| format!("the data does not match schema {id}: {error}"))?;
+        Ok(Decoded {
+            encoding: Encoding::Schema(schema.format(), id),
+            text: text.into(),
+            problem: None,
+        })
+    }
+}

@@ -1,0 +1,124 @@
+//! The search parameters in the URL of every message page.
+
+use std::ops::RangeInclusive;
+
+use axum::{
+    extract::{FromRequestParts, Path},
+    http::request::Parts,
+};
+use ottla_client::IsolationLevel;
+use serde::{Deserialize, Serialize};
+
+use crate::{context::Context, error::PageError, format::parse_time, state::Console};
+
+/// The order of the results.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Order {
+    #[default]
+    Newest,
+    Oldest,
+    /// Newest first, and each further request returns the records that have arrived since.
+    Live,
+}
+
+/// How a key or value is shown and searched.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum View {
+    #[default]
+    Auto,
+    Text,
+    Hex,
+    Integer,
+}
+
+/// The parameters as the form sends them. Empty ones do not restrict the search.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Search {
+    /// Text in the key, the value or a header value.
+    pub(super) q: String,
+    /// The whole key.
+    pub(super) key: String,
+    /// `name` or `name=value`.
+    pub(super) header: String,
+    /// `path.to.field` or `path.to.field=value`.
+    pub(super) field: String,
+    pub(super) order: Order,
+    pub(super) partition: Option<i32>,
+    /// The first offset in the direction of `order`.
+    pub(super) offset: Option<i64>,
+    pub(super) from: String,
+    pub(super) to: String,
+    pub(super) key_as: View,
+    pub(super) value_as: View,
+    /// Whether to include open and aborted transactions.
+    pub(super) uncommitted: bool,
+}
+
+impl Search {
+    /// Returns the range of record timestamps, in Unix milliseconds.
+    pub(super) fn times(&self) -> Result<RangeInclusive<i64>, PageError> {
+        let parse = |text: &str, unset| {
+            if text.is_empty() {
+                Ok(unset)
+            } else {
+                parse_time(text)
+            }
+        };
+        Ok(parse(&self.from, i64::MIN)?..=parse(&self.to, i64::MAX)?)
+    }
+
+    pub(super) fn isolation(&self) -> IsolationLevel {
+        if self.uncommitted {
+            IsolationLevel::ReadUncommitted
+        } else {
+            IsolationLevel::ReadCommitted
+        }
+    }
+
+    /// Returns whether a parameter under "More filters" is set.
+    pub(super) fn has_options(&self) -> bool {
+        [&self.key, &self.header, &self.field, &self.from, &self.to]
+            .iter()
+            .any(|text| !text.is_empty())
+            || self.offset.is_some()
+            || self.uncommitted
+            || (self.key_as, self.value_as) != (View::Auto, View::Auto)
+    }
+
+    pub(super) fn query_string(&self) -> String {
+        serde_urlencoded::to_string(self).unwrap_or_default()
+    }
+}
+
+/// The extractor of every message page. It rejects users who may not see records at all.
+#[derive(Clone)]
+pub(super) struct TopicRequest {
+    pub(super) cx: Context,
+    pub(super) topic: String,
+    pub(super) search: Search,
+}
+
+impl FromRequestParts<Console> for TopicRequest {
+    type Rejection = PageError;
+
+    async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, PageError> {
+        let cx = Context::from_request_parts(parts, console)
+            .await
+            .map_err(PageError::unavailable)?;
+        cx.require_full_access()?;
+        let Path(topic) = Path::from_request_parts(parts, console)
+            .await
+            .map_err(PageError::bad_request)?;
+        // Forms also send their empty fields, which are not valid numbers.
+        let pairs = parts.uri.query().unwrap_or_default().split('&');
+        let filled: Vec<_> = pairs
+            .filter(|pair| !matches!(pair.split_once('='), Some((_, ""))))
+            .collect();
+        let search = serde_urlencoded::from_str(&filled.join("&"))
+            .map_err(|error| PageError::bad_request(format!("The search is invalid: {error}.")))?;
+        Ok(TopicRequest { cx, topic, search })
+    }
+}
