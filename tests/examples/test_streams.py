@@ -11,12 +11,15 @@ from pathlib import Path
 
 import pytest
 
+from contract.streams import tasks
 from examples import clients
 from examples.applications import EXAMPLES, Applications
 from examples.exactly_once import run_with_crashes
 from flights.data import FLIGHTS, manufacturers
 from harness import topics
 from harness.cluster import Cluster
+from security.access.protocol import Client, Message, errors
+from security.access.requests import set_config
 
 pytestmark = [pytest.mark.kafka_home, pytest.mark.timeout(900)]
 
@@ -90,6 +93,45 @@ def test_exactly_once_counts_each_departure_once(
     assert clients.table(run_with_crashes(cluster, apps, launch, write, flights, OUTPUT, departures)) == expected
 
 
+@pytest.mark.full
+def test_a_standby_takes_over_without_restoring(cluster: Cluster, apps: Applications) -> None:
+    bootstrap, flights = cluster.bootstrap, clients.flights(3_000)
+    host, port = bootstrap.split(",")[0].split(":")
+    admin = Client((host, int(port)))
+
+    def coordinator() -> Message:
+        return admin.call("FindCoordinator", 1, Key=GROUP)
+
+    def stable_epoch() -> int | None:
+        """Returns the group epoch once both instances have three active and three standby tasks."""
+        if errors(found := coordinator()):
+            return None
+        (group,) = Client((found["Host"], found["Port"])).call("StreamsGroupDescribe", 0, GroupIds=[GROUP])["Groups"]
+        counts = [[len(tasks(rows)) for rows in member["Assignment"].values()] for member in group["Members"]]
+        return group["GroupEpoch"] if (group["GroupState"], counts) == ("Stable", [[3, 3, 0]] * 2) else None
+
+    def process(part: int) -> None:
+        clients.produce(bootstrap, "flights", flights[part::3])
+        apps.until("all input to be committed", lambda: clients.caught_up(bootstrap, GROUP, "flights", REPARTITION))
+
+    admin.succeed("IncrementalAlterConfigs", 1, **set_config(32, GROUP, "streams.num.standby.replicas", "1"))
+    create_topics(bootstrap)
+    for name in ("first", "second"):
+        start(apps, bootstrap, "streams", name)
+    epoch = apps.until("the standbys", stable_epoch)
+    process(0)
+    victim = coordinator()["NodeId"]
+    cluster.kill(victim)
+    process(1)
+    cluster.restart(victim)
+    admin = Client((host, int(port)))
+    assert apps.until("the new coordinator", stable_epoch) == epoch
+    apps.stop("first", signal.SIGKILL)
+    process(2)
+    assert set(re.findall(rf"restored (\d+) records from {CHANGELOG}", apps.log("second"))) == {"0"}
+    assert clients.table(clients.read(bootstrap, OUTPUT)) == daily_delays(flights)
+
+
 def create_topics(bootstrap: str, output_config: Mapping[str, str] = clients.COMPACT) -> None:
     for topic, config in {"flights": clients.KEEP, "planes": clients.COMPACT, OUTPUT: output_config}.items():
         topics.create(bootstrap, topic, 3, config)
@@ -100,6 +142,7 @@ def start(apps: Applications, bootstrap: str, protocol: str, name: str, guarante
     """Starts an instance with an empty state directory."""
     state = apps.workspace / f"{name}-state"
     overrides = {"bootstrap.servers": bootstrap, "state.dir": state, "processing.guarantee": guarantee}
+    overrides["application.server"] = f"{name}:8080"
     if protocol == "classic":
         # A static member takes its tasks back without waiting for the session timeout.
         overrides |= {"group.protocol": protocol, "main.consumer.group.instance.id": "instance-1"}
