@@ -11,6 +11,7 @@ mod overview;
 mod params;
 mod replicas;
 mod reset;
+mod schemas;
 mod security;
 mod sources;
 mod topic_settings;
@@ -45,6 +46,8 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/groups/view", get(groups::show))
         .route("/groups/delete", post(groups::delete))
         .route("/groups/reset", get(reset::preview).post(reset::apply))
+        .route("/registry", get(schemas::list))
+        .route("/registry/view", get(schemas::show))
         .route(
             "/transactions",
             get(transactions::list).post(transactions::abort),

@@ -1,0 +1,124 @@
+//! The subjects of the schema registry, and the differences between their versions.
+
+use std::time::Duration;
+
+use askama::Template;
+use axum::{extract::Query, response::Response};
+use similar::{ChangeTag, TextDiff};
+
+use ottla_access::{Operation, Resource};
+use ottla_registry::{Snapshot, Version, topic_of};
+
+use super::{
+    params::{Pager, Params},
+    sources,
+};
+use crate::{
+    context::Context,
+    error::{PageError, render},
+    format,
+};
+
+/// After this time the diff is still correct, but may not be minimal.
+const DIFF_TIMEOUT: Duration = Duration::from_millis(50);
+
+#[derive(Template)]
+#[template(path = "subjects.html")]
+struct Subjects<'a> {
+    cx: &'a Context,
+    params: &'a Params,
+    snapshot: &'a Snapshot,
+    pager: Pager,
+    /// The latest version of each subject.
+    rows: Vec<&'a Version>,
+}
+
+pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
+    let (snapshot, matches) = (cx.schemas().await?, params.matcher());
+    let subjects = snapshot
+        .subjects()
+        .filter(|subject| matches(subject) && sources::sees_topic(&cx, topic_of(subject)));
+    let mut rows = subjects
+        .filter_map(|subject| snapshot.versions(subject).next_back())
+        .collect();
+    render(&Subjects {
+        cx: &cx,
+        params: &params,
+        snapshot: &snapshot,
+        pager: params.paginate("page", &mut rows),
+        rows,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "subject.html")]
+struct Subject<'a> {
+    cx: &'a Context,
+    compatibility: String,
+    versions: Vec<&'a Version>,
+    shown: &'a Version,
+    base: &'a Version,
+    /// The HTML element and the text of each line.
+    lines: Vec<(&'static str, String)>,
+}
+
+/// Shows `version` (by default the latest) as changes from `base` (by default its predecessor).
+pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
+    let subject = params.get("subject");
+    cx.require(Operation::Describe, Resource::topic(topic_of(subject)))?;
+    let snapshot = cx.schemas().await?;
+    let versions: Vec<&Version> = snapshot.versions(subject).rev().collect();
+    let find = |number: Option<i32>| {
+        let found = versions
+            .iter()
+            .find(|version| number.is_none_or(|number| number == version.version));
+        found.copied().ok_or_else(|| {
+            PageError::not_found(format!(
+                "The subject {subject} or this version does not exist."
+            ))
+        })
+    };
+    let shown = find(params.optional("version")?)?;
+    let base = match params.optional("base")? {
+        None => versions
+            .iter()
+            .copied()
+            .find(|version| version.version < shown.version)
+            .unwrap_or(shown),
+        number => find(number)?,
+    };
+    render(&Subject {
+        cx: &cx,
+        compatibility: snapshot.compatibility(subject).to_string(),
+        lines: diff(
+            &indented(&base.content.text),
+            &indented(&shown.content.text),
+        ),
+        versions,
+        shown,
+        base,
+    })
+}
+
+/// Puts each field of an Avro or JSON schema on its own line, as in a Protobuf file.
+fn indented(schema: &str) -> String {
+    match schema.trim_start().starts_with(['{', '[']) {
+        true => format::indent(schema),
+        false => schema.to_owned(),
+    }
+}
+
+fn diff(old: &str, new: &str) -> Vec<(&'static str, String)> {
+    let diff = TextDiff::configure()
+        .timeout(DIFF_TIMEOUT)
+        .diff_lines(old, new);
+    let lines = diff.iter_all_changes().map(|change| {
+        let element = match change.tag() {
+            ChangeTag::Equal => "span",
+            ChangeTag::Delete => "del",
+            ChangeTag::Insert => "ins",
+        };
+        (element, change.value().trim_end().to_owned())
+    });
+    lines.collect()
+}
