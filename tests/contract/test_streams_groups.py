@@ -94,10 +94,11 @@ def test_topologies_are_checked_and_bounded(node: AuthorizedNode, app: Applicati
     if node.is_kafka:
         pytest.skip("these limits are Ottla's")
     (valid,) = app.topology
-    for app.topology in (
+    for topology in (
         [valid, dict(valid, SubtopologyId="0")], [{}], [dict(valid, CopartitionGroups=[dict(SourceTopics=[1])])],
         [dict(RepartitionSourceTopics=[app.internal("unwritten")])], [dict(SourceTopics=["t"] * 10_001)],
     ):
+        app.topology = topology
         assert app.join("a").last["ErrorCode"] == INVALID_TOPOLOGY
     app.topology = [dict(RepartitionSourceTopics=[app.internal("wide", Partitions=100_001)])]
     assert MISPARTITIONED in app.join("a").statuses
