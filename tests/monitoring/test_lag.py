@@ -6,6 +6,9 @@ from confluent_kafka import Producer, TopicPartition
 from harness import topics
 from harness.ottla import OttlaProcesses
 from monitoring.scraping import FAST, commit, expect, produce, values
+from share.queues import Queue
+from transactions.brokers import Brokers
+from transactions.partition import Partition
 
 pytestmark = pytest.mark.full
 SETTINGS = FAST | {"transaction.state.log.num.partitions": "1"}
@@ -98,3 +101,9 @@ def test_deleted_groups_and_topics_lose_their_series(cluster: OttlaProcesses, na
     client.delete_topics([name])[name].result(30)
     for metric in (_RECORDS, "kafka_log_log_size", "kafka_server_brokertopicmetrics_bytesin_total"):
         expect(cluster, metric, [], topic=name)
+
+
+def test_a_share_group_lags_from_its_start_offset(cluster: OttlaProcesses) -> None:
+    queue = Queue(Partition(Brokers(cluster)), 5)
+    assert not queue.reset(2)
+    expect(cluster, _RECORDS, [3], consumergroup=queue.group)

@@ -98,7 +98,7 @@ def test_http_has_the_same_users_and_acls(admin: Cli) -> None:
     anonymous, monitor = admin.using({"security.protocol": "SSL"}), admin.login("monitor")
     for path in ("healthz", "readyz"):
         anonymous.run(f"{get}/{path}")
-    for path in ("metrics", "scrub", "healthz/../scrub"):
+    for path in ("metrics", "metrics/cluster", "scrub", "healthz/../scrub"):
         assert " 401: " in anonymous.run(f"{get}/{path}", code=1)
         assert " 403: " in monitor.run(f"{get}/{path}", code=1)
     assert " 401: " in admin.login("admin", "wrong").run(scrub, code=1)

@@ -96,6 +96,8 @@ def test_transactions_replicate_after_a_cold_start(
         for partition in range(3):
             admin.run(f"produce t --partition {partition} --transactional-id tx", f"{partition}\n")
         assert sorted(admin.run("consume t --from-beginning --max-messages 3").split()) == ["0", "1", "2"]
+        page = http.get(cluster.nodes[1].http, "/metrics/cluster", 10)[1]
+        assert page.count('kafka_topic_partition_current_offset{topic="t"') == 3
         assert not re.search("login failed|access denied|does not authenticate", _log(cluster))
 
 

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use ottla_coordinator::CommittedGroup;
 use ottla_coordinator_runtime::groups::{GroupError, GroupsHandle};
 use ottla_metadata::Image;
 use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag};
@@ -33,38 +34,63 @@ pub(crate) async fn read_committed(
             {
                 continue;
             }
-            let mut group = GroupLag {
+            let stored = coordinator.committed().group(&listing.group_id);
+            let partitions = stored.map_or_else(Vec::new, |stored| partitions(stored, &image));
+            let topics = partitions.chunk_by(|a, b| a.topic == b.topic);
+            let group = GroupLag {
                 kind: listing.group_type.as_str().to_owned(),
                 state: listing.state,
                 members: listing.members,
+                topics: topics.map(|rows| Arc::clone(&rows[0].topic)).collect(),
+                partitions,
                 ..GroupLag::default()
             };
-            let committed = coordinator.committed().group(&listing.group_id);
-            for (name, offsets) in committed.into_iter().flat_map(|group| &group.offsets) {
-                let Some(topic_id) = image.topic_ids.get(name) else {
-                    continue;
-                };
-                let topic = Arc::<str>::from(name.as_str());
-                // Skip "no offset" and the offsets of an earlier topic with this name.
-                let valid = offsets.iter().filter(|(_, commit)| {
-                    commit.offset >= 0 && commit.topic_id.is_none_or(|id| id == *topic_id)
-                });
-                group
-                    .partitions
-                    .extend(valid.map(|(index, commit)| PartitionLag {
-                        topic: Arc::clone(&topic),
-                        partition: index.0,
-                        committed: commit.offset,
-                        high_watermark: None,
-                        lag: None,
-                    }));
-                group.topics.push(topic);
-            }
             groups.push((listing.group_id, group));
         }
         groups
     });
     Ok(scan.await?.into_iter().collect())
+}
+
+/// Returns a group's committed offsets, or a share group's start offsets, in existing topics.
+fn partitions(group: &CommittedGroup, image: &Image) -> Vec<PartitionLag> {
+    let mut topics = BTreeMap::<&str, BTreeMap<PartitionIndex, i64>>::new();
+    for (name, offsets) in &group.offsets {
+        let Some(topic_id) = image.topic_ids.get(name) else {
+            continue;
+        };
+        // Skip "no offset" and the offsets of an earlier topic with this name.
+        let valid = offsets.iter().filter(|(_, commit)| {
+            commit.offset >= 0 && commit.topic_id.is_none_or(|id| id == *topic_id)
+        });
+        topics.insert(
+            name,
+            valid
+                .map(|(index, commit)| (*index, commit.offset))
+                .collect(),
+        );
+    }
+    for (id, state) in &group.shares {
+        if let Some(topic) = image.topics.get(&id.topic_id) {
+            topics
+                .entry(&topic.name)
+                .or_default()
+                .insert(id.partition, state.start_offset.get());
+        }
+    }
+    let rows = topics.into_iter().flat_map(|(name, offsets)| {
+        let topic = Arc::<str>::from(name);
+        offsets
+            .into_iter()
+            .map(move |(index, committed)| PartitionLag {
+                topic: Arc::clone(&topic),
+                partition: index.0,
+                committed,
+                high_watermark: None,
+                lag: None,
+            })
+    });
+    rows.collect()
 }
 
 /// Returns the distinct positions of the groups by partition leader.

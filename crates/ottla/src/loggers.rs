@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
-const LOGGERS: [&str; 26] = [
+const LOGGERS: [&str; 27] = [
     "audit",
     "h2",
     "hyper",
@@ -30,6 +30,7 @@ const LOGGERS: [&str; 26] = [
     "ottla_gateway",
     "ottla_link",
     "ottla_metadata",
+    "ottla_monitor",
     "ottla_records",
     "ottla_registry",
     "ottla_replication",

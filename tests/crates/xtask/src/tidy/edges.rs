@@ -65,6 +65,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "types",
             "stats",
             "metadata",
+            "coordinator",
             "rpc",
             "broker",
             "coordinator-runtime",
