@@ -44,8 +44,14 @@ impl Node {
         let Some(registry) = self.state.registry.lock().clone() else {
             return Ok(());
         };
-        let listening =
-            SockRef::from(&socket).listen(self.config.network.socket_listen_backlog_size);
+        // Connections inherit SO_REUSEADDR. Without it, they block the port after a restart.
+        let (raw, backlog) = (
+            SockRef::from(&socket),
+            self.config.network.socket_listen_backlog_size,
+        );
+        let listening = raw
+            .set_reuse_address(true)
+            .and_then(|()| raw.listen(backlog));
         let listener = listening
             .and_then(|()| TcpListener::from_std(socket))
             .map_err(|error| {
