@@ -72,6 +72,7 @@ _WIDENED = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", _WIDENED)
 def test_every_level(rest: Rest, subject: str, kind: str) -> None:
     for holds, (old, new) in {"BACKWARD": _WIDENED[kind], "FORWARD": _WIDENED[kind][::-1]}.items():
@@ -112,6 +113,7 @@ def test_protobuf_references_and_descriptors(rest: Rest, subject: str) -> None:
     assert descriptor.message_type[0].name == "Trip"
     assert rest(f"POST /subjects/{subject}", text)["id"] == number  # Karapace #442
     assert rest.register(subject, binary) == number  # Karapace #742
+    assert rest(f"POST /subjects/{subject}/versions", binary)["schema"] == binary["schema"]
 
 
 def test_a_referenced_schema_cannot_be_deleted(rest: Rest, subject: str) -> None:

@@ -35,7 +35,7 @@ def test_every_method_of_the_client(shared_cluster: OttlaProcesses, subject: str
 
 
 def _schemas(client: SchemaRegistryClient, subject: str) -> None:
-    metadata = types.Metadata(None, types.MetadataProperties({"owner": "ops"}), None)
+    metadata = types.Metadata(None, types.MetadataProperties({"owner": "ops"}), [])
     old, new = types.Schema(record(n="int")["schema"]), types.Schema(record(n="long")["schema"], metadata=metadata)
     number = client.register_schema(subject, old)
     assert client.test_compatibility(subject, new)

@@ -68,6 +68,16 @@ pub(crate) struct SchemaJson {
 }
 
 impl SchemaJson {
+    /// Returns `serialized` if the schema is a Protobuf descriptor in base64. Such a client may cache
+    /// the schema in the response, and cannot parse `.proto` text.
+    pub(crate) fn text_format(&self) -> Option<&'static str> {
+        let text = self.schema.as_deref().filter(|text| !text.is_empty())?;
+        let is_base64 = text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
+        (self.schema_type == Some(Format::Protobuf) && is_base64).then_some("serialized")
+    }
+
     /// Returns the content, without a GUID.
     pub(crate) fn into_content(self) -> Content {
         Content {

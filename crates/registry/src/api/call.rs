@@ -39,6 +39,8 @@ pub(super) struct Call<'a> {
     pub(super) state: &'a State,
     /// The stored name of the request's subject or context.
     pub(super) subject: &'a str,
+    /// The form of the schema text in the response, if not the stored one.
+    pub(super) format: Option<&'a str>,
 }
 
 /// A response, and the records to commit before it is sent.
@@ -81,6 +83,13 @@ impl Request {
 }
 
 impl<'a> Call<'a> {
+    pub(super) fn with_default_format(&self, format: Option<&'a str>) -> Call<'a> {
+        Call {
+            format: self.format.or(format),
+            ..*self
+        }
+    }
+
     pub(super) fn flag(&self, name: &'static str) -> bool {
         self.request
             .param(name)
@@ -187,7 +196,7 @@ impl<'a> Call<'a> {
 
     /// Returns a schema's text in the requested `format`.
     pub(super) fn text(&self, version: &Version) -> Result<String> {
-        let formatted = match self.request.param("format") {
+        let formatted = match self.format {
             None | Some("") => None,
             Some(format) => self.snapshot.parse(version)?.formatted(format),
         };

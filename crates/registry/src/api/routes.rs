@@ -178,6 +178,7 @@ impl Route {
             snapshot,
             state,
             subject: &subject,
+            format: request.param("format"),
         };
         if let Some(operation) = self.permission {
             subject::check(&subject)?;

@@ -26,6 +26,7 @@ pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
         return Err(Code::InvalidSubject.with("The subject is empty."));
     }
     let json: SchemaJson = call.body(Code::InvalidSchema)?;
+    let call = &call.with_default_format(json.text_format());
     let [id, number] = [json.id, json.version].map(|chosen| chosen.filter(|number| *number > 0));
     let mut candidate = candidate(call, json)?;
     let is_chosen = |known: &&Version| {
@@ -48,7 +49,9 @@ pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
 
 pub(super) fn look_up(call: &Call<'_>) -> Result<Reply> {
     call.check_subject_exists(call.flag("deleted"))?;
-    let found = candidate(call, call.body(Code::InvalidSchema)?)?.registered(call.flag("deleted"));
+    let json: SchemaJson = call.body(Code::InvalidSchema)?;
+    let call = &call.with_default_format(json.text_format());
+    let found = candidate(call, json)?.registered(call.flag("deleted"));
     call.describe(found.ok_or_else(|| Code::SchemaNotFound.with("Schema not found"))?)
 }
 

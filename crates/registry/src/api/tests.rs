@@ -76,7 +76,7 @@ fn contents(state: &State) -> String {
 
 proptest! {
     #[test]
-    fn compaction_changes_nothing_and_ids_keep_their_schemas(steps in prop::collection::vec((0..8, 0..3_usize, 1..5), 0..60)) {
+    fn compaction_changes_nothing_and_ids_keep_their_schemas(steps in prop::collection::vec((0..8, 0..3_usize, 1..5_i32), 0..60)) {
         let (mut model, mut ids) = (Model::default(), HashMap::new());
         for (action, subject, number) in steps {
             let subject = ["a", "b", ":.c:a"][subject];
