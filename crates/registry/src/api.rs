@@ -80,12 +80,10 @@ async fn serve(
         let (body, _memory) = api.read_body(body).await?;
         let (route, mut request) = routes::find(&method, &uri, caller)?;
         (request.body, request.cluster_id) = (body, api.registry.cluster_id());
-        let request = Arc::new(request);
-        let reply = api.execute(route, &request).await?;
-        if !reply.records.is_empty() {
-            request.caller.audit(&format!("{method} {uri}"));
-        }
-        Ok(reply.body)
+        Ok(api
+            .execute(route, &Arc::new(request), &format!("{method} {uri}"))
+            .await?
+            .body)
     };
     let result = timeout(REQUEST_TIMEOUT, respond).await.unwrap_or_else(|_| {
         Err(Code::Timeout.with("The request timed out. It may still take effect."))
@@ -144,7 +142,7 @@ impl Api {
         Ok((body, memory))
     }
 
-    async fn execute(&self, route: Route, request: &Arc<Request>) -> Result<Reply> {
+    async fn execute(&self, route: Route, request: &Arc<Request>, line: &str) -> Result<Reply> {
         if route.may_use_cache
             && let Ok(reply) = self.run(route, request, self.registry.recent().await).await
             && !reply.is_provisional
@@ -159,7 +157,11 @@ impl Api {
             if reply.records.is_empty() {
                 return Ok(reply);
             }
-            turn = turn.or_else(|| self.writes.try_lock().ok());
+            if turn.is_none() {
+                // Log first: the append can complete after the client has disconnected.
+                request.caller.audit(line);
+                turn = self.writes.try_lock().ok();
+            }
             if turn.is_none() {
                 drop((snapshot, reply));
                 turn = Some(self.writes.lock().await);

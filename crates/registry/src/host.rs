@@ -25,6 +25,6 @@ pub trait Caller: Send + Sync {
     fn permits(&self, operation: Operation, resource: Resource<'_>) -> bool;
     /// Checks a permission, and writes a denial to the audit log.
     fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool;
-    /// Writes a change to the audit log.
+    /// Writes an attempted change to the audit log.
     fn audit(&self, change: &str);
 }
