@@ -47,7 +47,10 @@ impl World {
     /// Ends the run if the cluster has converged, or reports R-19 once the time limit has passed.
     pub(crate) fn check_convergence(&mut self) {
         self.clients.stopping = true;
-        let missing = self.missing().or_else(|| self.unfinished_transaction());
+        let missing = self
+            .missing()
+            .or_else(|| self.unfinished_transaction())
+            .or_else(|| self.unfinished_share_record());
         self.has_converged |= missing.is_none();
         let missing = missing.or_else(|| self.unfinished_compaction());
         if missing.is_none() {

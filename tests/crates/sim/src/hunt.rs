@@ -72,6 +72,8 @@ const COVERAGE_POINTS: [&str; 61] = [
     "a transaction was left to time out",
     "a transactional producer was fenced",
     "a transactional id expired",
+    "a share record was redelivered",
+    "a dead letter was written",
     "a producer epoch was exhausted",
     "a write failed its verification",
     "a partition rejected a late transactional write",

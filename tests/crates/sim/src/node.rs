@@ -27,6 +27,7 @@ use crate::{
     corruption::CorruptBatch,
     event::Event,
     params::{MS, Micros, Params},
+    transactions::share::SimShares,
 };
 
 /// Transport state of a broker's controller link.
@@ -57,6 +58,8 @@ pub(crate) struct Node {
     pub(crate) groups: Option<DrivenCoordinator<Coordinator>>,
     /// The transaction coordinator, while the broker runs in a simulation with transactions.
     pub(crate) transactions: Option<DrivenCoordinator<TxnCoordinator>>,
+    /// The share partitions, while the broker runs in a simulation with a share group.
+    pub(crate) shares: Option<SimShares>,
     pub(crate) clock: Arc<DrivenClock>,
     started: Micros,
     /// Drift of the node's monotonic clock, in parts per million.
@@ -109,6 +112,7 @@ impl Node {
             broker: None,
             groups: None,
             transactions: None,
+            shares: None,
             clock: Arc::new(DrivenClock::default()),
             started: 0,
             drift,
@@ -202,6 +206,9 @@ impl Node {
                 transactions.config(),
             )
         });
+        let groups = self.groups.as_ref().filter(|_| params.has_share_group());
+        self.shares =
+            groups.map(|groups| SimShares::new(broker.handle(), groups.runtime.topic().clone()));
         self.broker = Some(broker);
         true
     }

@@ -220,6 +220,13 @@ impl Params {
         self.compaction.is_some()
     }
 
+    /// Returns whether the run has a share group.
+    #[must_use]
+    pub fn has_share_group(&self) -> bool {
+        self.transactions
+            .is_some_and(|params| params.has_share_group)
+    }
+
     /// Returns whether the run uses transactions.
     #[must_use]
     pub fn is_transactional(&self) -> bool {

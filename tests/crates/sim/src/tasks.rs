@@ -158,6 +158,7 @@ impl World {
 
     /// Drops the tasks of a broker that has crashed or stopped.
     pub(crate) fn drop_tasks(&mut self, node: usize) {
+        self.nodes[node].shares = None;
         self.tasks
             .retain(|(place, _), _| *place != Place::Broker(node));
     }

@@ -9,6 +9,7 @@ mod handlers;
 mod ledger;
 mod partition;
 mod producer;
+pub(crate) mod share;
 
 use std::collections::BTreeMap;
 
@@ -40,6 +41,8 @@ pub(crate) struct TransactionParams {
     fault_chance: u64,
     /// Requests per thousand that arrive after their sender has retried them.
     late_requests: u64,
+    /// Whether a share group consumes the output.
+    pub(crate) has_share_group: bool,
 }
 
 impl TransactionParams {
@@ -57,6 +60,7 @@ impl TransactionParams {
             aborts: rng.between(100, 500),
             fault_chance: rng.between(5, 50),
             late_requests: rng.between(10, 150),
+            has_share_group: rng.chance(500),
         })
     }
 
@@ -82,6 +86,7 @@ pub(crate) struct Transactions {
     /// The partitions of `__transaction_state`.
     pub(crate) state: Vec<PartitionId>,
     ledger: Ledger,
+    queue: share::Queue,
     /// The offset up to which each partition's committed batches are in the ledger.
     folded: BTreeMap<PartitionId, i64>,
     /// Number of producer processes that have not exited.
@@ -104,6 +109,9 @@ impl World {
         self.transactions.folded = all
             .filter(|(id, _)| !self.partitions.contains(id))
             .collect();
+        if params.has_share_group {
+            self.start_share_group();
+        }
         for job in 0..params.jobs {
             self.start_job(params, format!("job{job}"));
         }

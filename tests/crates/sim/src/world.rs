@@ -324,6 +324,7 @@ impl World {
         }
         self.collect_responses(node);
         self.poll_tasks(node);
+        self.pump_shares(node);
         self.pump_groups(node);
         self.poll_outbox(node);
         self.send_commands(node);

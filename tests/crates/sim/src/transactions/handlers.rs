@@ -161,7 +161,7 @@ impl Handler {
         Ok(check)
     }
 
-    async fn call_peer<T: 'static>(
+    pub(super) async fn call_peer<T: 'static>(
         &self,
         peer: BrokerId,
         handle: impl AsyncFnOnce(Handler) -> T + 'static,

@@ -1,0 +1,117 @@
+//! A share group that consumes the transactions' output with `read_committed`.
+//!
+//! Its members accept, release, reject and ignore records, and keep calling deposed leaders. The
+//! share partitions, their syncs and the dead-letter copies are production code.
+
+mod host;
+mod member;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_broker::Isolation;
+use ottla_records::{batches, decode_records};
+use ottla_types::{Offset, PartitionId};
+
+use crate::{
+    net::Place,
+    params::{Micros, SECOND},
+    rng::Rng,
+    world::World,
+};
+
+pub(crate) use self::host::SimShares;
+
+const GROUP: &str = "queue";
+const DEAD_LETTER_TOPIC: &str = "dead";
+const LOCK_MS: u64 = 1_000;
+const DELIVERY_LIMIT: u8 = 3;
+/// How long the group may take to finish all records once everything else has converged.
+const DRAIN_LIMIT: Micros = 20 * SECOND;
+
+type RecordId = (PartitionId, i64);
+
+/// What the members know about the group's records.
+#[derive(Default)]
+pub(super) struct Queue {
+    /// The earliest expiry of each unacknowledged lock, by the leader epoch that granted it.
+    locks: BTreeMap<(RecordId, i32), Micros>,
+    /// The arrival time of the last acknowledgement of each record.
+    acknowledged: BTreeMap<RecordId, Micros>,
+    /// The records that a member has tried to accept.
+    processed: BTreeSet<RecordId>,
+    /// The time at which each record's acceptance succeeded.
+    accepted: BTreeMap<RecordId, Micros>,
+    /// The records with a committed copy in the dead-letter topic.
+    dead_letters: BTreeSet<RecordId>,
+    /// The highest log start offset of any replica.
+    log_starts: BTreeMap<PartitionId, i64>,
+    draining_since: Option<Micros>,
+}
+
+impl World {
+    pub(super) fn start_share_group(&mut self) {
+        self.create_fixed_topic(DEAD_LETTER_TOPIC, 932, 1);
+        for number in 0..3 {
+            let rng = Rng::new(self.rng.draw());
+            self.spawn(Place::Clients, move |sim| member::run(sim, number, rng));
+        }
+    }
+
+    /// Describes a record that is neither accepted nor a dead letter, and reports Q-3 at the limit.
+    pub(crate) fn unfinished_share_record(&mut self) -> Option<String> {
+        self.params
+            .transactions
+            .filter(|params| params.has_share_group)?;
+        let (id, offset) = self
+            .transactions
+            .output
+            .iter()
+            .find_map(|id| self.first_unfinished(*id))?;
+        let message = format!("the share group has not finished offset {offset} of {id}");
+        if self.now
+            > *self
+                .transactions
+                .queue
+                .draining_since
+                .get_or_insert(self.now)
+                + DRAIN_LIMIT
+        {
+            self.violated("Q-3", message.clone());
+        }
+        Some(message)
+    }
+
+    fn first_unfinished(&self, id: PartitionId) -> Option<RecordId> {
+        let (queue, history) = (&self.transactions.queue, self.transactions.history(id, 0)?);
+        let broker = self.nodes[self.leader_of(id)?].broker.as_ref()?.handle();
+        let log = broker.leader_log(id, Isolation::ReadCommitted).ok()?;
+        let start = log
+            .readable
+            .start
+            .max(Offset::saturating(*queue.log_starts.get(&id)?));
+        // An earlier leader may have compacted a record away, unless it is the last of its key.
+        let (mut from, mut retained) = (start, BTreeMap::new());
+        while let Ok((bytes, next)) = log.reader()?.read(from, log.readable.end, 1 << 20, true)
+            && !bytes.is_empty()
+        {
+            let committed = batches(&bytes)
+                .flatten()
+                .filter(|(header, _)| history.is_committed.get(&header.base_offset) == Some(&true));
+            for record in
+                committed.flat_map(|(_, batch)| decode_records(batch, 1 << 20).unwrap_or_default())
+            {
+                let key = (
+                    record.key,
+                    (!self.params.is_compacted()).then_some(record.offset),
+                );
+                retained.insert(key, record.value.map(|_| (id, record.offset)));
+            }
+            from = next;
+        }
+        retained.into_values().flatten().find(|record| {
+            record.1 >= start.get()
+                && !queue.processed.contains(record)
+                && !queue.dead_letters.contains(record)
+        })
+    }
+}
