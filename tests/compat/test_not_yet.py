@@ -32,7 +32,6 @@ class NotYet:
 
 
 _TOKENS = "delegation tokens are not supported"
-_SHARE = "there are no share groups yet"
 _METRICS = "there is no client telemetry yet"
 
 NOT_YET = (
@@ -40,8 +39,6 @@ NOT_YET = (
     NotYet("client-metrics", "alter", _METRICS, (
         "--alter", "--name", "m", "--metrics", "org.apache.kafka", "--interval", "1000",
     )),
-    NotYet("share-groups", "describe", _SHARE, ("--describe", "--group", "s")),
-    NotYet("console-share-consumer", "consume", _SHARE, ("--topic", "not-yet", "--timeout-ms", "8000")),
     NotYet("console-consumer", "with the group protocol of KIP-848", "there is no KIP-848 group protocol yet", (
         "--topic", "not-yet", "--timeout-ms", "8000", "--command-property", "group.protocol=consumer",
     )),

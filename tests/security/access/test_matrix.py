@@ -119,6 +119,16 @@ ROWS = [
     ),
     Row("ConsumerGroupDescribe", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
     Row("ShareGroupDescribe", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
+    Row("ShareFetch", {G: Op.READ, T: Op.READ}, lambda topic_id: dict(
+        GroupId=GROUP, MemberId="m", Topics=[dict(TopicId=topic_id, Partitions=[{}])],
+    )),
+    # test_share.py covers the topic permissions that need a share session or a share group.
+    Row("ShareAcknowledge", {G: Op.READ}, dict(GroupId=GROUP, MemberId="m", ShareSessionEpoch=1)),
+    Row("DescribeShareGroupOffsets", {G: Op.DESCRIBE, T: Op.DESCRIBE}, dict(
+        Groups=[dict(GroupId=GROUP, Topics=[dict(TopicName=TOPIC, Partitions=[0])])],
+    )),
+    Row("AlterShareGroupOffsets", {G: Op.READ}, dict(GroupId=GROUP)),
+    Row("DeleteShareGroupOffsets", {G: Op.DELETE}, dict(GroupId=GROUP)),
     Row("StreamsGroupHeartbeat", {G: Op.READ, T: Op.DESCRIBE}, dict(
         GroupId=GROUP, Topology=dict(Subtopologies=[dict(SourceTopics=[TOPIC])]),
     )),

@@ -1,0 +1,47 @@
+"""Permissions and quotas of share groups that the matrix of single requests cannot show."""
+
+import pytest
+
+from security.access import requests
+from security.access.authorized import AuthorizedNode
+from security.access.protocol import errors
+from security.access.requests import DENIED, Kind, Op, acl
+
+pytestmark = pytest.mark.full
+_TOPIC_DENIED = {DENIED[Kind.TOPIC]}
+
+
+@pytest.mark.parametrize("operation", [0, 2], ids=["set", "append"])
+def test_a_dead_letter_topic_needs_read_on_its_source_and_write(node: AuthorizedNode, operation: int) -> None:
+    request = requests.set_config(32, "jobs", "ottla.share.dead.letter.topics", "source:target")
+    request["Resources"][0]["Configs"][0]["ConfigOperation"] = operation
+    read, write = acl("allow", Op.READ, Kind.TOPIC, "source"), acl("allow", Op.WRITE, Kind.TOPIC, "target")
+    for granted, expected in ([read], _TOPIC_DENIED), ([write], _TOPIC_DENIED), ([read, write], set()):
+        node.set_acls(acl("allow", Op.ALTER_CONFIGS, Kind.GROUP, "jobs"), *granted)
+        assert errors(node.connect("allow").call("IncrementalAlterConfigs", 1, **request)) == expected
+
+
+def test_a_session_is_throttled_and_loses_a_revoked_topic(node: AuthorizedNode) -> None:
+    topic_id, group = node.ensure_topic("queued"), acl("allow", Op.READ, Kind.GROUP, "queue")
+    node.admin.succeed("Produce", 12, **requests.produce("queued", 105_000))
+    node.retry("AlterShareGroupOffsets", 0, dict(GroupId="queue", Topics=[dict(TopicName="queued", Partitions=[{}])]))
+    node.admin.succeed("AlterClientQuotas", 1, **requests.set_quota({"client-id": "q"}, "consumer_byte_rate", 10_000))
+    node.set_acls(group, acl("allow", Op.READ, Kind.TOPIC, "queued"))
+    client, member = node.connect("allow", "q"), dict(GroupId="queue", MemberId="m")
+    fetched = client.succeed("ShareFetch", 2, **member, MaxRecords=1, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
+    node.admin.succeed("AlterClientQuotas", 1, **requests.set_quota({"client-id": "q"}, "consumer_byte_rate", None))
+    assert fetched["ThrottleTimeMs"] > 0
+    assert fetched["Responses"][0]["Partitions"][0]["AcquiredRecords"]
+    node.set_acls(group)
+    assert errors(client.call("ShareFetch", 2, **member, ShareSessionEpoch=1, MaxRecords=1)) == _TOPIC_DENIED
+    accept = [dict(TopicId=topic_id, Partitions=[dict(AcknowledgementBatches=[dict(AcknowledgeTypes=[1])])])]
+    assert errors(client.call("ShareAcknowledge", 2, **member, ShareSessionEpoch=2, Topics=accept)) == _TOPIC_DENIED
+
+
+def test_offset_changes_need_read_on_the_topic(node: AuthorizedNode) -> None:
+    node.ensure_topic("reset")
+    group, topic = acl("allow", Op.ALL, Kind.GROUP, "reset"), dict(TopicName="reset")
+    for op, expected in (Op.DESCRIBE, _TOPIC_DENIED), (Op.READ, set()):
+        node.set_acls(group, acl("allow", op, Kind.TOPIC, "reset"))
+        for api, entry in ("AlterShareGroupOffsets", topic | dict(Partitions=[{}])), ("DeleteShareGroupOffsets", topic):
+            assert errors(node.connect("allow").call(api, 0, GroupId="reset", Topics=[entry])) == expected

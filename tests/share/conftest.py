@@ -1,0 +1,17 @@
+"""A new partition for each test, on the module's cluster."""
+
+import pytest
+
+from harness.local import LocalCluster
+from transactions.brokers import Brokers
+from transactions.partition import Partition
+
+
+@pytest.fixture(scope="module")
+def brokers(shared_cluster: LocalCluster) -> Brokers:
+    return Brokers(shared_cluster)
+
+
+@pytest.fixture
+def partition(brokers: Brokers) -> Partition:
+    return Partition(brokers)
