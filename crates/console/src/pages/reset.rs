@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use askama::Template;
 use axum::{Form, extract::Query, response::Response};
 
-use ottla_client::{CommittedOffset, PlannedReset, ResetTarget, TopicPartition};
+use ottla_client::{CommittedOffset, GroupDescription, PlannedReset, ResetTarget, TopicPartition};
 
 use super::{
     groups,
@@ -75,7 +75,17 @@ pub(super) async fn preview(
 ) -> Result<Response, PageError> {
     let id = params.get("id");
     let group = groups::describe(&cx, id).await?;
-    let current: Offsets = {
+    let current: Offsets = if is_share_group(&group) {
+        let offsets = cx.admin().share_group_offsets(id).await?.into_iter();
+        offsets
+            .map(|row| {
+                (
+                    TopicPartition::new(row.topic, row.partition),
+                    row.start_offset,
+                )
+            })
+            .collect()
+    } else {
         let offsets = cx.admin().group_offsets(id, None).await?.into_iter();
         offsets
             .map(|(partition, committed)| (partition, committed.offset))
@@ -157,7 +167,9 @@ pub(super) async fn apply(cx: Context, Form(params): Form<Params>) -> Result<Res
             "Nothing was reset: stop the group's consumers first.",
         ));
     }
-    let results = {
+    let results = if is_share_group(&group) {
+        cx.admin().alter_share_group_offsets(id, &offsets).await?
+    } else {
         let offsets = offsets
             .into_iter()
             .map(|(partition, offset)| (partition, CommittedOffset::new(offset)))
@@ -179,6 +191,10 @@ pub(super) async fn apply(cx: Context, Form(params): Form<Params>) -> Result<Res
         });
     }
     Ok(cx.redirect(&format!("groups/view?id={}", format::url_encoded(id))))
+}
+
+fn is_share_group(group: &GroupDescription) -> bool {
+    group.kind == "share"
 }
 
 fn parse_offset(text: &str) -> Option<(TopicPartition, i64)> {
