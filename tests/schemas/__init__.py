@@ -1,0 +1,1 @@
+"""Schema formats against their reference libraries, and the schema commands of the CLI."""
