@@ -19,6 +19,9 @@ use ottla_wire::{
 use super::controller_call::{Rejection, denial, reject};
 use crate::{config_layers::group_settings, context::RequestContext, error_code};
 
+/// Maximum number of topics that a member may name, which bounds the memory for their set.
+const SUBSCRIBED_MAX: usize = 100_000;
+
 /// Returns INVALID_REQUEST with the message of the first condition that holds.
 pub(super) fn reject_if<const N: usize>(faults: [(bool, &str); N]) -> Result<(), Rejection> {
     match faults.into_iter().find(|(holds, _)| *holds) {
@@ -116,7 +119,9 @@ pub(super) fn subscribed(
     cx: &RequestContext,
     names: Option<&[TopicName]>,
 ) -> Result<Option<Arc<BTreeSet<String>>>, Rejection> {
-    for name in names.unwrap_or_default() {
+    let listed = names.unwrap_or_default();
+    reject_if([(listed.len() > SUBSCRIBED_MAX, "too many subscribed topics")])?;
+    for name in listed {
         cx.authorize_item(Resource::topic(name)).map_err(denial)?;
     }
     Ok(names.map(|names| Arc::new(names.iter().map(|name| name.to_string()).collect())))
