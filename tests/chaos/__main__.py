@@ -15,7 +15,7 @@ from pathlib import Path
 from chaos import kinds, ledger, report, transactions
 from chaos.episode import Settings, play
 from chaos.fault import FAULTS
-from chaos.load import require_program
+from chaos.load import MEMBERS, require_program
 from harness import target
 from harness.console import Console
 from harness.history import require_verifier
@@ -54,6 +54,10 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--copy-jobs", nargs="*", choices=transactions.CLIENTS, default=list(transactions.CLIENTS),
         help="clients that run an exactly-once copy job (default: all; java needs KAFKA_HOME)",
+    )
+    parser.add_argument(
+        "--members", nargs="+", choices=MEMBERS, default=["classic", "classic"],
+        help="the group's members: librdkafka with either protocol, or Java with KIP-848 (default: two classic)",
     )
     parser.add_argument("--report", type=Path, default=Path("chaos.html"), help="HTML report (default: %(default)s)")
     parser.add_argument("--ledger", type=Path, help="append a summary row to this Markdown file")
@@ -103,7 +107,8 @@ def _inside(arguments: argparse.Namespace) -> int:
     console, directory = Console(), arguments.inside
     faults = arguments.faults.split(",")
     settings = Settings(
-        arguments.seed, arguments.minutes, faults, arguments.rate, arguments.page, arguments.hold, arguments.copy_jobs
+        arguments.seed, arguments.minutes, faults, arguments.rate, arguments.page, arguments.hold, arguments.copy_jobs,
+        arguments.members,
     )
     try:
         rig = _rig(arguments)

@@ -51,6 +51,8 @@ class Settings:
     hold_s: float | None = None
     #: The clients that run an exactly-once copy job.
     copy_jobs: list[str] = field(default_factory=list)
+    #: The members of the consumer group, as keys of `load.MEMBERS`.
+    members: list[str] = field(default_factory=list)
 
 
 @dataclass
@@ -94,7 +96,7 @@ def play(rig: Rig, settings: Settings, directory: Path, log: Callable[[str], Non
             config = {"segment.bytes": str(_SEGMENT_BYTES)}
             if settings.flush_page:
                 config["flush.messages"] = str(2**63 - 1)
-            with Load(rig.cluster.bootstrap, directory, body, settings.rate, config) as load:
+            with Load(rig.cluster.bootstrap, directory, body, settings.rate, config, settings.members) as load:
                 jobs = [
                     stack.enter_context(CopyJob(rig, client, command, directory, body, settings.seed, config))
                     for client, command in commands.items()

@@ -8,7 +8,7 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -17,7 +17,7 @@ from confluent_kafka import Consumer, TopicPartition
 
 from chaos import keyed
 from groups import recorded, verdict
-from groups.group import Group
+from groups.group import CONSUMER_PROTOCOL, Group
 from harness import topics
 from harness.history import History
 from harness.load import SteadyLoad, number_in
@@ -28,6 +28,10 @@ from harness.waiting import until
 
 THEIRS, OURS, GROUP = "chaos-librdkafka", "chaos-ottla", "chaos-group"
 PARTITIONS = 6
+#: The clients and configs of the group's members, by `--members` choice.
+MEMBERS = {
+    "classic": ("librdkafka", {}), "consumer": ("librdkafka", CONSUMER_PROTOCOL), "java": ("java", CONSUMER_PROTOCOL),
+}
 _RECORD_BYTES = 1_000
 #: A network partition drops packets silently, so clients need short timeouts to abandon a dead connection.
 SHORT_TIMEOUTS = {"socket.timeout.ms": 3000, "request.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1500}
@@ -65,9 +69,10 @@ class Load:
     """All clients of an episode. `finish` stops them gracefully, and leaving the `with` block stops them by force."""
 
     def __init__(
-        self, bootstrap: str, directory: Path, history: History, rate: float, config: Mapping[str, str]
+        self, bootstrap: str, directory: Path, history: History, rate: float, config: Mapping[str, str],
+        members: Sequence[str],
     ) -> None:
-        self._history, self._bootstrap = history, bootstrap
+        self._history, self._bootstrap, self._members = history, bootstrap, members
         for topic in (THEIRS, OURS):
             topics.create(bootstrap, topic, PARTITIONS, {**ANY_TIME, **config})
         # The `eos` log shows sequence numbers and epoch bumps, which explain most idempotence failures.
@@ -89,8 +94,8 @@ class Load:
 
     def __enter__(self) -> "Load":
         host = self.group.new_host()
-        for number in range(2):
-            self.group.start(f"member-{number}", host)
+        for number, kind in enumerate(self._members):
+            self.group.start(f"member-{number}", host, *MEMBERS[kind])
         self._steady.__enter__()
         self._tail.start()
         until("ottla-chaos started", 60, lambda: all("begun" in log.read_text() for log in self._ours))

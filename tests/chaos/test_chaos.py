@@ -20,6 +20,14 @@ def test_random_faults(run_program: Callable[..., None], minutes: float, faults:
     run_program("chaos", *options, "--copy-jobs", *jobs)
 
 
+@pytest.mark.alone
+@pytest.mark.full
+@pytest.mark.kafka_home
+def test_consumer_protocol(run_program: Callable[..., None]) -> None:
+    options = ("--minutes=0.5", "--seed=3", "--faults=kill,pause,cut", "--report=/dev/null")
+    run_program("chaos", *options, "--copy-jobs", "--members", "consumer", "java")
+
+
 @pytest.mark.parametrize(("flush", "rounds"), [("ack", 2), pytest.param("page", 1, marks=pytest.mark.full)])
 def test_all_nodes_lose_power(run_program: Callable[..., None], flush: str, rounds: int) -> None:
     run_program("chaos.power", f"--rounds={rounds}", f"--flush={flush}")

@@ -39,9 +39,6 @@ NOT_YET = (
     NotYet("client-metrics", "alter", _METRICS, (
         "--alter", "--name", "m", "--metrics", "org.apache.kafka", "--interval", "1000",
     )),
-    NotYet("console-consumer", "with the group protocol of KIP-848", "there is no KIP-848 group protocol yet", (
-        "--topic", "not-yet", "--timeout-ms", "8000", "--command-property", "group.protocol=consumer",
-    )),
 )
 
 

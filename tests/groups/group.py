@@ -17,8 +17,17 @@ _MOVES = (Kind.ASSIGNED, Kind.REVOKED, Kind.LOST, Kind.CLOSED)
 #: Each client library's names for the same four settings.
 _SETTING_NAMES = {
     "librdkafka": ("group.id", "bootstrap.servers", "session.timeout.ms", "heartbeat.interval.ms"),
+    "java": ("group.id", "bootstrap.servers", "session.timeout.ms", "heartbeat.interval.ms"),
     "kafka-python": ("group_id", "bootstrap_servers", "session_timeout_ms", "heartbeat_interval_ms"),
 }
+#: The client config for KIP-848. `None` removes the settings that the broker then decides.
+CONSUMER_PROTOCOL = {"group.protocol": "consumer", "session.timeout.ms": None, "heartbeat.interval.ms": None}
+
+
+def server_timeouts(session_ms: int, heartbeat_ms: int = 1_000) -> dict[str, str]:
+    """Returns the server properties that give KIP-848 members these timeouts."""
+    values = {"session.timeout.ms": session_ms, "heartbeat.interval.ms": heartbeat_ms}
+    return {f"group.consumer.{bound}{key}": str(ms) for key, ms in values.items() for bound in ("", "min.")}
 
 
 class Host:
@@ -128,6 +137,7 @@ class Group:
             group: self.name, bootstrap: self._bootstrap, session: self._session_ms, heartbeat: self._heartbeat_ms,
             **self._config, **(config or {}),
         }
+        settings = {key: value for key, value in settings.items() if value is not None}
         host.command(start=file.stem, client=client, file=str(file), topic=self.topic, config=settings)
         return member
 

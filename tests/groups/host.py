@@ -10,10 +10,10 @@ import sys
 import threading
 from pathlib import Path
 
-from groups import kafka_python, librdkafka
+from groups import java, kafka_python, librdkafka
 from groups.events import Writer
 
-_CLIENTS = {"librdkafka": librdkafka.consume, "kafka-python": kafka_python.consume}
+_CLIENTS = {"librdkafka": librdkafka.consume, "kafka-python": kafka_python.consume, "java": java.consume}
 
 
 def main() -> None:

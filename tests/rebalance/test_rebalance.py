@@ -1,6 +1,6 @@
 """Members of consumer groups join, leave, crash and restart under load.
 
-The groups use the range, round-robin and cooperative-sticky assignors, and a quarter of the members are static. No
+The groups use the range, round-robin and cooperative-sticky assignors or KIP-848; some members are static. No
 record may be missed, only uncommitted records may be redelivered, and no partition may have two owners. Prints the
 time from each kind of membership change until the assignment is balanced again.
 """
@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from groups import verdict
-from groups.group import Group
+from groups.group import CONSUMER_PROTOCOL, Group, server_timeouts
 from groups.verdict import GroupReport
 from groups.watch import CommitWatch
 from harness import topics
@@ -30,8 +30,13 @@ from rebalance.script import SESSION_MS, Script
 pytestmark = [pytest.mark.isolated(), pytest.mark.targets()]
 
 TOPIC = "rebalance"
-#: The assignment strategy of each group, by group name.
-PROTOCOLS = {"range": "range", "roundrobin": "roundrobin", "cooperative": "cooperative-sticky"}
+#: The client config of each group, by group name.
+PROTOCOLS = {
+    "range": {"partition.assignment.strategy": "range"},
+    "roundrobin": {"partition.assignment.strategy": "roundrobin"},
+    "cooperative": {"partition.assignment.strategy": "cooperative-sticky"},
+    "consumer": CONSUMER_PROTOCOL,
+}
 #: Produce rate in records per second.
 RATE = 1_000
 
@@ -39,20 +44,20 @@ RATE = 1_000
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("members", "partitions", "rounds", "protocols", "together"), [
     pytest.param(8, 24, 1, ("range", "cooperative"), True, id="8-members"),
+    pytest.param(8, 24, 1, ("consumer",), True, id="consumer-protocol", marks=pytest.mark.full),
     pytest.param(20, 48, 2, tuple(PROTOCOLS), False, id="20-members", marks=pytest.mark.long),
 ])
 def test_rebalances_under_load(
     start_cluster: Callable[..., Cluster], console: Console, workspace: Path,
     members: int, partitions: int, rounds: int, protocols: Sequence[str], together: bool,
 ) -> None:
-    cluster = start_cluster({"group.initial.rebalance.delay.ms": "3000"})
+    cluster = start_cluster({"group.initial.rebalance.delay.ms": "3000"} | server_timeouts(SESSION_MS))
     topics.create(cluster.bootstrap, TOPIC, partitions)
     scripts, watches = [], []
     with ExitStack() as stack:
         for name in protocols:
-            config = {"partition.assignment.strategy": PROTOCOLS[name]}
             group = stack.enter_context(
-                Group(name, cluster.bootstrap, TOPIC, partitions, workspace, config, session_ms=SESSION_MS)
+                Group(name, cluster.bootstrap, TOPIC, partitions, workspace, PROTOCOLS[name], session_ms=SESSION_MS)
             )
             scripts.append(Script(group, members, rounds, console))
             watches.append(stack.enter_context(CommitWatch(cluster.bootstrap, name, TOPIC, partitions)))

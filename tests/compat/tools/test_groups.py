@@ -105,3 +105,22 @@ def test_offsets_and_groups_are_deleted(world: World) -> None:
         _all_output(world, "--describe", "--group", absent), ["GroupIdNotFoundException"], "describing a missing name"
     )
     contains(_all_output(world, "--delete", "--group", absent), ["GroupIdNotFoundException"], "deleting a missing name")
+
+
+def test_groups_of_the_consumer_protocol(world: World) -> None:
+    topic, group = fresh("cg"), fresh("g")
+    topics.create(world.bootstrap, topic, 1)
+    produce(world, topic, [b"x"] * 10)
+    entity = ("--entity-type", "groups", "--entity-name", group)
+    tool(world, "configs", *entity, "--alter", "--add-config", "consumer.session.timeout.ms=50000")
+    reading = ("--topic", topic, "--group", group, "--from-beginning", "--max-messages", "4")
+    tool(world, "console-consumer", *reading, "--command-property", "group.protocol=consumer")
+    config = {"bootstrap.servers": world.bootstrap, "group.id": group, "group.protocol": "consumer"}
+    member = Consumer(config | {"enable.auto.commit": False})
+    member.subscribe([f"^{topic}.*"])
+    consume(member, 6)
+    equal(_committed(world, group, topic), [(4, 10, 6)], "offsets and lag")
+    contains(_groups(world, "--describe", "--group", group, "--state"), ["uniform", "Stable"], "--state")
+    contains(tool(world, "groups", "--list", "--group-type", "consumer"), [group, "Consumer"], "kafka-groups")
+    contains(tool(world, "configs", *entity, "--describe"), ["consumer.session.timeout.ms=50000"], "group configs")
+    member.close()
