@@ -123,4 +123,5 @@ def test_groups_of_the_consumer_protocol(world: World) -> None:
     contains(_groups(world, "--describe", "--group", group, "--state"), ["uniform", "Stable"], "--state")
     contains(tool(world, "groups", "--list", "--group-type", "consumer"), [group, "Consumer"], "kafka-groups")
     contains(tool(world, "configs", *entity, "--describe"), ["consumer.session.timeout.ms=50000"], "group configs")
+    tool(world, "configs", *entity, "--alter", "--delete-config", "consumer.session.timeout.ms")
     member.close()
