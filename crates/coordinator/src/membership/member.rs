@@ -99,6 +99,8 @@ pub struct Member {
     pub(super) rebalance_deadline: Option<MonotonicMs>,
     /// Whether responses can omit the current assignment.
     pub(super) knows_assignment: bool,
+    /// The held units that the member has reported to this coordinator.
+    pub(super) reported: Units,
     /// The metadata index at which this coordinator saw the regular expression resolved.
     pub(super) matched_at: Option<u64>,
 }

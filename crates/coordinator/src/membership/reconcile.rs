@@ -4,7 +4,7 @@
 use crate::{GroupError, MembershipKey, Now};
 
 use super::{
-    Assigned, GroupType, JOIN_EPOCH, Member, MemberHeartbeat, Membership, Role, Unit, storage,
+    Assigned, GroupType, JOIN_EPOCH, Member, MemberHeartbeat, Membership, Role, storage,
     unit::Claims,
 };
 
@@ -22,6 +22,13 @@ impl Membership {
                 units: None,
             });
         };
+        if beat.epoch == JOIN_EPOCH {
+            member.reported.clear();
+        }
+        let reported = beat.owned.iter().flatten();
+        member
+            .reported
+            .extend(reported.filter(|unit| member.holding.assigned.contains_key(unit)));
         match &beat.owned {
             Some(owned) if owned.iter().copied().eq(member.assigned()) => {
                 member.knows_assignment = true
@@ -63,11 +70,7 @@ impl Member {
         target_epoch: i32,
         claims: &mut Claims,
     ) -> bool {
-        let in_use = |unit: &Unit| {
-            unit.role != Role::Shared
-                && beat.owned.as_ref().is_none_or(|owned| owned.contains(unit))
-        };
-        if self.holding.revoking.keys().any(in_use) {
+        if !self.has_revoked(beat) {
             return false;
         }
         let mut changed = self.finish_revocation(claims);
@@ -75,7 +78,7 @@ impl Member {
             .into_iter()
             .partition(|(unit, _)| self.target.contains(unit));
         self.knows_assignment &= self.holding.revoking.is_empty();
-        if self.holding.revoking.keys().any(in_use) {
+        if !self.has_revoked(beat) {
             self.start_rebalance(now);
             return true;
         }
@@ -95,11 +98,33 @@ impl Member {
         changed
     }
 
+    /// Returns whether the heartbeat shows that the member uses none of the units being revoked.
+    ///
+    /// A consumer starts on a partition before it first reports it. So a report without that
+    /// partition counts only if it has caught up with the rest of the assignment.
+    fn has_revoked(&self, beat: &MemberHeartbeat) -> bool {
+        let mut revoking = self
+            .holding
+            .revoking
+            .keys()
+            .filter(|unit| unit.role != Role::Shared);
+        let Some(owned) = &beat.owned else {
+            return revoking.next().is_none();
+        };
+        let may_lag = beat.group_type == GroupType::Consumer
+            && beat.epoch != JOIN_EPOCH
+            && self
+                .assigned()
+                .any(|unit| self.target.contains(&unit) && !owned.contains(&unit));
+        revoking.all(|unit| !owned.contains(unit) && (!may_lag || self.reported.contains(unit)))
+    }
+
     /// Releases the units being revoked, and returns whether there were any.
     pub(super) fn finish_revocation(&mut self, claims: &mut Claims) -> bool {
         self.rebalance_deadline = None;
         let revoked = std::mem::take(&mut self.holding.revoking);
         for unit in revoked.keys() {
+            self.reported.remove(unit);
             claims.release(*unit, &self.profile.process_id);
         }
         !revoked.is_empty()

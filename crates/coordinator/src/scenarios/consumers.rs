@@ -226,3 +226,15 @@ fn sync_group_renews_the_session_of_a_classic_member() {
     world.advance(SESSION_MS - 1);
     assert!(world.consumers().members().contains_key(&member_id));
 }
+
+#[test]
+fn a_report_from_before_an_assignment_does_not_revoke_it() {
+    let mut world = World::new();
+    let ((epoch, _), b) = (world.beat("a", &NEW), world.beat("b", &NEW));
+    let outdated = (epoch, Units::new());
+    world.beat("a", &outdated);
+    let a = world.beat("a", &outdated);
+    assert_eq!(world.beat("b", &b).1.len(), 0);
+    world.beat("a", &a);
+    assert_eq!(world.beat("b", &b).1.len(), 5);
+}
