@@ -60,6 +60,9 @@ rules! {
     K26 = 26, "lag remains";
     K27 = 27, "latest value lost";
     K28 = 28, "deleted key came back";
+    K29 = 29, "two locks";
+    K30 = 30, "finished record redelivered";
+    K31 = 31, "record never finished";
 }
 
 impl RuleId {

@@ -60,6 +60,8 @@ pub struct History {
     pub(crate) steps: Vec<Step>,
     pub(crate) commits: Vec<GroupOffset>,
     pub(crate) committed: Vec<GroupOffset>,
+    /// The records of `share-poll` and `share-finish` operations.
+    pub(crate) shares: Vec<GroupOffset>,
     pub(crate) log_ends: Vec<LogEnd>,
     pub(crate) final_reads: Vec<FinalRead>,
     pub(crate) admin: Vec<AdminCall>,

@@ -17,6 +17,7 @@ mod offsets;
 mod owners;
 mod polls;
 mod send_order;
+mod shares;
 mod transactions;
 
 use crate::{finding::Findings, history::History, log::Log};
@@ -45,6 +46,7 @@ const HISTORY_RULES: &[HistoryRule] = &[
     lag::check,          // K-26
     transactions::check, // K-6, K-11, K-14 to K-17
     copies::check,       // K-24
+    shares::check,       // K-29 to K-31
 ];
 
 /// The sorted observed offsets of every partition. For a compacted partition, only those that

@@ -7,6 +7,8 @@
 mod copy_job;
 #[path = "reference/edits.rs"]
 mod edits;
+#[path = "reference/queue.rs"]
+mod queue;
 #[path = "reference/world.rs"]
 mod world;
 
@@ -97,6 +99,7 @@ fn every_edit_is_possible_and_the_edits_reach_every_rule() {
         );
     }
     seen.extend(DEFECTS.iter().flat_map(|(_, rules)| *rules).copied());
+    seen.extend(queue::RULES);
     let all: BTreeSet<RuleId> = RuleId::ALL
         .iter()
         .copied()

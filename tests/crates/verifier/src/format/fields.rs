@@ -52,6 +52,8 @@ impl Op {
         match self {
             Self::Send
             | Self::Poll
+            | Self::SharePoll
+            | Self::ShareFinish
             | Self::CommitOffset
             | Self::CommittedOffset
             | Self::ListOffsets
@@ -77,23 +79,29 @@ impl Op {
             (Self::Poll, Stage::Invoke) => (&[], &[]),
             (Self::Poll, Stage::Ok) => (&["polls"], &["rebalanced"]),
             (Self::Poll, _) => (&[], &["polls", "rebalanced", "error"]),
-            (Self::CommitOffset | Self::CommittedOffset, Stage::Invoke) => {
+            (Self::ShareFinish | Self::CommitOffset | Self::CommittedOffset, Stage::Invoke) => {
                 (&["group", "partitions"], &[])
             }
+            (Self::SharePoll, Stage::Invoke) => (&["group"], &[]),
             (Self::ListOffsets, Stage::Invoke) => (&["spec", "partitions"], &[]),
-            (Self::CommittedOffset | Self::ListOffsets | Self::FinalRead, Stage::Ok) => {
-                (&["partitions"], &[])
-            }
+            (
+                Self::CommittedOffset | Self::ListOffsets | Self::FinalRead | Self::SharePoll,
+                Stage::Ok,
+            ) => (&["partitions"], &[]),
             (Self::FinalRead | Self::CommitTransaction, Stage::Invoke) => (&[], &[]),
             (Self::Admin, Stage::Invoke) => (&["action", "name"], &["configs"]),
             (Self::Admin, Stage::Ok) => (&[], &["exists", "configs"]),
-            (Self::CommitOffset | Self::CommitTransaction, Stage::Ok) => (&[], &[]),
+            (Self::ShareFinish | Self::CommitOffset | Self::CommitTransaction, Stage::Ok) => {
+                (&[], &[])
+            }
             (
-                Self::CommitOffset
+                Self::ShareFinish
+                | Self::CommitOffset
                 | Self::CommittedOffset
                 | Self::ListOffsets
                 | Self::FinalRead
                 | Self::CommitTransaction
+                | Self::SharePoll
                 | Self::Admin,
                 _,
             ) => (&[], &["error"]),

@@ -125,6 +125,10 @@ words! {
         Send = "send",
         /// A consumer polls for records.
         Poll = "poll",
+        /// A share consumer acquires the records in `partitions`. The fetch follows the invocation.
+        SharePoll = "share-poll",
+        /// A share consumer accepts or rejects the records in `partitions`.
+        ShareFinish = "share-finish",
         /// A producer begins a transaction.
         BeginTransaction = "begin-transaction",
         /// A producer commits its transaction.

@@ -66,6 +66,7 @@ impl Builder {
             steps: Vec::new(),
             commits: Vec::new(),
             committed: Vec::new(),
+            shares: Vec::new(),
             log_ends: Vec::new(),
             final_reads: Vec::new(),
             admin: Vec::new(),

@@ -48,7 +48,9 @@ impl Builder {
             }
             Op::FinalRead => self.complete_final_read(at, open, places),
             Op::Admin if outcome == Outcome::Ok => self.complete_admin(at, open, line),
+            Op::SharePoll => self.fill_offsets(at, open.operation, line.op, open.first, places),
             Op::CommitOffset
+            | Op::ShareFinish
             | Op::CommittedOffset
             | Op::ListOffsets
             | Op::Admin

@@ -19,10 +19,12 @@ impl Builder {
         let places = line.partitions.as_deref().unwrap_or_default();
         match line.op {
             Op::Send => self.fill_sends(at, operation, line),
-            Op::CommitOffset => self.fill_commits(at, operation, line, places),
-            Op::CommittedOffset => {
-                let group = line.group.as_deref().unwrap_or_default();
-                Ok((self.text(at, "group", group)?, 0))
+            Op::CommitOffset | Op::ShareFinish | Op::CommittedOffset | Op::SharePoll => {
+                let group = self.text(at, "group", line.group.as_deref().unwrap_or_default())?;
+                if line.op != Op::CommittedOffset {
+                    self.fill_offsets(at, operation, line.op, group, places)?;
+                }
+                Ok((group, 0))
             }
             Op::ListOffsets => Ok((u32::from(line.spec == Some(crate::format::Spec::Latest)), 0)),
             Op::Admin => self.fill_admin(at, operation, line),
@@ -87,27 +89,33 @@ impl Builder {
         Ok((first, to_index(at, "sends", sends.len())?))
     }
 
-    fn fill_commits(
+    /// Stores the offsets of a commit or of a share group operation.
+    pub(super) fn fill_offsets(
         &mut self,
         at: LineContext,
         operation: u32,
-        line: &Line<'_>,
+        op: Op,
+        group: u32,
         places: &[Place<'_>],
-    ) -> Result<(u32, u32), FormatError> {
-        let group = self.text(at, "group", line.group.as_deref().unwrap_or_default())?;
+    ) -> Result<(), FormatError> {
         for (number, place) in places.iter().enumerate() {
             let Some(offset) = place.offset else {
                 return Err(at.error(format!("partitions[{number}].offset"), "missing"));
             };
             let partition = self.place(at, "partitions", &place.topic, place.partition)?;
-            self.history.commits.push(GroupOffset {
+            let table = if op == Op::CommitOffset {
+                &mut self.history.commits
+            } else {
+                &mut self.history.shares
+            };
+            table.push(GroupOffset {
                 operation,
                 group,
                 partition,
                 offset,
             });
         }
-        Ok((0, 0))
+        Ok(())
     }
 
     fn fill_admin(
@@ -198,6 +206,8 @@ impl Builder {
             Op::AbortTransaction => self.end_transaction(at, None)?,
             Op::Send
             | Op::Poll
+            | Op::SharePoll
+            | Op::ShareFinish
             | Op::CommitTransaction
             | Op::Assign
             | Op::Subscribe
