@@ -128,7 +128,8 @@ fn readable(key: &str, value: &str) -> Option<String> {
         _ => return None,
     };
     match value.parse().ok()? {
-        -1 | i64::MAX => Some("unlimited".to_owned()),
+        i64::MAX => Some("unlimited".to_owned()),
+        -1 if key.contains("retention") => Some("unlimited".to_owned()),
         number => (number >= 1000).then(|| format(&number)),
     }
 }
