@@ -8,6 +8,7 @@ from confluent_kafka.admin import AdminClient
 
 from harness import topics
 from harness.ottla import OttlaProcesses
+from harness.waiting import until
 
 #: 2020-01-01T00:00:00Z, the timestamp of the first record. Each later record is one minute newer.
 _START_MS = 1_577_836_800_000
@@ -24,8 +25,14 @@ def produce(cluster: OttlaProcesses, topic: str, count: int) -> None:
 def commit(admin: AdminClient, group: str, topic: str, *offsets: int) -> None:
     """Commits one offset for each partition, starting with partition 0."""
     request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, *entry) for entry in enumerate(offsets)])
-    result = admin.alter_consumer_group_offsets([request])[group].result(60)
-    assert not any(partition.error for partition in result.topic_partitions)
+    def accepted() -> bool:
+        result = admin.alter_consumer_group_offsets([request])[group].result(60)
+        errors = {partition.error.name() for partition in result.topic_partitions if partition.error}
+        # The admin client does not retry while the coordinator of a new cluster starts.
+        assert all("COORDINATOR" in error for error in errors), errors
+        return not errors
+
+    until(f"a commit of {group}", 60, accepted, poll_s=0.1)
 
 
 def committed(cluster: OttlaProcesses, group: str) -> list[int]:
@@ -50,9 +57,9 @@ def open_transaction(cluster: OttlaProcesses, transactional_id: str, topic: str)
     return producer
 
 
-def register(cluster: OttlaProcesses, subject: str, *fields: str, auth: tuple[str, str] | None = None) -> None:
+def register(cluster: OttlaProcesses, subject: str, *fields: str) -> None:
     """Registers an Avro record whose fields default to the largest long."""
     longs = [{"name": name, "type": "long", "default": 2**63 - 1} for name in fields]
     schema = json.dumps({"type": "record", "name": "Order", "fields": longs})
     url = f"{cluster.registry_url(1)}/subjects/{subject}/versions"
-    requests.post(url, json={"schema": schema}, auth=auth, timeout=30).raise_for_status()
+    requests.post(url, json={"schema": schema}, timeout=30).raise_for_status()
