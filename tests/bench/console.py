@@ -1,4 +1,4 @@
-"""The console's page times on a large and a small cluster, and its memory on an idle node.
+"""The console's page times on a large and a small cluster, its search speed, and its memory on an idle node.
 
 Both clusters have three nodes, topics of 10 partitions with three replicas, and one group for each topic. The small
 one has 25 topics, which fill one page of each list.
@@ -14,7 +14,7 @@ from statistics import median
 
 from confluent_kafka.admin import NewTopic
 
-from bench import page
+from bench import console_search, page
 from console import data
 from console.site import Site
 from harness import http, target, topics
@@ -35,6 +35,7 @@ def main() -> int:
     parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=101, help="loads of each page (default: %(default)s)")
     parser.add_argument("--topics", type=int, default=1000, help="in the large cluster (default: %(default)s)")
+    parser.add_argument("--search-mib", type=int, default=1024, help="0 skips the search (default: %(default)s)")
     parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
@@ -42,6 +43,8 @@ def main() -> int:
     small, large = (_page_ms(arguments.binary, count, arguments.rounds) for count in (_SMALL_TOPICS, arguments.topics))
     for path in _PAGES:
         rows.append((f"`{path}`, ms", f"{small[path]:.2f}", f"{large[path]:.2f}", f"{large[path] / small[path]:.1f}×"))
+    if arguments.search_mib:
+        rows += console_search.rows(arguments.binary, arguments.search_mib)
     Console().table(_HEADER, rows)
     if arguments.page:
         page.replace(arguments.page, "console", f"median of {arguments.rounds} loads", "bench.console", _HEADER, rows)
