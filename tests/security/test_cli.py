@@ -100,7 +100,8 @@ def test_http_has_the_same_users_and_acls(admin: Cli) -> None:
         anonymous.run(f"{get}/{path}")
     for path in ("metrics", "metrics/cluster", "scrub", "healthz/../scrub"):
         assert " 401: " in anonymous.run(f"{get}/{path}", code=1)
-        assert " 403: " in monitor.run(f"{get}/{path}", code=1)
+        # Dot segments are not resolved, so the last path is an unknown page of the console.
+        assert (" 404: " if ".." in path else " 403: ") in monitor.run(f"{get}/{path}", code=1)
     assert " 401: " in admin.login("admin", "wrong").run(scrub, code=1)
     admin.run(f"healthcheck --url http://{_http(admin)}/readyz", code=1)
     admin.run("acl add monitor describe --cluster")
