@@ -205,3 +205,17 @@ def test_the_live_tail_pauses_and_resumes(shared_cluster: OttlaProcesses, browse
     browser.click("Continue")
     browser.wait_text("wanted-2")
     assert [cell.text for cell in browser.all(".record summary > :last-child")] == [f"wanted-2{_MARKUP}", "wanted-1"]
+
+
+def test_a_changed_destination_needs_a_new_preview(
+    shared_cluster: OttlaProcesses, browser: Browser, site: Site, numbers: str
+) -> None:
+    fill(shared_cluster, "copies", [])
+    browser.open(f"{site.url}topics/{numbers}/resend?q=117&destination={numbers}")
+    browser.find("#confirm")
+    browser.fill(destination="copies")
+    assert not browser.all("#confirm")
+    browser.click("Update the preview")
+    browser.click("Send these messages")
+    browser.wait_text("Sent and acknowledged")
+    assert search(site, "copies") == ["117"]

@@ -17,6 +17,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("console.css", CSS, include_str!("../assets/console.css")),
     ("console.js", SCRIPT, include_str!("../assets/console.js")),
     ("messages.css", CSS, include_str!("../assets/messages.css")),
+    ("send.js", SCRIPT, include_str!("../assets/send.js")),
     ("messages.js", SCRIPT, include_str!("../assets/messages.js")),
     (
         "logo.svg",
