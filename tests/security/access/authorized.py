@@ -119,7 +119,10 @@ class AuthorizedNode(LocalCluster):
 
     def tool(self, name: str, *arguments: str) -> str:
         """Runs one of Kafka's tools as `admin`."""
+        return kafka.tool(kafka.kafka_home(), name, *self.connection_arguments(), *arguments)
+
+    def connection_arguments(self) -> tuple[str | Path, ...]:
+        """Returns the options with which `ottla` or one of Kafka's tools connects as `admin`."""
         config = self.directory / "admin.properties"
         config.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={_LOGIN};\n")
-        connection = ("--bootstrap-server", self.bootstrap, "--command-config", config)
-        return kafka.tool(kafka.kafka_home(), name, *connection, *arguments)
+        return ("--bootstrap-server", self.bootstrap, "--command-config", config)
