@@ -114,7 +114,8 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
 
 /// Rejects cross-site request forgery. Browsers send `Sec-Fetch-Site` to secure origins and `Origin`
 /// with every POST, so a request with neither does not come from a web page.
-fn is_same_origin(headers: &HeaderMap) -> bool {
+#[must_use]
+pub fn is_same_origin(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         return site == "same-origin" || site == "none";
     }
@@ -132,7 +133,8 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
 
 /// Rejects DNS rebinding, where another site's name resolves to this node. A login makes the check
 /// unnecessary, because browsers do not send its credentials to that name.
-fn is_allowed_host(headers: &HeaderMap, allowed: &[String]) -> bool {
+#[must_use]
+pub fn is_allowed_host(headers: &HeaderMap, allowed: &[String]) -> bool {
     let Some(Ok(authority)) = headers
         .get("host")
         .map(|host| Authority::try_from(host.as_bytes()))

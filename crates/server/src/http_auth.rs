@@ -178,6 +178,10 @@ pub(crate) async fn check(
     {
         return next.run(request).await;
     }
+    if !request.method().is_safe() && !ottla_console::is_same_origin(request.headers()) {
+        let reason = "cross-site requests are not allowed\n";
+        return (StatusCode::FORBIDDEN, reason).into_response();
+    }
     let (principal, address) = match auth.authenticate(&client, request.headers()).await {
         Ok(principal) => (principal, client.address),
         Err((status, reason)) => {

@@ -14,8 +14,8 @@ use super::{Node, state::NodeState};
 use crate::{hostname, http_auth::HttpAuth, routes::NodeStatus as _};
 
 impl Node {
-    /// Returns the console's routes. Call this inside the control runtime.
-    pub(super) fn console(&self, auth: Arc<HttpAuth>, is_loopback: bool) -> Router {
+    /// Returns the host names under which anonymous HTTP clients may address this node.
+    pub(super) fn allowed_hosts(&self) -> Vec<String> {
         let (settings, listeners) = (&self.config.console, &self.config.listeners);
         let advertised = listeners
             .clients
@@ -28,6 +28,11 @@ impl Node {
                 .map(|(host, _)| host.clone()),
         );
         allowed_hosts.push(hostname::hostname());
+        allowed_hosts
+    }
+
+    /// Returns the console's routes. Call this inside the control runtime.
+    pub(super) fn console(&self, auth: Arc<HttpAuth>, is_loopback: bool) -> Router {
         ottla_console::router(ConsoleConfig {
             node_id: self.config.node_id.get(),
             listener: Arc::clone(&auth.listener),
@@ -36,11 +41,11 @@ impl Node {
                 auth,
             }),
             client: self.client.clone(),
-            anonymous_full_access: settings.anonymous_full_access,
+            anonymous_full_access: self.config.console.anonymous_full_access,
             tasks: self.tasks.clone(),
             shutdown: self.shutdown.clone(),
             is_loopback,
-            allowed_hosts,
+            allowed_hosts: self.allowed_hosts(),
         })
     }
 }

@@ -58,10 +58,15 @@ impl Node {
                 ExitReason::Start(format!("ottla.schema.registry.listener: {error}"))
             })?;
         tracing::info!(address = %format_address(listener.local_addr()), "serving the schema registry");
+        // On other addresses, clients use service names that the node does not know.
+        let is_loopback = listener
+            .local_addr()
+            .is_ok_and(|address| address.ip().is_loopback());
+        let allowed_hosts = is_loopback.then(|| Arc::new(self.allowed_hosts()));
         self.tasks.spawn(http::serve(
             listener,
             Arc::clone(&auth.listener),
-            registry::router(registry, auth),
+            registry::router(registry, auth, allowed_hosts),
             CONNECTIONS_MAX,
             self.tasks.clone(),
             self.stop_registry.clone(),

@@ -10,6 +10,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use ottla_access::{Operation, Resource, Subject};
+use ottla_console::{is_allowed_host, is_same_origin};
 use ottla_registry::{Caller, Error, Registry};
 use ottla_security::Principal;
 
@@ -18,21 +19,22 @@ use crate::{
     http_auth::{HttpAuth, HttpClient},
 };
 
-pub(crate) fn router(registry: Registry, auth: Arc<HttpAuth>) -> Router {
-    ottla_registry::router(registry).layer(from_fn_with_state(auth, identify))
+/// The host names that anonymous requests may use. `None` allows all.
+type AllowedHosts = Option<Arc<Vec<String>>>;
+
+pub(crate) fn router(registry: Registry, auth: Arc<HttpAuth>, hosts: AllowedHosts) -> Router {
+    ottla_registry::router(registry).layer(from_fn_with_state((auth, hosts), identify))
 }
 
 async fn identify(
-    State(auth): State<Arc<HttpAuth>>,
+    State((auth, hosts)): State<(Arc<HttpAuth>, AllowedHosts)>,
     Extension(client): Extension<HttpClient>,
     mut request: Request,
     next: Next,
 ) -> Response {
     // The API accepts any content type, so any web page could make a browser post to it.
-    let site = request.headers().get("sec-fetch-site");
-    let is_cross_site = site.map_or(request.headers().contains_key("origin"), |site| {
-        site != "same-origin"
-    });
+    let is_cross_site = !is_same_origin(request.headers());
+    let is_known_host = hosts.is_none_or(|hosts| is_allowed_host(request.headers(), &hosts));
     let principal = if !auth.access.is_loaded() {
         Err((StatusCode::SERVICE_UNAVAILABLE, "the broker is starting"))
     } else if is_cross_site && !request.method().is_safe() {
@@ -41,6 +43,10 @@ async fn identify(
         auth.authenticate(&client, request.headers()).await
     };
     match principal {
+        Ok(principal) if !is_known_host && principal == Principal::anonymous() => {
+            let reason = "to use this host name, add it to ottla.console.allowed.hosts";
+            Error::http(StatusCode::MISDIRECTED_REQUEST, reason).into_response()
+        }
         Ok(principal) => {
             let user = User {
                 access: Arc::clone(&auth.access),
