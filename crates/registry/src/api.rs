@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     Extension, Router,
-    body::Body,
+    body::{Body, Bytes},
     extract::State,
     http::{
         HeaderMap, Method, StatusCode, Uri,
@@ -23,7 +23,7 @@ use axum::{
 };
 use futures::StreamExt as _;
 use tokio::{
-    sync::{Mutex, Semaphore, SemaphorePermit},
+    sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit},
     time::{Instant, sleep, timeout},
 };
 
@@ -40,6 +40,9 @@ use routes::Route;
 const BODY_BYTES_MAX: usize = 3 * ottla_schema::SCHEMA_BYTES_MAX;
 /// Maximum size of all request bodies in memory.
 const BODIES_BYTES_MAX: usize = 32 << 20;
+/// Maximum size of all unsent responses. Small ones do not count, so slow readers cannot block them.
+const RESPONSES_BYTES_MAX: usize = 64 << 20;
+const SMALL_RESPONSE_BYTES: usize = 64 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// A node pauses after this many writes. Otherwise a busy node with the lowest latency to the
 /// partition leader could win every append.
@@ -48,6 +51,7 @@ const WRITES_PER_TURN: u64 = 64;
 struct Api {
     registry: Registry,
     bodies: Semaphore,
+    responses: Arc<Semaphore>,
     /// One thread for handlers that parse schemas and one for the others, so that expensive schemas
     /// delay neither look-ups nor the broker.
     parsing: Arc<Mutex<()>>,
@@ -61,6 +65,7 @@ pub fn router(registry: Registry) -> Router {
     let api = Api {
         registry,
         bodies: Semaphore::new(BODIES_BYTES_MAX),
+        responses: Arc::new(Semaphore::new(RESPONSES_BYTES_MAX)),
         parsing: Arc::default(),
         reading: Arc::default(),
         writes: Mutex::new(0),
@@ -80,10 +85,9 @@ async fn serve(
         let (body, _memory) = api.read_body(body).await?;
         let (route, mut request) = routes::find(&method, &uri, caller)?;
         (request.body, request.cluster_id) = (body, api.registry.cluster_id());
-        Ok(api
-            .execute(route, &Arc::new(request), &format!("{method} {uri}"))
-            .await?
-            .body)
+        let line = format!("{method} {uri}");
+        let reply = api.execute(route, &Arc::new(request), &line).await?;
+        charge_response(&api.responses, reply.body)
     };
     let result = timeout(REQUEST_TIMEOUT, respond).await.unwrap_or_else(|_| {
         Err(Code::Timeout.with("The request timed out. It may still take effect."))
@@ -111,6 +115,37 @@ async fn serve(
     }
 }
 
+fn overloaded() -> Error {
+    Error::http(
+        StatusCode::TOO_MANY_REQUESTS,
+        "Too many large requests are in progress.",
+    )
+}
+
+struct ChargedBody {
+    body: String,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for ChargedBody {
+    fn as_ref(&self) -> &[u8] {
+        self.body.as_bytes()
+    }
+}
+
+/// Charges a large response to `budget` until it is sent or its connection closes.
+fn charge_response(budget: &Arc<Semaphore>, body: String) -> Result<Bytes> {
+    if body.len() <= SMALL_RESPONSE_BYTES {
+        return Ok(Bytes::from(body));
+    }
+    let bytes = u32::try_from(body.capacity().min(RESPONSES_BYTES_MAX)).unwrap_or(u32::MAX);
+    let permit = Arc::clone(budget).try_acquire_many_owned(bytes);
+    Ok(Bytes::from_owner(ChargedBody {
+        body,
+        _memory: permit.map_err(|_| overloaded())?,
+    }))
+}
+
 impl Api {
     /// Reads a body, and charges each chunk to the memory budget as it arrives.
     async fn read_body(&self, body: Body) -> Result<(Vec<u8>, SemaphorePermit<'_>)> {
@@ -118,12 +153,7 @@ impl Api {
             let permit = self
                 .bodies
                 .try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
-            permit.map_err(|_| {
-                Error::http(
-                    StatusCode::TOO_MANY_REQUESTS,
-                    "Too many large requests are in progress.",
-                )
-            })
+            permit.map_err(|_| overloaded())
         };
         let (mut chunks, mut body, mut memory) = (body.into_data_stream(), Vec::new(), charge(0)?);
         while let Some(chunk) = chunks.next().await {

@@ -19,6 +19,8 @@ use crate::{
 
 /// Maximum size of a schema's metadata and rules, and of a config, as JSON.
 pub(crate) const SETTINGS_BYTES_MAX: usize = 64 << 10;
+/// Total size of all versions at which new ones are refused. Every broker keeps them in memory.
+pub(crate) const STORED_BYTES_MAX: usize = 256 << 20;
 /// How many of the newest versions are parsed to find a schema that is stored with another text.
 const EQUIVALENTS_MAX: usize = 100;
 /// Time after which a compatibility check does not continue with the next version.
@@ -211,6 +213,11 @@ impl<'a> Candidate<'a> {
     /// Makes this the subject's next version. `id` and `number` are the client's choices, if any.
     pub(crate) fn into_version(self, id: Option<i32>, number: Option<i32>) -> Result<Version> {
         let (state, subject) = (&self.snapshot.state, self.subject);
+        if state.version_bytes >= STORED_BYTES_MAX {
+            return Err(Code::TooLarge.with(format!(
+                "The registry is full ({STORED_BYTES_MAX} bytes). Delete versions permanently."
+            )));
+        }
         let context = context_of(subject);
         let exhausted = || Code::NotPermitted.with("No ids or version numbers are left.");
         let last = state

@@ -131,6 +131,12 @@ impl PartialEq for Content {
 }
 
 impl Version {
+    /// Returns what this version counts towards the registry's size limit.
+    pub(crate) fn bytes(&self) -> usize {
+        const INDEX_BYTES: usize = 512;
+        INDEX_BYTES + self.to_json().to_string().len()
+    }
+
     pub(crate) fn to_json(&self) -> Value {
         let mut json = self.content.to_json();
         json["subject"] = (*self.subject).into();

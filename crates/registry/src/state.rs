@@ -27,6 +27,8 @@ pub(crate) struct State {
     pub(crate) foreign_offset: Option<i64>,
     pub(crate) skipped_records: u64,
     pub(crate) version_count: usize,
+    /// The sum of [`Version::bytes`].
+    pub(crate) version_bytes: usize,
     /// The versions of each subject in ascending order, including the soft-deleted ones.
     pub(crate) subjects: BTreeMap<Arc<str>, Vec<Arc<Version>>>,
     /// Configs by subject or context prefix. The default context holds the global config.
@@ -226,6 +228,7 @@ impl State {
 
     fn insert(&mut self, version: Version) {
         self.remove(&version.subject, version.version);
+        self.version_bytes += version.bytes();
         let version = Arc::new(version);
         for lookup in lookups(&version) {
             self.index
@@ -263,6 +266,7 @@ impl State {
             }
         }
         self.version_count -= 1;
+        self.version_bytes -= removed.bytes();
     }
 }
 
