@@ -22,6 +22,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use futures::StreamExt as _;
+use percent_encoding::percent_decode_str;
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit},
     time::{Instant, sleep, timeout},
@@ -32,6 +33,7 @@ use crate::{
     host::Caller,
     snapshot::Snapshot,
     store::Registry,
+    subject::NAME_BYTES_MAX,
 };
 use call::{Reply, Request};
 use routes::Route;
@@ -85,7 +87,7 @@ async fn serve(
         let (body, _memory) = api.read_body(body).await?;
         let (route, mut request) = routes::find(&method, &uri, caller)?;
         (request.body, request.cluster_id) = (body, api.registry.cluster_id());
-        let line = format!("{method} {uri}");
+        let line = audit_line(&method, &uri, &request);
         let reply = api.execute(route, &Arc::new(request), &line).await?;
         charge_response(&api.responses, reply.body)
     };
@@ -113,6 +115,25 @@ async fn serve(
         Ok(body) if body.is_empty() => StatusCode::NO_CONTENT.into_response(),
         result => (media_type, result).into_response(),
     }
+}
+
+/// Describes a routed request. Each part has its own limit, so padding in one cannot hide another.
+fn audit_line(method: &Method, uri: &Uri, request: &Request) -> String {
+    let mut line = format!("{method} ");
+    for segment in uri.path().split('/').filter(|segment| !segment.is_empty()) {
+        let decoded = percent_decode_str(segment).decode_utf8_lossy();
+        line.push('/');
+        line.extend(decoded.chars().take(NAME_BYTES_MAX));
+    }
+    for name in ["permanent", "force"] {
+        if request
+            .param(name)
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        {
+            line.extend([" ", name]);
+        }
+    }
+    line
 }
 
 fn overloaded() -> Error {

@@ -1,6 +1,6 @@
 //! An immutable view of the registry, and the cache of parsed schemas behind it.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -135,7 +135,7 @@ impl Snapshot {
         content: &Content,
     ) -> Result<(Schema, usize)> {
         let mut references = Vec::new();
-        self.collect_references(subject, content, &mut BTreeSet::new(), &mut references)?;
+        self.collect_references(subject, content, &mut BTreeMap::new(), &mut references)?;
         let bytes: usize = references
             .iter()
             .map(|reference| reference.text.len())
@@ -146,19 +146,26 @@ impl Snapshot {
         ))
     }
 
+    /// Returns the subjects that a version refers to, directly or not.
+    pub(crate) fn referenced_subjects(&self, version: &Version) -> Result<Vec<String>> {
+        let (mut seen, mut found) = (BTreeMap::new(), Vec::new());
+        self.collect_references(&version.subject, &version.content, &mut seen, &mut found)?;
+        Ok(seen.into_values().collect())
+    }
+
     /// Collects the transitive references, dependencies first. `seen` bounds depth and breaks cycles.
     fn collect_references<'a>(
         &'a self,
         subject: &str,
         content: &'a Content,
-        seen: &mut BTreeSet<&'a str>,
+        seen: &mut BTreeMap<&'a str, String>,
         found: &mut Vec<Reference<'a>>,
     ) -> Result<()> {
         for reference in &content.references {
-            if !seen.insert(&reference.name) {
+            if seen.contains_key(reference.name.as_str()) {
                 continue;
             }
-            if seen.len() > REFERENCES_MAX {
+            if seen.len() >= REFERENCES_MAX {
                 return Err(Code::TooLarge.with(format!(
                     "The schema has more than {REFERENCES_MAX} references."
                 )));
@@ -167,6 +174,7 @@ impl Snapshot {
                 qualify(context_of(subject), &reference.subject),
                 reference.version,
             );
+            seen.insert(reference.name.as_str(), subject.clone());
             let missing = || {
                 Code::InvalidSchema.with(format!(
                     "The referenced version {number} of '{subject}' does not exist."

@@ -4,7 +4,7 @@
 
 use crate::error::{Code, Result};
 
-const NAME_BYTES_MAX: usize = 1024;
+pub(crate) const NAME_BYTES_MAX: usize = 1024;
 
 /// Returns the topic whose ACLs govern a subject: its name without context, `-key` or `-value`.
 #[must_use]

@@ -196,6 +196,15 @@ impl<'a> Call<'a> {
 
     /// Returns a schema's text in the requested `format`.
     pub(super) fn text(&self, version: &Version) -> Result<String> {
+        // This format includes the text of the references.
+        if self
+            .format
+            .is_some_and(|format| format.eq_ignore_ascii_case("resolved"))
+        {
+            for subject in self.snapshot.referenced_subjects(version)? {
+                self.authorize(Operation::Describe, &subject)?;
+            }
+        }
         let formatted = match self.format {
             None | Some("") => None,
             Some(format) => self.snapshot.parse(version)?.formatted(format),

@@ -92,7 +92,7 @@ impl Caller for User {
     }
 
     fn audit(&self, change: &str) {
-        let (Subject { principal, address }, change) = (self.subject(), format!("{change:.512}"));
+        let Subject { principal, address } = self.subject();
         tracing::info!(target: "audit", principal, %address, change, "schema registry change");
     }
 }
