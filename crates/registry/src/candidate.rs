@@ -245,8 +245,11 @@ impl<'a> Candidate<'a> {
         }
         let digest = self.content.digest();
         let mut same_digest = state.find(&Lookup::Hash(digest));
+        // References are relative, so in another context the same content is another schema.
+        let is_standalone = self.content.references.is_empty();
         let mut equal = same_digest
             .clone()
+            .filter(|other| is_standalone || context_of(&other.subject) == context)
             .filter(|other| *other.content == self.content);
         let guid = match equal.clone().next() {
             Some(other) => other.content.guid,

@@ -117,8 +117,9 @@ impl Registry {
     pub async fn recent(&self) -> Snapshot {
         let now = Instant::now();
         if now >= *self.0.refresh_due.lock() {
-            *self.0.refresh_due.lock() = now + REFRESH_AFTER;
             let _ = timeout(REFRESH_WAIT, self.snapshot()).await;
+            // Set last, so that concurrent callers wait for the refresh too.
+            *self.0.refresh_due.lock() = now + REFRESH_AFTER;
         }
         self.cached()
     }
