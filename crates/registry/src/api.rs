@@ -125,7 +125,7 @@ fn audit_line(method: &Method, uri: &Uri, request: &Request) -> String {
         line.push('/');
         line.extend(decoded.chars().take(NAME_BYTES_MAX));
     }
-    for name in ["permanent", "force"] {
+    for name in ["permanent", "force", "recursive"] {
         if request
             .param(name)
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
