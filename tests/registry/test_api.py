@@ -196,3 +196,18 @@ def test_bad_requests(rest: Rest, subject: str) -> None:
     for name in ("a%00b", "x" * 1025, ":.context:"):
         assert rest.error(f"POST /subjects/{name}/versions", avro("int")) == 42208
     assert rest.register(subject, record(doc="x" * (2**20 - 100)))
+
+
+def test_a_loopback_listener_refuses_unknown_host_names(rest: Rest) -> None:
+    errors = [replace(rest, headers={"Host": host}).error("GET /subjects") for host in ("localhost:1", "example.com")]
+    assert errors == [None, 421]
+
+
+def test_relative_references_give_each_context_its_own_guid(rest: Rest, subject: str) -> None:
+    guids = set()
+    for kind in ("int", "string"):
+        rest.register(f":.{kind}:{subject}", record("Part", a=kind))
+        for name in ("a", "b"):
+            body = record(part="Part") | _refers("Part", subject)
+            guids.add(rest(f"POST /subjects/:.{kind}:{subject}-{name}/versions", body)["guid"])
+    assert len(guids) == 2

@@ -119,3 +119,31 @@ fn a_deleted_schema_stays_deleted_if_its_key_had_another_field_order() {
         Err(40403)
     );
 }
+
+#[test]
+fn a_full_registry_accepts_only_known_schemas_until_one_is_deleted() {
+    let (mut model, body) = (Model::default(), json!({"schema": "\"int\""}));
+    Arc::make_mut(&mut model.snapshot.state).version_bytes = crate::candidate::STORED_BYTES_MAX - 1;
+    for (method, path, error) in [
+        ("POST", "/subjects/a/versions", None),
+        ("POST", "/subjects/b/versions", Some(42209)),
+        ("POST", "/subjects/a/versions", None),
+        ("DELETE", "/subjects/a", None),
+        ("DELETE", "/subjects/a?permanent=true", None),
+        ("POST", "/subjects/b/versions", None),
+    ] {
+        assert_eq!(model.call(method, path, &body).err(), error, "{path}");
+    }
+}
+
+#[test]
+fn an_unsent_response_blocks_only_large_ones() {
+    let large = super::SMALL_RESPONSE_BYTES + 1;
+    let budget = Arc::new(super::Semaphore::new(large));
+    let respond = |bytes: usize| super::charge_response(&budget, "x".repeat(bytes));
+    let unsent = respond(large).unwrap();
+    assert_eq!(respond(large).unwrap_err().code, 429);
+    respond(large - 1).unwrap();
+    drop(unsent);
+    respond(large).unwrap();
+}
