@@ -188,8 +188,10 @@ impl Parts {
     ) -> Vec<(&'static str, BoxFuture<'static, ()>)> {
         let (shared, disk) = (|| Arc::clone(&self.shared), || Arc::clone(&self.disk));
         let failure_watch = maintenance::report_failure(shared(), disk(), self.opened.directory_id);
-        let handle = self.handle();
-        let is_recovered = move || handle.state() == BrokerState::Running;
+        let (recovered, is_recovered) = tokio::sync::oneshot::channel();
+        let recovery = recovery.inspect(move |result| {
+            let _ = recovered.send(result.is_some());
+        });
         let journal = journal::maintain(disk(), self.shared.clock.clone(), is_recovered);
         vec![
             ("startup", Arc::clone(self).start_up(recovery).boxed()),

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::sync::oneshot;
 use tracing::warn;
 
 use ottla_storage::FlushJob;
@@ -62,22 +63,23 @@ impl Commit {
     }
 }
 
-/// Maintains the journal while `is_recovered` holds, until the log directory fails.
-pub(crate) async fn maintain(disk: Arc<Disk>, clock: Clock, is_recovered: impl Fn() -> bool) {
+/// Maintains the journal from the end of log recovery until the log directory fails.
+pub(crate) async fn maintain(disk: Arc<Disk>, clock: Clock, is_recovered: oneshot::Receiver<bool>) {
+    if is_recovered.await != Ok(true) {
+        return;
+    }
     while !disk.log_dir.failed() {
-        if is_recovered() {
-            let (log_dir, now) = (Arc::clone(&disk.log_dir), clock.now());
-            match disk
-                .io_pool
-                .run(move || log_dir.maintain_journal(now))
-                .await
-            {
-                Some(Ok(true)) => continue,
-                Some(Ok(false)) | None => {}
-                Some(Err(error)) => {
-                    warn!(%error, "maintain the journal");
-                    clock.sleep(INTERVAL).await;
-                }
+        let (log_dir, now) = (Arc::clone(&disk.log_dir), clock.now());
+        match disk
+            .io_pool
+            .run(move || log_dir.maintain_journal(now))
+            .await
+        {
+            Some(Ok(true)) => continue,
+            Some(Ok(false)) | None => {}
+            Some(Err(error)) => {
+                warn!(%error, "maintain the journal");
+                clock.sleep(INTERVAL).await;
             }
         }
         let _ = clock

@@ -148,7 +148,9 @@ impl Mailbox {
     }
 
     fn notify(&self, mut state: parking_lot::MutexGuard<'_, State>) {
-        let wake = !state.is_turn_taken && !std::mem::replace(&mut state.is_waking, true);
+        let wake = !state.is_turn_taken
+            && !state.batch.is_empty()
+            && !std::mem::replace(&mut state.is_waking, true);
         drop(state);
         if wake {
             self.wake.notify_one();
@@ -182,7 +184,7 @@ impl Mailbox {
     pub(crate) fn end_turn(&self, will_block: bool) {
         let mut state = self.state.lock();
         state.is_turn_taken = false;
-        if will_block && !state.batch.is_empty() {
+        if will_block {
             self.notify(state);
         }
     }

@@ -195,6 +195,7 @@ impl State {
         self.needs_maintenance = true;
         // Overwriting the oldest data first saves erasing it.
         let free = self.free.iter().enumerate();
+        let free = free.filter(|(_, file)| file.end == 0 || file.sequence >= self.expired_below);
         let oldest = free.min_by_key(|(_, file)| (file.end == 0, file.sequence));
         self.is_appending = oldest.is_some();
         let Some((at, _)) = oldest else {

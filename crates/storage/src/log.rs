@@ -40,6 +40,7 @@ mod transactions;
 mod truncate;
 
 pub use append::Appended;
+pub(crate) use damage::write_damage_marker;
 pub use flush::{FlushDone, FlushJob};
 pub use open::Recovery;
 pub(crate) use open::{Marks, OpenLog};

@@ -13,6 +13,8 @@ use super::{Now, Partition};
 pub(super) struct FlushState {
     /// The log generation for which a flush is in flight, if any.
     in_flight: Option<u64>,
+    /// Whether the next flush was left to the shard's journal commit.
+    awaits_journal: bool,
     /// Whether the last flush failed with a transient error. The next tick retries it.
     pub(super) failed: bool,
     /// When the oldest unflushed byte was written. Tracked only in flush mode `page`.
@@ -51,7 +53,8 @@ impl Partition {
 
     /// Starts a flush of the log's own files, unless the shard's next journal commit will do.
     pub(crate) fn start_flush(&mut self, env: &Env) {
-        if !self.awaits_journal()
+        self.flush.awaits_journal = self.log.as_ref().is_some_and(Log::can_journal);
+        if !self.flush.awaits_journal
             && let Some(job) = self.begin_flush()
         {
             submit_flush(&env.disk, &env.clock, &env.mailbox, self.id, job);
@@ -60,13 +63,13 @@ impl Partition {
 
     /// Returns whether the log has appends for the shard's next journal commit.
     pub(crate) fn awaits_journal(&self) -> bool {
-        self.log.as_ref().is_some_and(Log::can_journal)
+        self.flush.awaits_journal
     }
 
     /// Returns the job for a journal commit, or starts a flush if the log no longer qualifies.
     pub(crate) fn begin_journaled_flush(&mut self, env: &Env) -> Option<FlushJob> {
         self.start_flush(env);
-        self.begin_flush()
+        std::mem::take(&mut self.flush.awaits_journal).then(|| self.begin_flush())?
     }
 
     fn begin_flush(&mut self) -> Option<FlushJob> {

@@ -33,6 +33,11 @@ impl Link {
 }
 
 impl Journal {
+    /// Releases the segment of a link that was removed.
+    pub(crate) fn forget(&self, link: &Link) {
+        self.state.lock().dirty.remove(&link.number);
+    }
+
     /// Creates a link for a segment in `dir`. The caller syncs both before it journals anything.
     pub(crate) fn link(&self, dir: &Path, segment: &Segment) -> Result<Link, DiskError> {
         let number = self.next_link.fetch_add(1, Ordering::Relaxed);

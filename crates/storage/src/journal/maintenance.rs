@@ -59,6 +59,8 @@ impl Journal {
             .dirty
             .iter()
             .filter(|(_, dirty)| dirty.bytes >= self.config.segment_sync_bytes);
+        let mut large: Vec<_> = large.collect();
+        large.sort_by_key(|(_, dirty)| dirty.sequence);
         let due = blocking.chain(large).map(|(link, _)| *link);
         let due: Vec<u64> = due.take(STEP_SEGMENTS).collect();
         drop(state);

@@ -28,7 +28,8 @@ pub(super) type Previous = BTreeMap<u64, StoredJournal>;
 pub(super) struct StoredJournal {
     /// Sorted.
     entries: Vec<StoredEntry>,
-    has_unreadable_pages: bool,
+    /// Whether a file is missing or has unreadable pages.
+    is_incomplete: bool,
 }
 
 /// The result of replaying the journal into one partition directory.
@@ -63,7 +64,7 @@ impl Journal {
                 let journal = previous.get(&id);
                 let written = journal.map_or(Ok(()), |journal| journal.write(number, &*segment));
                 self.dir.check_write("replay", &path, written)?;
-                if journal.is_none_or(|journal| journal.has_unreadable_pages) {
+                if journal.is_none_or(|journal| journal.is_incomplete) {
                     replayed.incomplete = Some(base_offset);
                 }
             }
@@ -110,12 +111,16 @@ impl Journal {
             return Ok(Arc::clone(previous));
         }
         let mut previous = Previous::new();
-        for (id, path) in self.list_files()?.iter().filter(|(id, _)| *id != self.id) {
+        let files = self.list_files()?;
+        for (id, path) in files.iter().filter(|(id, _)| *id != self.id) {
             let file = self.dir.files.open(path, Access::Read);
             let read = file.and_then(|file| previous.entry(*id).or_default().read(*id, &*file));
             check_partition_read("read", path, read)?;
         }
-        for journal in previous.values_mut() {
+        for (id, journal) in &mut previous {
+            let count = files.iter().filter(|(of, _)| of == id).count();
+            let path = |number| self.dir.path.join(names::journal_file(*id, number));
+            journal.is_incomplete |= (0..count).any(|number| !files.contains(&(*id, path(number))));
             journal.entries.sort_unstable();
             tracing::info!(entries = journal.entries.len(), "replaying the journal");
         }
@@ -129,7 +134,7 @@ impl StoredJournal {
         let mut bytes = vec![0; size.min(FILE_BYTES_MAX)];
         match read_full_at(file, &mut bytes, 0) {
             Err(error) if is_unreadable(&error) => {
-                self.has_unreadable_pages = true;
+                self.is_incomplete = true;
                 read_zeroing_bad_pages(file, &mut bytes, 0)?
             }
             read => read?,

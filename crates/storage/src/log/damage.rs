@@ -134,16 +134,16 @@ fn is_free(state: &DirState, path: &Path) -> Result<bool, DiskError> {
 
 /// Creates an empty `.damaged` marker. It must be durable before the recovery floor is lowered,
 /// or recovery after a crash could discard valid segments as a torn write.
-pub(super) fn write_damage_marker(
+pub(crate) fn write_damage_marker(
     state: &DirState,
     dir: &Path,
     segment: Offset,
-) -> Result<(), LogError> {
+) -> Result<(), DiskError> {
     let name = names::quarantine_file(segment, 0, names::DAMAGED);
     let path = dir.join(name);
     let created = state.files.open(&path, Access::Create);
     state.check_read("create", &path, created)?;
-    Ok(state.sync_dir(dir)?)
+    state.sync_dir(dir)
 }
 
 /// Returns the names and base offsets of the quarantined (`.damaged`) segment files.

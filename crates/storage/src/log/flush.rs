@@ -256,12 +256,7 @@ impl Log {
                 .iter()
                 .any(|synced| Arc::ptr_eq(synced, segment))
         });
-        let is_removed = |link: &_| {
-            done.retired_links
-                .iter()
-                .any(|done| Arc::ptr_eq(done, link))
-        };
-        self.journaling.retired.retain(|link| !is_removed(link));
+        self.journaling.forget_links(&done.retired_links);
         self.dir_synced = self.dir_synced.max(done.dir_changes);
         self.flushed_offset = self.flushed_offset.max(done.up_to);
         self.mark.set(self.flushed_offset);

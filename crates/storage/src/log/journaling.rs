@@ -45,6 +45,14 @@ impl Journaling {
         }
     }
 
+    /// Drops retired links whose removal is durable.
+    pub(super) fn forget_links(&mut self, removed: &[Arc<Link>]) {
+        for link in removed {
+            self.journal.forget(link);
+            self.retired.retain(|retired| !Arc::ptr_eq(retired, link));
+        }
+    }
+
     /// Stops journaling to the current link, because the active segment is sealed or replaced.
     pub(super) fn retire_link(&mut self) {
         self.retired.extend(self.link.take());
@@ -113,7 +121,8 @@ impl Log {
         if offset < self.journaling.end_offset && !active(Mutant::TruncatedBatchesReplayed) {
             self.remove_links()?;
             self.state.sync_dir(&self.dir)?;
-            self.journaling.retired.clear();
+            let removed = self.journaling.retired.clone();
+            self.journaling.forget_links(&removed);
             self.journaling.end_offset = Offset::ZERO;
         }
         Ok(())

@@ -259,7 +259,11 @@ impl LogDir {
         let _changing = self.strays.changing.lock();
         let from = self.partition_path(topic, partition);
         // The journal does not keep the entries of a stray, so its segments must be complete.
-        let links = self.journal.replay(&from)?.links;
+        let replayed = self.journal.replay(&from)?;
+        if let Some(segment) = replayed.incomplete.filter(|_| !self.same_boot) {
+            crate::log::write_damage_marker(&self.state, &from, segment)?;
+        }
+        let links = replayed.links;
         links.iter().try_for_each(|link| link.remove(&self.state))?;
         if !links.is_empty() {
             self.state.sync_dir(&from)?;

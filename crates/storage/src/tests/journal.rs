@@ -173,13 +173,15 @@ fn a_power_loss_during_replay_loses_nothing() {
 
 #[test]
 fn a_missing_journal_is_reported_as_damage() {
-    let rig = journaled(LogConfig::default());
-    for path in paths_with(&rig.files, "ottla-journal") {
-        rig.files.lose(&path);
+    for lost in [1, usize::MAX] {
+        let rig = journaled(LogConfig::default());
+        for path in paths_with(&rig.files, "ottla-journal").iter().take(lost) {
+            rig.files.lose(path);
+        }
+        let rig = rig.power_cut(0);
+        assert!(rig.recovery.damaged_below_durable);
+        assert!(rig.kill().recovery.damaged_below_durable);
     }
-    let rig = rig.power_cut(0);
-    assert!(rig.recovery.damaged_below_durable);
-    assert!(rig.kill().recovery.damaged_below_durable);
 }
 
 #[test]
