@@ -66,11 +66,13 @@ class Topic:
         return self.cluster.data_dir(node) / f"{self.name}-0"
 
     def wait_erased(self, text: bytes, *nodes: int) -> None:
-        """Waits until no file of these replicas contains `text`."""
+        """Waits until no file of these replicas, or of their journals, contains `text`."""
 
         def erased() -> bool:
             try:
-                return not any(text in path.read_bytes() for node in nodes for path in self.directory(node).iterdir())
+                paths = [path for node in nodes for path in self.directory(node).iterdir()]
+                paths += [path for node in nodes for path in self.directory(node).parent.glob("ottla-journal.*")]
+                return not any(text in path.read_bytes() for path in paths)
             except FileNotFoundError:  # The cleaner replaced a segment during the scan.
                 return False
 

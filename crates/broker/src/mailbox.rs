@@ -159,6 +159,7 @@ impl Mailbox {
 
     /// Enqueues `completion`, waits until there are messages or `timeout` has passed, and takes the
     /// turn to run the shard. Returns `None` once the mailbox is closed.
+    #[allow(clippy::disallowed_methods, reason = "the simulator never waits")]
     pub(crate) fn begin_turn(&self, completion: Option<Input>, timeout: Duration) -> Option<Batch> {
         let mut state = self.state.lock();
         if !state.closed {

@@ -10,6 +10,10 @@ use std::time::Instant;
 use super::File;
 
 /// Closes a removed file, shrinking it first if nothing else refers to it. Sleeps half of the time.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "simulated files have no descriptor"
+)]
 pub(crate) fn release_gradually(file: Arc<dyn File>) {
     let descriptor = (Arc::strong_count(&file) == 1).then(|| file.descriptor().ok()?);
     drop(file);
