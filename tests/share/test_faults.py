@@ -79,6 +79,14 @@ def test_a_deleted_topic_loses_its_state(brokers: Brokers, partition: Partition)
     assert errors(member.send("ShareFetch")) == {Error.UNKNOWN_TOPIC_ID}
 
 
+def test_a_session_keeps_few_unknown_partitions(partition: Partition) -> None:
+    member = Member(Queue(partition))
+    for indexes, later in (range(256), Error.UNKNOWN_TOPIC_ID), ([256], Error.SHARE_SESSION_NOT_FOUND):
+        topic = {"TopicId": b"u" * 16, "Partitions": [{"PartitionIndex": index} for index in indexes]}
+        assert errors(member.send("ShareFetch", Topics=[topic])) == {Error.UNKNOWN_TOPIC_ID}
+        assert errors(member.send("ShareFetch")) == {later}
+
+
 def test_group_commands(binary: Path, brokers: Brokers, partition: Partition) -> None:
     queue = Queue(partition, 10)
 

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use ottla_broker::{Isolation, LeaderLog};
 use ottla_coordinator::share::{DeadLetterCause, DeadLetters};
-use ottla_records::{BatchBuilder, OwnedRecord, batches, decode_records};
+use ottla_records::{BATCH_OVERHEAD, BatchBuilder, Record, RecordIter, batches, decompress};
 use ottla_types::{Offset, PartitionId};
 
 use super::{
@@ -23,8 +23,8 @@ use super::{
 const BATCH_BYTES: usize = 256 << 10;
 /// A larger record does not fit in a call between brokers, so only its origin is written.
 const RECORD_BYTES_MAX: usize = 8 << 20;
-/// The decompression limit for a stored batch. Produce applies a lower one.
-const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
+/// The decompression limit for a stored batch, which is that of Produce.
+const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Copies a group's dead letters, forever.
@@ -98,7 +98,9 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
             letters: letters.clone(),
             timestamp: broker.clock().wall().0,
         };
+        let permit = env.decoding.acquire().await;
         let read = broker.on_io_pool(move || source.read()).await.flatten();
+        drop(permit);
         let copies = read.ok_or("the records cannot be read")?;
         if copies.count > 0 {
             let append = PeerRequest::Append(target, copies.batch);
@@ -158,8 +160,12 @@ impl Source {
             {
                 continue;
             }
-            builder = builder.codec(header.attributes.codec().ok()?);
-            for record in decode_records(batch, DECOMPRESSED_BYTES_MAX).ok()? {
+            let codec = header.attributes.codec().ok()?;
+            let records =
+                decompress(codec, batch.get(BATCH_OVERHEAD..)?, DECOMPRESSED_BYTES_MAX).ok()?;
+            builder = builder.codec(codec);
+            for record in RecordIter::new(&header, &records) {
+                let record = record.ok()?;
                 let offset = Offset::saturating(record.offset);
                 let letters = self.letters_from(offset);
                 let Some(letters) =
@@ -195,7 +201,7 @@ impl Source {
     fn push(
         &self,
         builder: &mut BatchBuilder,
-        mut record: OwnedRecord,
+        mut record: Record<'_>,
         letters: &DeadLetters,
     ) -> bool {
         if size_bytes(&record) > RECORD_BYTES_MAX {
@@ -220,31 +226,26 @@ impl Source {
         let keys: Vec<Cow<'_, str>> = record
             .headers
             .iter()
-            .map(|header| String::from_utf8_lossy(&header.key))
+            .map(|header| String::from_utf8_lossy(header.key))
             .collect();
         let own = keys
             .iter()
             .zip(&record.headers)
-            .map(|(key, header)| (&**key, header.value.as_deref()));
+            .map(|(key, header)| (&**key, header.value));
         let headers: Vec<_> = own
             .chain(origin.map(|(key, value)| (key, Some(value.as_bytes()))))
             .collect();
-        builder.push(
-            self.timestamp,
-            record.key.as_deref(),
-            record.value.as_deref(),
-            &headers,
-        )
+        builder.push(self.timestamp, record.key, record.value, &headers)
     }
 }
 
 /// Returns an upper bound on the encoded size of a record's key, value and headers.
-fn size_bytes(record: &OwnedRecord) -> usize {
-    let size = |field: &Option<Bytes>| 5 + field.as_ref().map_or(0, Bytes::len);
+fn size_bytes(record: &Record<'_>) -> usize {
+    let size = |field: Option<&[u8]>| 5 + field.map_or(0, <[u8]>::len);
     // An invalid byte in a header key becomes a three-byte replacement character.
     let headers = record
         .headers
         .iter()
-        .map(|header| 5 + 3 * header.key.len() + size(&header.value));
-    size(&record.key) + size(&record.value) + headers.sum::<usize>()
+        .map(|header| 5 + 3 * header.key.len() + size(header.value));
+    size(record.key) + size(record.value) + headers.sum::<usize>()
 }

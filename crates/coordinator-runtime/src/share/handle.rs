@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use futures::{FutureExt, future::join_all};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use ottla_broker::BrokerHandle;
 use ottla_coordinator::share::{
@@ -47,6 +48,7 @@ impl ShareHandle {
                 offsets_topic,
                 config_of,
                 counters: Mutex::default(),
+                decoding: Semaphore::new(1),
             }),
             sessions: Arc::new(Mutex::new(ShareSessions::new(sessions_max))),
             groups: Groups::default(),

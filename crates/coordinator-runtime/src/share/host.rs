@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 use tracing::debug;
 
 use ottla_broker::{Acks, BrokerHandle, Isolation, ProduceEntry, TxnCheck};
@@ -141,6 +141,8 @@ pub(super) struct Env {
     pub(super) offsets_topic: TopicSpec,
     pub(super) config_of: ShareConfigOf,
     pub(super) counters: Mutex<ShareCounters>,
+    /// Admits one read of dead letters at a time, because each holds a decompressed batch.
+    pub(super) decoding: Semaphore,
 }
 
 impl Env {

@@ -35,6 +35,9 @@ use crate::{
 
 /// Kafka's limit on the length of a share consumer's member id.
 const MEMBER_ID_BYTES_MAX: usize = 36;
+/// The number of unknown or unauthorized partitions that a session may keep. Clients name a
+/// partition only once, and this broker's metadata may lag behind theirs.
+const UNRESOLVED_MAX: usize = 256;
 /// The longest wait for records. A waiting fetch does not reload a discarded share partition.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -92,6 +95,7 @@ async fn exchange(
             Err(error) => rows.row(topic_id, index).acknowledge_error = Some(error),
         }
     }
+    let partition_count = session.partitions.len();
     // The partitions of a session are authorized again on every fetch.
     session.partitions.retain(|id| {
         let (topic_id, index) = (id.topic_id.uuid(), id.partition.get());
@@ -102,6 +106,13 @@ async fn exchange(
         }
         is_valid
     });
+    if partition_count - session.partitions.len() > UNRESOLVED_MAX {
+        // The client gets the errors, and opens a new session when it finds this one missing.
+        let close = ShareFetchRequest::default()
+            .with_member_id(request.member_id.clone())
+            .with_share_session_epoch(-1);
+        session = update_session(cx, connection, group_id, &close)?;
+    }
     // A long poll holds request memory, so it ends when other requests wait for memory.
     let interrupt = async {
         let contended = async {
