@@ -142,8 +142,13 @@ impl Monitor {
             Query::Topics(names) => report.topics = self.local_topics(names),
             Query::Groups => report.offsets.groups = self.sampled_groups(false),
             Query::GroupDetails(ids) => {
-                report.offsets.groups = self.measure(Some(BTreeSet::from_iter(ids))).await?;
-                let sampled = state.groups.lock();
+                report.offsets.groups = self.measure(Some(ids.iter().cloned().collect())).await?;
+                let mut sampled = state.groups.lock();
+                for id in &ids {
+                    if !report.offsets.groups.contains_key(id) {
+                        sampled.remove(id);
+                    }
+                }
                 for (id, group) in &mut report.offsets.groups {
                     let earlier = sampled.get(id).map(|group| group.history.clone());
                     groups::extend_history(group, earlier.unwrap_or_default(), wall_ms());

@@ -206,6 +206,9 @@ fn partitions<'a>(
 }
 
 pub(super) async fn delete(cx: Context, Form(params): Form<Params>) -> Result<Response, PageError> {
-    cx.admin().delete_group(params.get("id")).await?;
+    let id = params.get("id");
+    cx.admin().delete_group(id).await?;
+    // Measuring a deleted group removes it from the sample that the list shows.
+    cx.stats()?.group_details(vec![id.to_owned()]).await;
     Ok(cx.redirect("groups"))
 }
