@@ -219,7 +219,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
     ),
     ("openraft", &["ottla-controller"]),
     ("rocksdb", &["ottla-controller"]),
-    ("hyper", &["ottla-security", "ottla-server"]),
+    ("hyper", &["ottla-cli", "ottla-security", "ottla-server"]),
     (
         "rand",
         &[
