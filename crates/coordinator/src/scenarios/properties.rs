@@ -261,15 +261,9 @@ impl Checked {
             self.seen.insert(token);
             match reply {
                 Reply::Join(result) => self.on_joined(token, result),
-                Reply::Sync(result) => {
-                    if let Ok(synced) = result {
-                        self.on_synced(token, synced.assignment);
-                    }
-                }
-                Reply::Commit(result) => {
-                    if result.is_ok() {
-                        self.acked_offset = self.acked_offset.max(self.commits[&token]);
-                    }
+                Reply::Sync(Ok(synced)) => self.on_synced(token, synced.assignment),
+                Reply::Commit(Ok(_)) => {
+                    self.acked_offset = self.acked_offset.max(self.commits[&token]);
                 }
                 _ => {}
             }
