@@ -115,6 +115,9 @@ impl Overview<'_> {
                 .iter()
                 .filter(|voter| !health::is_reachable(quorum, voter));
             self.health.unreachable_voters = silent.map(|voter| voter.id.get()).collect();
+            // An active controller that has lost its majority still describes the quorum.
+            self.health.lacks_quorum =
+                2 * self.health.unreachable_voters.len() >= quorum.voters.len();
         }
     }
 
