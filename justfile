@@ -56,6 +56,11 @@ bench:
     tests/python.sh -m bench.security --page docs/reference/benchmarks.md
     tests/python.sh -m bench.compaction --page docs/reference/benchmarks.md
     tests/python.sh -m bench.transactions --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.groups --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.share --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.scrape --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.console --page docs/reference/benchmarks.md
+    tests/python.sh -m bench.registry --page docs/reference/benchmarks.md
 
 # Benchmarks this build against another Ottla BINARY.
 bench-against BINARY *ARGUMENTS:
