@@ -40,7 +40,8 @@ class Browser:
         return until(selector, _LIMIT_S, lambda: self.driver.find_elements(by, selector), poll_s=0.2)[0]
 
     def click(self, label: str) -> None:
-        self.find(f'(//a | //button | //summary)[normalize-space()="{label}" or @aria-label="{label}"]', By.XPATH).click()
+        path = f'(//a | //button | //summary)[normalize-space()="{label}" or @aria-label="{label}"]'
+        self.find(path, By.XPATH).click()
 
     def fill(self, **values: object) -> None:
         """Sets form fields by name."""
