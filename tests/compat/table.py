@@ -24,7 +24,8 @@ differs.
 systems, and every tier checks that each test has a row.
 
 Stateful Kafka Streams, Connect, MirrorMaker 2 and quixstreams are tested as
-[examples](../../tests/examples/README.md).
+[examples](../../tests/examples/README.md). KIP-848 consumers, share consumers and schema registry clients have
+[their own suites](../../tests/README.md).
 """
 
 _MISSING_APIS = """\
