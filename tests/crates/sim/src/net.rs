@@ -1,6 +1,8 @@
 //! The simulated network: partitions and message delays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::{LeaderEpoch, PartitionId};
 
 use crate::{
     params::{Micros, Params},
@@ -23,6 +25,8 @@ pub(crate) struct Net {
     /// A node hidden from clients because it runs on a restored disk snapshot and is not in sync
     /// yet.
     pub(crate) hidden: Option<usize>,
+    /// The leader epochs that followers have reported as stale while a node was hidden.
+    pub(crate) stale_leaders: BTreeSet<(PartitionId, LeaderEpoch)>,
 }
 
 impl Net {

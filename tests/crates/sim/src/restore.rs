@@ -129,11 +129,14 @@ impl World {
     /// Checks that followers report a stale leader only after a disk snapshot was restored. Any
     /// other report is a false alarm or hides data loss.
     pub(crate) fn check_report(&mut self, command: &Command) {
-        if !matches!(command, Command::ReportStaleLeaders { .. }) {
+        let Command::ReportStaleLeaders { partitions, .. } = command else {
             return;
-        }
+        };
         self.trace.reach("a follower reported a stale leader");
-        if self.net.hidden.is_none() {
+        let known = &mut self.net.stale_leaders;
+        if self.net.hidden.is_some() {
+            known.extend(partitions);
+        } else if !partitions.iter().all(|leader| known.contains(leader)) {
             self.violated(
                 "R-7",
                 format!("a leader asked to truncate committed records: {command:?}"),
