@@ -15,9 +15,13 @@
     localStorage.setItem("theme", root.dataset.theme);
   });
 
+  // A reload would cancel the navigation that follows a form, such as the one that deletes the subject of the page.
+  let isSubmitting;
+  addEventListener("pageshow", () => (isSubmitting = false));
   addEventListener("submit", (event) => {
     const question = event.target.dataset.confirm;
     if (question && !confirm(question)) event.preventDefault();
+    isSubmitting = !event.defaultPrevented;
   });
 
   let previousKey;
@@ -50,6 +54,7 @@
       let fresh;
       try {
         const response = await fetch(location.href, { signal: AbortSignal.timeout(REFRESH_TIMEOUT_MS) });
+        if (isSubmitting) continue;
         // The session has ended, or the subject of the page is gone.
         if (response.redirected || [401, 403, 404].includes(response.status)) return location.reload();
         fresh = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("[data-live]");
