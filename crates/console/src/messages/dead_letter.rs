@@ -9,9 +9,11 @@ use super::{
     merge::Message,
 };
 
-/// For Kafka Connect (KIP-298), Kafka Streams (KIP-1034), Spring and SmallRye: the prefix of all
-/// their headers, and what follows it in the headers with the original `topic` and `partition`.
-const CONVENTIONS: [(&str, &str); 4] = [
+/// For share groups, Kafka Connect (KIP-298), Kafka Streams (KIP-1034), Spring and SmallRye: the
+/// prefix of all their headers, and what follows it in the headers with the
+/// original `topic` and `partition`.
+const CONVENTIONS: [(&str, &str); 5] = [
+    ("__dlq.errors.", ""),
     ("__connect.errors.", ""),
     ("__streams.errors.", ""),
     ("kafka_dlt-", "original-"),
