@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
-const LOGGERS: [&str; 27] = [
+const LOGGERS: [&str; 28] = [
     "audit",
     "h2",
     "hyper",
@@ -24,6 +24,7 @@ const LOGGERS: [&str; 27] = [
     "ottla_cli",
     "ottla_client",
     "ottla_config",
+    "ottla_console",
     "ottla_controller",
     "ottla_coordinator",
     "ottla_coordinator_runtime",
@@ -224,6 +225,8 @@ mod tests {
                 "mutants",
                 "invariants",
                 "bench",
+                "schema",
+                "stats",
                 "workspace-hack",
             ];
             let logger = format!("ottla_{}", name.replace('-', "_"));
