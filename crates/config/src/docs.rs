@@ -167,11 +167,14 @@ mod tests {
     #[test]
     fn every_key_is_documented_once() {
         let page = configuration_markdown();
-        for key in broker_keys().iter().chain(topic_keys()) {
+        for key in broker_keys().iter().chain(topic_keys()).chain(group_keys()) {
             let row = format!("\n| `{}` | {} |", key.name, key.kind.name());
             assert!(page.contains(&row), "{}", key.name);
         }
         let rows = page.lines().filter(|line| line.starts_with("| `")).count();
-        assert_eq!(rows, broker_keys().len() + topic_keys().len());
+        assert_eq!(
+            rows,
+            broker_keys().len() + topic_keys().len() + group_keys().len()
+        );
     }
 }
