@@ -54,7 +54,8 @@ class Group:
         members: list[Member] = []
         for _ in range(count):
             members.append(self.member(**join))
-            for member in members * 3:
+            # One round each to join, to learn of revocations, to report them and to get the freed partitions.
+            for member in members * 4:
                 member.acknowledge()
         return members
 
