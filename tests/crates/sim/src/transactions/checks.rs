@@ -139,8 +139,10 @@ impl World {
             .get(&(node, id))
             .filter(|seen| seen.is_from(at.incarnation))?;
         let history = self.transactions.history(id, seen.high_watermark)?;
-        let complete_from = seen.log_start.max(seen.stored.marks.touched.get());
-        let valid = history.last_stable(complete_from, seen.high_watermark, seen.log_end);
+        let compacted = seen.stored.marks.touched.get();
+        let complete_from = seen.log_start.max(compacted);
+        let valid =
+            history.last_stable(seen.log_start, compacted, seen.high_watermark, seen.log_end);
         let last_stable = replica.last_stable_offset.get();
         // A replica that could not read its transactions treats no record as stable.
         if last_stable <= seen.log_start && replica.reader.as_ref()?.damage().is_some() {

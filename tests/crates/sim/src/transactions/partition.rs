@@ -76,24 +76,26 @@ impl PartitionHistory {
     }
 
     /// Returns the valid last stable offsets of a replica (T-8). There can be several: the replica
-    /// may lack batches below `complete_from`, and after a restart it may remember that markers
-    /// above its checkpointed high watermark are committed.
+    /// lacks batches below `log_start`, compaction may have resolved a batch that starts below
+    /// `compacted`, and after a restart it may remember that markers above its checkpointed high
+    /// watermark are committed.
     pub(super) fn last_stable(
         &self,
-        complete_from: i64,
+        log_start: i64,
+        compacted: i64,
         high_watermark: i64,
         log_end: i64,
     ) -> RangeInclusive<i64> {
-        let first_unstable = |from: i64, markers_from: i64| {
+        let first_unstable = |from: i64, compacted: i64, markers_from: i64| {
             let spans = self.ended.range(markers_from..).map(|(_, span)| span);
             let batches = spans
                 .chain(self.open.values())
                 .flat_map(|span| &span.batches);
-            let batches = batches.filter(|batch| batch.next > from);
+            let batches = batches.filter(|batch| batch.next > from && batch.base >= compacted);
             batches
                 .map(|batch| batch.base.max(from))
                 .fold(high_watermark, i64::min)
         };
-        first_unstable(0, high_watermark)..=first_unstable(complete_from, log_end)
+        first_unstable(0, 0, high_watermark)..=first_unstable(log_start, compacted, log_end)
     }
 }
