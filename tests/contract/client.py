@@ -15,7 +15,8 @@ def subscription(topic: str) -> bytes:
 
 
 #: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
-_COORDINATOR_NOT_READY = (14, 15, 16)
+_NOT_AVAILABLE = 15
+_COORDINATOR_NOT_READY = (14, _NOT_AVAILABLE, 16)
 _UNKNOWN_MEMBER = 25
 
 
@@ -80,8 +81,14 @@ class Group:
             "group": self.name, "session_timeout": 6_000, "rebalance_timeout": 6_000, "member": "",
             "protocol_type": "consumer", "protocols": [{"name": "range", "metadata": subscription(self.topic)}],
         }
+
+        def attempt() -> Record | None:
+            response = self._connections[0].call(codec.JOIN, version, **(defaults | values))
+            # A client must retry while the expiry of an empty group is being written.
+            return None if response["error"] == _NOT_AVAILABLE else response
+
         if connection is None:
-            return self._connections[0].call(codec.JOIN, version, **(defaults | values))
+            return until(f"an available coordinator of {self.name}", 10, attempt)
         connection.send(codec.JOIN, version, **(defaults | values))
         return {}
 
