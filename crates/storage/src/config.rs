@@ -107,9 +107,9 @@ pub struct JournalConfig {
     pub files_max: usize,
     /// A flush of more bytes than this syncs its segment, so that they are not written twice.
     pub entry_bytes_max: usize,
-    /// A segment is synced in the background once it has this many journaled bytes. Commits wait
-    /// for the disk meanwhile, so small syncs keep their latency low.
-    pub segment_sync_bytes: usize,
+    /// A segment's writeback is started each time it gains this many journaled bytes. Commits wait
+    /// for the disk meanwhile, so small writes keep their latency low.
+    pub writeback_bytes: usize,
     /// Time after which the journal no longer has a copy of a record.
     pub retention_ms: u64,
 }
@@ -123,7 +123,7 @@ impl JournalConfig {
             file_bytes: FILE_BYTES,
             files_max: bytes / FILE_BYTES,
             entry_bytes_max: 128 << 10,
-            segment_sync_bytes: 256 << 10,
+            writeback_bytes: 256 << 10,
             retention_ms: 60_000,
         }
     }

@@ -169,6 +169,9 @@ pub trait File: fmt::Debug + Send + Sync {
     /// # Errors
     /// After an error, any unsynced write may have been lost (B-18).
     fn sync(&self) -> io::Result<()>;
+    /// Starts writing the file's dirty pages to the disk, so that the next sync has less to do. This
+    /// makes nothing durable, and leaves write errors for that sync to report.
+    fn start_writeback(&self) {}
     /// Returns the modification time in milliseconds since the Unix epoch.
     ///
     /// # Errors

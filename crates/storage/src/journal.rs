@@ -100,6 +100,7 @@ struct DirtySegment {
     file: Arc<dyn File>,
     /// The oldest journal file that has unsynced data of this segment.
     sequence: u64,
+    /// Bytes journaled since the segment's writeback was last started.
     bytes: usize,
 }
 
@@ -180,7 +181,7 @@ impl Journal {
                 bytes: 0,
             });
             dirty.bytes += entry.bytes;
-            state.needs_maintenance |= dirty.bytes >= self.config.segment_sync_bytes;
+            state.needs_maintenance |= dirty.bytes >= self.config.writeback_bytes;
         }
         state.stats.writes += 1;
         state.stats.written_bytes += bytes as u64;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -162,6 +163,13 @@ impl File for OsFile {
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    #[allow(unsafe_code, reason = "neither std nor rustix has sync_file_range")]
+    fn start_writeback(&self) {
+        // The flags that wait must not be added: they would consume the error of a failed write.
+        // SAFETY: the call takes no pointers, and `self` keeps the descriptor open.
+        unsafe { libc::sync_file_range(self.0.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     }
 
     fn modified_ms(&self) -> io::Result<i64> {

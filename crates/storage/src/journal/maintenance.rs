@@ -4,6 +4,7 @@
 //! erased after half of that time. If it is, what remains of the old data is erased when the file is
 //! freed again. That leaves a quarter of the time for the disk to do this work.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,7 @@ use bytes::BufMut;
 use ottla_mutants::{Mutant, active};
 use ottla_types::MonotonicMs;
 
-use super::{Journal, JournalFile, State, block};
+use super::{DirtySegment, Journal, JournalFile, State, block};
 use crate::error::DiskError;
 use crate::files::{Access, File, write_bytes_at};
 use crate::names;
@@ -22,7 +23,7 @@ use crate::names;
 const SPARE_FILES: usize = 2;
 /// The journal grows only while the disk has space for this many more files.
 const FREE_SPACE_FILES: u64 = 32;
-/// Maximum number of segments synced in one step.
+/// Maximum number of segments that one step syncs, or starts to write back.
 const STEP_SEGMENTS: usize = 8;
 /// Zeros are written in pieces of this size, so that commits do not wait long for the disk.
 const ZEROS_BYTES: usize = 256 << 10;
@@ -31,9 +32,9 @@ impl Journal {
     /// Does one step of background work. Returns false if there was none. Calls must not overlap.
     pub(crate) fn maintain(&self, now: MonotonicMs) -> Result<bool, DiskError> {
         self.dir.ensure_online()?;
-        let synced = self.sync_segments(now)?;
+        let (written, synced) = (self.start_writeback(), self.sync_segments(now)?);
         let (freed, erased) = (self.free_oldest()?, self.erase_expired(now)?);
-        Ok(freed || self.grow()? || synced || erased)
+        Ok(freed || self.grow()? || written || synced || erased)
     }
 
     /// Has maintenance erase all current entries, and release their segments, without delay.
@@ -42,7 +43,24 @@ impl Journal {
         state.expired_below = state.next_sequence;
     }
 
-    /// Syncs segments that have much unsynced data, or that keep the oldest file from being freed.
+    /// Starts the writeback of the segments with the most new data. Unlike a sync, this needs neither
+    /// a metadata update nor a flush of the disk's cache.
+    fn start_writeback(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_large = |dirty: &&mut DirtySegment| dirty.bytes >= self.config.writeback_bytes;
+        let mut large: Vec<_> = state.dirty.values_mut().filter(is_large).collect();
+        large.sort_by_key(|dirty| Reverse(dirty.bytes));
+        let mut files = Vec::new();
+        for dirty in large.into_iter().take(STEP_SEGMENTS) {
+            dirty.bytes = 0;
+            files.push(Arc::clone(&dirty.file));
+        }
+        drop(state);
+        files.iter().for_each(|file| file.start_writeback());
+        !files.is_empty()
+    }
+
+    /// Syncs the segments that keep the oldest file from being freed, once that file is due.
     fn sync_segments(&self, now: MonotonicMs) -> Result<bool, DiskError> {
         let mut state = self.state.lock();
         let is_filling = state.used.len() * 2 > self.config.files_max;
@@ -51,20 +69,18 @@ impl Journal {
         };
         let due_file = state.used.front().filter(is_due).map(|file| file.sequence);
         state.is_appending &= due_file.is_none() || state.used.len() > 1;
-        let blocking = state
+        let due = state
             .dirty
             .iter()
             .filter(|(_, dirty)| Some(dirty.sequence) == due_file);
-        let large = state
-            .dirty
-            .iter()
-            .filter(|(_, dirty)| dirty.bytes >= self.config.segment_sync_bytes);
-        let mut large: Vec<_> = large.collect();
-        large.sort_by_key(|(_, dirty)| dirty.sequence);
-        let due = blocking.chain(large).map(|(link, _)| *link);
-        let due: Vec<u64> = due.take(STEP_SEGMENTS).collect();
+        let due: Vec<_> = due
+            .take(STEP_SEGMENTS)
+            .map(|(link, dirty)| (*link, Arc::clone(&dirty.file)))
+            .collect();
         drop(state);
-        for link in &due {
+        // The disk writes all of them concurrently, and the first sync commits the metadata of all.
+        due.iter().for_each(|(_, file)| file.start_writeback());
+        for (link, _) in &due {
             // Remove the entry first: a commit during the sync must mark the segment dirty again.
             let dirty = self.state.lock().dirty.remove(link);
             if let Some(dirty) = dirty.filter(|_| !active(Mutant::JournalReusedEarly))
@@ -155,6 +171,9 @@ impl Journal {
     }
 
     fn write_zeros(&self, file: &dyn File, range: Range<usize>) -> Result<(), DiskError> {
+        if range.is_empty() {
+            return Ok(());
+        }
         let (dir, mut buffer) = (&self.dir, Vec::new());
         for position in range.clone().step_by(ZEROS_BYTES) {
             let bytes = ZEROS_BYTES.min(range.end - position);

@@ -92,7 +92,7 @@ pub(super) const JOURNAL: crate::JournalConfig = crate::JournalConfig {
     file_bytes: 8192,
     files_max: 6,
     entry_bytes_max: 700,
-    segment_sync_bytes: 10_000,
+    writeback_bytes: 10_000,
     retention_ms: 1_000,
 };
 

@@ -238,7 +238,7 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
         file_bytes: 64 << 10,
         files_max: 6,
         entry_bytes_max: 6_000,
-        segment_sync_bytes: 10_000,
+        writeback_bytes: 10_000,
         retention_ms: 8_000,
     };
     config.replica_lag_time_ms_max = params.lag_ms_max;

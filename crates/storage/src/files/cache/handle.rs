@@ -209,6 +209,13 @@ impl File for Handle {
         }
     }
 
+    fn start_writeback(&self) {
+        // An evicted file has no dirty pages.
+        if let Some(file) = &*self.file.read() {
+            file.start_writeback();
+        }
+    }
+
     fn modified_ms(&self) -> io::Result<i64> {
         self.with(may_wait(), |file| file.modified_ms())
     }
