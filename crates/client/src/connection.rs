@@ -14,6 +14,7 @@ mod versions;
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -76,74 +77,77 @@ pub(crate) struct PendingResponse {
 
 impl Connection {
     /// Connects, logs in and negotiates API versions before `deadline`.
-    pub(crate) async fn open(
-        address: &str,
-        config: &ClientConfig,
+    pub(crate) fn open<'a>(
+        address: &'a str,
+        config: &'a ClientConfig,
         deadline: Instant,
-        tasks: &TaskTracker,
-        shutdown: &CancellationToken,
-    ) -> Result<Connection, RequestError> {
-        let deadline = deadline.min(Instant::now() + config.connect_timeout);
-        let fail = |reason: String| RequestError::Connect {
-            address: address.to_owned(),
-            reason,
-        };
-        let timed_out = |_| fail("timed out".to_owned());
-        let ((reading, mut writing), security) = match &config.local_broker {
-            Some(local) if local.address == address => {
-                let halves = io::connect_local(local).map_err(|error| fail(error.to_string()))?;
-                (halves, ClientSecurity::default())
-            }
-            Some(_) | None => {
-                let connecting = timeout_at(deadline, io::connect(address, &config.security));
-                (
-                    connecting.await.map_err(timed_out)??,
-                    config.security.clone(),
-                )
-            }
-        };
-        let (outgoing, to_write) = mpsc::channel(OUTGOING_MAX);
-        let shared = Arc::new(Shared {
-            address: address.to_owned(),
-            client_id: config.client_id.clone(),
-            pending: Mutex::new(Pending {
-                next_correlation_id: 0,
-                waiting: VecDeque::new(),
-                outgoing,
-                sasl_response: None,
-                end: None,
-            }),
-            ended: shutdown.child_token(),
-        });
-        // Stop the tasks if this function fails or is cancelled.
-        let abort = shared.ended.clone().drop_guard();
-        tasks.spawn(io::read(
-            reading,
-            config.response_bytes_max,
-            Arc::clone(&shared),
-        ));
-        // Report connect errors from here on, because the caller's request has not been sent.
-        let not_sent = |error| match error {
-            RequestError::Authentication { .. } => error,
-            other => fail(other.to_string()),
-        };
-        let login = timeout_at(deadline, sasl::log_in(&mut writing, &shared, &security));
-        let renew_at = login.await.map_err(timed_out)?.map_err(not_sent)?;
-        tasks.spawn(io::write(
-            writing,
-            to_write,
-            Arc::clone(&shared),
-            security,
-            renew_at,
-        ));
-        let mut connection = Connection {
-            shared,
-            versions: Arc::default(),
-        };
-        let versions = versions::query(&connection, config.acting_as.as_ref(), deadline).await;
-        connection.versions = Arc::new(versions.map_err(not_sent)?);
-        abort.disarm();
-        Ok(connection)
+        tasks: &'a TaskTracker,
+        shutdown: &'a CancellationToken,
+    ) -> BoxFuture<'a, Result<Connection, RequestError>> {
+        Box::pin(async move {
+            let deadline = deadline.min(Instant::now() + config.connect_timeout);
+            let fail = |reason: String| RequestError::Connect {
+                address: address.to_owned(),
+                reason,
+            };
+            let timed_out = |_| fail("timed out".to_owned());
+            let ((reading, mut writing), security) = match &config.local_broker {
+                Some(local) if local.address == address => {
+                    let halves =
+                        io::connect_local(local).map_err(|error| fail(error.to_string()))?;
+                    (halves, ClientSecurity::default())
+                }
+                Some(_) | None => {
+                    let connecting = timeout_at(deadline, io::connect(address, &config.security));
+                    (
+                        connecting.await.map_err(timed_out)??,
+                        config.security.clone(),
+                    )
+                }
+            };
+            let (outgoing, to_write) = mpsc::channel(OUTGOING_MAX);
+            let shared = Arc::new(Shared {
+                address: address.to_owned(),
+                client_id: config.client_id.clone(),
+                pending: Mutex::new(Pending {
+                    next_correlation_id: 0,
+                    waiting: VecDeque::new(),
+                    outgoing,
+                    sasl_response: None,
+                    end: None,
+                }),
+                ended: shutdown.child_token(),
+            });
+            // Stop the tasks if this function fails or is cancelled.
+            let abort = shared.ended.clone().drop_guard();
+            tasks.spawn(io::read(
+                reading,
+                config.response_bytes_max,
+                Arc::clone(&shared),
+            ));
+            // Report connect errors from here on, because the caller's request has not been sent.
+            let not_sent = |error| match error {
+                RequestError::Authentication { .. } => error,
+                other => fail(other.to_string()),
+            };
+            let login = timeout_at(deadline, sasl::log_in(&mut writing, &shared, &security));
+            let renew_at = login.await.map_err(timed_out)?.map_err(not_sent)?;
+            tasks.spawn(io::write(
+                writing,
+                to_write,
+                Arc::clone(&shared),
+                security,
+                renew_at,
+            ));
+            let mut connection = Connection {
+                shared,
+                versions: Arc::default(),
+            };
+            let versions = versions::query(&connection, config.acting_as.as_ref(), deadline).await;
+            connection.versions = Arc::new(versions.map_err(not_sent)?);
+            abort.disarm();
+            Ok(connection)
+        })
     }
 
     /// Returns whether the connection accepts new requests.

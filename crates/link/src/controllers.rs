@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -234,41 +235,46 @@ impl Controllers {
     }
 
     /// Sends the command, retrying until it is applied or the deadline passes.
-    pub(crate) async fn execute(
+    pub(crate) fn execute(
         &self,
         command: Command,
         deadline: Instant,
-    ) -> Result<(u64, Outcome), ControllerError> {
-        let mut bytes = Bytes::from(encode(&command));
-        if bytes.len() > COMMAND_BYTES_MAX {
-            return Err(ControllerError::TooLarge);
-        }
-        let mut retried = RetriedCommand::new(command, self.metadata.load_full());
-        let mut backoff = BACKOFF_MIN;
-        let mut maybe_applied = false;
-        while let Some(left) = time_left(deadline) {
-            match self.attempt(&bytes, left.min(ATTEMPT_TIMEOUT)).await {
-                Attempt::Applied(index, outcome) if maybe_applied && retried.needs_metadata() => {
-                    let includes_retry = |image: &Image| image.index >= index;
-                    if !self.metadata.image_until(includes_retry, deadline).await {
-                        break;
-                    }
-                    return Ok((index, retried.interpret(outcome, &self.metadata.load())));
-                }
-                Attempt::Applied(index, outcome) => return Ok((index, outcome)),
-                Attempt::Unknown if !maybe_applied => {
-                    bytes = Bytes::from(encode(retried.pin().ok_or(ControllerError::TimedOut)?));
-                    maybe_applied = true;
-                }
-                Attempt::NotApplied | Attempt::Unknown => {}
+    ) -> BoxFuture<'_, Result<(u64, Outcome), ControllerError>> {
+        Box::pin(async move {
+            let mut bytes = Bytes::from(encode(&command));
+            if bytes.len() > COMMAND_BYTES_MAX {
+                return Err(ControllerError::TooLarge);
             }
-            sleep(backoff.min(left)).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
-        }
-        Err(if maybe_applied {
-            ControllerError::TimedOut
-        } else {
-            ControllerError::Unavailable("no controller is active".to_owned())
+            let mut retried = RetriedCommand::new(command, self.metadata.load_full());
+            let mut backoff = BACKOFF_MIN;
+            let mut maybe_applied = false;
+            while let Some(left) = time_left(deadline) {
+                match self.attempt(&bytes, left.min(ATTEMPT_TIMEOUT)).await {
+                    Attempt::Applied(index, outcome)
+                        if maybe_applied && retried.needs_metadata() =>
+                    {
+                        let includes_retry = |image: &Image| image.index >= index;
+                        if !self.metadata.image_until(includes_retry, deadline).await {
+                            break;
+                        }
+                        return Ok((index, retried.interpret(outcome, &self.metadata.load())));
+                    }
+                    Attempt::Applied(index, outcome) => return Ok((index, outcome)),
+                    Attempt::Unknown if !maybe_applied => {
+                        bytes =
+                            Bytes::from(encode(retried.pin().ok_or(ControllerError::TimedOut)?));
+                        maybe_applied = true;
+                    }
+                    Attempt::NotApplied | Attempt::Unknown => {}
+                }
+                sleep(backoff.min(left)).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+            }
+            Err(if maybe_applied {
+                ControllerError::TimedOut
+            } else {
+                ControllerError::Unavailable("no controller is active".to_owned())
+            })
         })
     }
 
@@ -291,30 +297,32 @@ impl Controllers {
         }
     }
 
-    pub(crate) async fn describe_quorum(
+    pub(crate) fn describe_quorum(
         &self,
         deadline: Instant,
-    ) -> Result<QuorumDescription, ControllerError> {
-        let mut last_error = "no controller is configured".to_owned();
-        while let (Some((_, address)), Some(left)) = (self.target(), time_left(deadline)) {
-            let request = DescribeQuorumRequest {
-                cluster_id: self.cluster_id(),
-            };
-            let timeout = left.min(ATTEMPT_TIMEOUT);
-            let reply = self.call(&address, timeout, |mut client| async move {
-                client.describe_quorum(request).await
-            });
-            last_error = match reply.await.map(|reply| description(&reply)) {
-                Ok(Some(description)) => return Ok(description),
-                Ok(None) => {
-                    self.rotate(&address);
-                    "no controller is active".to_owned()
-                }
-                Err(error) => error.to_string(),
-            };
-            sleep(BACKOFF_MIN.min(left)).await;
-        }
-        Err(ControllerError::Unavailable(last_error))
+    ) -> BoxFuture<'_, Result<QuorumDescription, ControllerError>> {
+        Box::pin(async move {
+            let mut last_error = "no controller is configured".to_owned();
+            while let (Some((_, address)), Some(left)) = (self.target(), time_left(deadline)) {
+                let request = DescribeQuorumRequest {
+                    cluster_id: self.cluster_id(),
+                };
+                let timeout = left.min(ATTEMPT_TIMEOUT);
+                let reply = self.call(&address, timeout, |mut client| async move {
+                    client.describe_quorum(request).await
+                });
+                last_error = match reply.await.map(|reply| description(&reply)) {
+                    Ok(Some(description)) => return Ok(description),
+                    Ok(None) => {
+                        self.rotate(&address);
+                        "no controller is active".to_owned()
+                    }
+                    Err(error) => error.to_string(),
+                };
+                sleep(BACKOFF_MIN.min(left)).await;
+            }
+            Err(ControllerError::Unavailable(last_error))
+        })
     }
 }
 

@@ -54,13 +54,16 @@ impl Connector {
     ///
     /// # Errors
     /// The address is invalid, or the connection or the login failed.
-    pub async fn connect(
+    pub fn connect(
         &self,
         address: &str,
-        tune: impl FnOnce(Endpoint) -> Endpoint,
-    ) -> Result<Channel, Error> {
-        let (endpoint, transport) = self.prepare(address, tune)?;
-        endpoint.connect_with_connector(transport).await
+        tune: fn(Endpoint) -> Endpoint,
+    ) -> BoxFuture<Channel, Error> {
+        let prepared = self.prepare(address, tune);
+        Box::pin(async move {
+            let (endpoint, transport) = prepared?;
+            endpoint.connect_with_connector(transport).await
+        })
     }
 
     /// Like [`Connector::connect`], but connects on the first call.
@@ -70,7 +73,7 @@ impl Connector {
     pub fn connect_lazy(
         &self,
         address: &str,
-        tune: impl FnOnce(Endpoint) -> Endpoint,
+        tune: fn(Endpoint) -> Endpoint,
     ) -> Result<Channel, Error> {
         let (endpoint, transport) = self.prepare(address, tune)?;
         Ok(endpoint.connect_with_connector_lazy(transport))
@@ -79,7 +82,7 @@ impl Connector {
     fn prepare(
         &self,
         address: &str,
-        tune: impl FnOnce(Endpoint) -> Endpoint,
+        tune: fn(Endpoint) -> Endpoint,
     ) -> Result<(Endpoint, Transport), Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
         let endpoint = tune(endpoint.keep_alive_while_idle(true));

@@ -1,6 +1,6 @@
 //! Reads documents from an identity provider, by `file:`, `http:` or `https:` URL.
 
-use std::{error::Error, time::Duration};
+use std::{error::Error, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -48,19 +48,21 @@ impl Endpoint {
     }
 
     /// Returns the file's contents or the body of a successful response.
-    pub(crate) async fn fetch(
+    pub(crate) fn fetch(
         &self,
         request: request::Builder,
         body: String,
-    ) -> Result<Bytes, String> {
-        let result = tokio::time::timeout(TIMEOUT, Box::pin(self.send(request, body))).await;
-        result.map_err(|_| "request timed out")?.map_err(|error| {
-            let causes =
-                std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
-            causes
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join(": ")
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + '_>> {
+        Box::pin(async move {
+            let result = tokio::time::timeout(TIMEOUT, self.send(request, body)).await;
+            result.map_err(|_| "request timed out")?.map_err(|error| {
+                let causes =
+                    std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
+                causes
+                    .map(ToString::to_string)
+                    .collect::<Vec<_>>()
+                    .join(": ")
+            })
         })
     }
 

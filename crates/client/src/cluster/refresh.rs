@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use ottla_wire::{
@@ -93,24 +94,26 @@ impl Cluster {
 
     /// Refreshes the metadata, trying each broker once. If a refresh is already running, waits for
     /// it and returns `Ok` whatever its outcome.
-    pub(crate) async fn refresh(&self, deadline: Instant) -> Result<(), RequestError> {
-        let seen = self.inner.refreshes.load(Ordering::Acquire);
-        let mut refreshing = timeout_at(deadline, self.inner.refreshing.lock())
-            .await
-            .map_err(|_| RequestError::NotSentInTime)?;
-        if self.inner.refreshes.load(Ordering::Acquire) != seen {
-            return Ok(());
-        }
-        if let Some(not_before) = refreshing.not_before {
-            sleep_until(not_before.min(deadline)).await;
-        }
-        let result = self.fetch(deadline).await;
-        if let Ok(true) = result {
-            refreshing.backoff.reset();
-        }
-        refreshing.not_before = Some(Instant::now() + refreshing.backoff.next());
-        self.inner.refreshes.fetch_add(1, Ordering::AcqRel);
-        result.map(|_| ())
+    pub(crate) fn refresh(&self, deadline: Instant) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            let seen = self.inner.refreshes.load(Ordering::Acquire);
+            let mut refreshing = timeout_at(deadline, self.inner.refreshing.lock())
+                .await
+                .map_err(|_| RequestError::NotSentInTime)?;
+            if self.inner.refreshes.load(Ordering::Acquire) != seen {
+                return Ok(());
+            }
+            if let Some(not_before) = refreshing.not_before {
+                sleep_until(not_before.min(deadline)).await;
+            }
+            let result = self.fetch(deadline).await;
+            if let Ok(true) = result {
+                refreshing.backoff.reset();
+            }
+            refreshing.not_before = Some(Instant::now() + refreshing.backoff.next());
+            self.inner.refreshes.fetch_add(1, Ordering::AcqRel);
+            result.map(|_| ())
+        })
     }
 
     /// Fetches metadata for the tracked topics, and returns whether it changed.

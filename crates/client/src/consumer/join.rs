@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -65,22 +66,24 @@ pub(super) enum JoinError {
 
 /// Runs JoinGroup and SyncGroup once, or until `stop` is cancelled. Returns the member id even on
 /// failure, because the coordinator may have assigned one.
-pub(super) async fn join(
+pub(super) fn join(
     coordinator: Coordinator,
     join_config: JoinConfig,
     member_id: String,
     owned: Vec<TopicPartition>,
     generation: i32,
     stop: CancellationToken,
-) -> (String, Result<Joined, JoinError>) {
-    let mut attempt = JoinAttempt {
-        coordinator,
-        join_config,
-        member_id,
-        stop,
-    };
-    let result = attempt.run(&owned, generation).await;
-    (attempt.member_id, result)
+) -> BoxFuture<'static, (String, Result<Joined, JoinError>)> {
+    Box::pin(async move {
+        let mut attempt = JoinAttempt {
+            coordinator,
+            join_config,
+            member_id,
+            stop,
+        };
+        let result = attempt.run(&owned, generation).await;
+        (attempt.member_id, result)
+    })
 }
 
 struct JoinAttempt {

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use askama::Template;
 use axum::{extract::Query, response::Response};
-use similar::{ChangeTag, TextDiff};
+use similar::{
+    ChangeTag,
+    algorithms::{Capture, Replace, myers},
+};
 
 use ottla_access::{Operation, Resource};
 use ottla_registry::{Snapshot, Version, topic_of};
@@ -34,6 +37,7 @@ struct Subjects<'a> {
 }
 
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
+    params.allow(&["q", "page"])?;
     let (snapshot, matches) = (cx.schemas().await?, params.matcher());
     let subjects = snapshot
         .subjects()
@@ -64,6 +68,7 @@ struct Subject<'a> {
 
 /// Shows `version` (by default the latest) as changes from `base` (by default its predecessor).
 pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
+    params.allow(&["subject", "version", "base"])?;
     let subject = params.get("subject");
     cx.require(Operation::Describe, Resource::topic(topic_of(subject)))?;
     let snapshot = cx.schemas().await?;
@@ -109,10 +114,23 @@ fn indented(schema: &str) -> String {
 }
 
 fn diff(old: &str, new: &str) -> Vec<(&'static str, String)> {
-    let diff = TextDiff::configure()
-        .timeout(DIFF_TIMEOUT)
-        .diff_lines(old, new);
-    let lines = diff.iter_all_changes().map(|change| {
+    let [old, new]: [Vec<&str>; 2] = [old, new].map(|text| text.lines().collect());
+    let deadline = (tokio::time::Instant::now() + DIFF_TIMEOUT).into_std();
+    let mut hook = Replace::new(Capture::new());
+    // `TextDiff` would compile all of the library's algorithms, a third of this crate's code.
+    let Ok(()) = myers::diff_deadline_raw(
+        &mut hook,
+        &old,
+        0..old.len(),
+        &new,
+        0..new.len(),
+        Some(deadline),
+    );
+    let operations = hook.into_inner().into_ops();
+    let changes = operations
+        .iter()
+        .flat_map(|operation| operation.iter_changes(&old, &new));
+    let lines = changes.map(|change| {
         let element = match change.tag() {
             ChangeTag::Equal => "span",
             ChangeTag::Delete => "del",
