@@ -14,6 +14,7 @@ is_installed() {
         chromium-driver) command -v chromedriver ;;
         iproute2) command -v ip ;;
         libclang-dev) [ -n "${LIBCLANG_PATH:-}" ] || ldconfig --print-cache | grep 'libclang[-.0-9]*\.so' ;;
+        librdkafka-dev) echo '#include <librdkafka/rdkafka.h>' | cc -E - ;;
         python3-venv) python3 -c 'import ensurepip, venv' ;;
         *) command -v "$1" ;;
     esac >/dev/null 2>&1

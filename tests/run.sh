@@ -60,7 +60,8 @@ step_one-build() {
 }
 
 step_build() {
-    cargo build --locked --release --workspace --exclude xtask --exclude ottla-model --exclude ottla-fuzz --bins --examples || return
+    cargo build --locked --release --workspace --exclude xtask --exclude ottla-model --exclude ottla-fuzz \
+        --bins --example live ${full:+--example steady} || return
     # The binary that ships must not contain the bugs planted for tests: docs/internals/mutants.md.
     ! grep --text --only-matching --max-count=1 OTTLA_MUTANT "$release/ottla"
 }
@@ -127,7 +128,7 @@ fi
 full='' summary=() failed=() built=''
 [ "${1:-}" != --full ] || { full=yes && shift; }
 selected=("$@")
-packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromium-driver})
+packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromium-driver librdkafka-dev})
 # The tests that use these need root themselves.
 [ "$(id --user)" != 0 ] || packages+=(iproute2 iptables debootstrap)
 prepare_build "${packages[@]}" && tests/python.sh --version || exit
