@@ -82,8 +82,8 @@ class Group:
         identity = {key: joined[key] for key in ("MemberId", "GenerationId")}
         return self.call(api, 2, GroupId=self.name, **identity, **fields)
 
-    def classic_stable(self, user_data: bytes = b"") -> Message:
-        joined = self.classic_join()
+    def classic_stable(self, user_data: bytes = b"", instance: str | None = None) -> Message:
+        joined = self.classic_join(instance=instance)
         assignment = struct.pack(">hih3si10ii", 0, 1, 3, TOPIC.encode(), 10, *ALL, len(user_data)) + user_data
         self.classic("SyncGroup", joined, Assignments=[dict(MemberId=joined["MemberId"], Assignment=assignment)])
         return joined
@@ -334,3 +334,93 @@ def test_group_configs(group: Group) -> None:
     group.configure("consumer.heartbeat.interval.ms", "7000")
     until("the new interval", 10, lambda: group.member().join()["HeartbeatIntervalMs"] == 7_000)
     assert group.name in str(group.call("ListConfigResources", 1, ResourceTypes=[GROUP_RESOURCE]))
+
+
+def test_a_partition_that_returns_during_its_revocation_has_one_owner(group: Group) -> None:
+    """KAFKA-16147 lost track of its owner, and in KAFKA-19449 the member waited for itself."""
+    (first,), second, third = group.stable(1), group.member(), group.member()
+    second.join()
+    assert len(first.acknowledge()) == 5
+    second.beat(MemberEpoch=-1)
+    assert first.acknowledge() == ALL
+    first.acknowledge()
+    assert [third.acknowledge(), third.acknowledge()] == [[], []]
+    assert len(first.acknowledge()) == 5
+    assert third.acknowledge() == []
+
+
+def test_a_repeated_heartbeat_gets_the_same_response(group: Group) -> None:
+    """apache/kafka#21319, in each state of a handover."""
+    (first,), second = group.stable(1), group.member()
+    second.join()
+    for member in (first, second, first, second):
+        request = dict(MemberEpoch=member.epoch, TopicPartitions=member.assignment)
+        response = member.join(**request)
+        assert (response["ErrorCode"], member.join(**request)) == (0, response)
+    assert sorted(first.partitions + second.partitions) == ALL
+
+
+def test_a_partition_is_revoked_only_after_it_was_reported(group: Group) -> None:
+    """A consumer that is still starting on its partitions repeats its old report, as after a timeout."""
+    first, second = group.member(), group.member()
+    assert first.acknowledge() == ALL
+    second.join()
+    first.beat(TopicPartitions=[])
+    assert (len(first.partitions), len(second.acknowledge())) == ((5, 5) if group.node.is_kafka else (10, 0))
+    for member in (first, first, second):
+        member.acknowledge()
+    assert (len(first.partitions), sorted(first.partitions + second.partitions)) == (5, ALL)
+
+
+def test_an_unreported_partition_of_a_deleted_topic_is_revoked(group: Group) -> None:
+    """A client cannot report a partition whose topic id it cannot resolve."""
+    group.node.ensure_topic("brief")
+    member = group.member(("brief",))
+    until("the topic", 10, lambda: member.join() and member.partitions)
+    group.call("DeleteTopics", 5, TopicNames=["brief"], TimeoutMs=10_000)
+    until("the revocation", 10, lambda: member.beat() and not member.partitions)
+
+
+@pytest.mark.parametrize("state", ["before the next target", "during a revocation"])
+def test_an_unsubscribed_topic_is_revoked_at_once(group: Group, state: str) -> None:
+    """KAFKA-19431."""
+    (member,) = group.stable(1)
+    if state == "during a revocation":
+        group.member().join()
+        assert len(member.acknowledge()) == 5
+    else:
+        group.configure("consumer.assignment.interval.ms", "15000")
+    member.beat(SubscribedTopicNames=["other"])
+    assert member.partitions == []
+
+
+def test_static_members_that_return_with_another_assignor_are_reassigned(group: Group) -> None:
+    """KAFKA-20434, which Kafka 4.3 has."""
+    members: list[Member] = []
+    for assignor in ("uniform", "range"):
+        for instance, member in zip("abc", members, strict=False):
+            member.beat(MemberEpoch=-2, InstanceId=instance)
+        members = [group.member(InstanceId=instance, ServerAssignor=assignor) for instance in "abc"]
+        for member in members * 6:
+            member.acknowledge()
+    assert ([member.partitions for member in members] == [ALL[:4], ALL[4:7], ALL[7:]]) != group.node.is_kafka
+
+
+def test_an_empty_group_has_no_outdated_target(group: Group) -> None:
+    """KAFKA-20442, which Kafka 4.3 has."""
+    group.stable(1)[0].beat(MemberEpoch=-1)
+    found = group.describe()
+    assert (found["GroupEpoch"], found["AssignmentEpoch"]) == (3, 2 if group.node.is_kafka else 3)
+
+
+def test_a_classic_member_with_an_empty_assignment_converts(group: Group) -> None:
+    """KAFKA-17733."""
+    group.classic("SyncGroup", group.classic_join(), Assignments=[])
+    assert len(group.stable(1)[0].partitions) == 5
+
+
+def test_a_static_classic_member_is_replaced_without_a_rebalance(group: Group) -> None:
+    """A classic static member never leaves (KAFKA-17228), and its replacement changes no subscription (KAFKA-18687)."""
+    joined, member = group.classic_stable(instance="one"), group.member(InstanceId="one")
+    assert (member.acknowledge(), member.epoch) == (ALL, joined["GenerationId"])
+    assert [row["MemberId"] for row in group.describe()["Members"]] == [member.id]

@@ -318,3 +318,42 @@ def test_a_restart_of_the_coordinator_moves_no_task(node: AuthorizedNode, app: A
     app.client = node.admin
     app.settle(*members)
     assert [(member.epoch, member.active, member.standby) for member in members] == before
+
+
+def test_a_fenced_member_rejoins_with_epoch_0(app: Application) -> None:
+    """apache/kafka#21312."""
+    first, _ = stable(app, "a", "b")
+    again = app.join("a")
+    assert (again.last["ErrorCode"], again.epoch, again.active) == (0, first.epoch, first.active)
+
+
+def test_every_task_gets_its_standbys_when_processes_differ_in_size(app: Application) -> None:
+    """KAFKA-20899."""
+    app.topology[0]["StateChangelogTopics"] = [app.internal("in")]
+    app.configure("num.standby.replicas", 2)
+    members = []
+    for name in ("a1", "a2", "a3", "b1", "c1", "c2"):
+        members.append(app.join(name, ProcessId=name[0]))
+        app.settle(*members)
+    for process in "abc":
+        held = [task for member in members if member.name[0] == process for task in (*member.active, *member.standby)]
+        assert sorted(held) == sorted(ALL)
+
+
+def test_a_task_is_revoked_only_after_it_was_reported(node: AuthorizedNode, app: Application) -> None:
+    first = app.join("a")
+    until("tasks", 10, lambda: first.send() and first.active == ALL)
+    second = app.join("b")
+    first.send(ActiveTasks=[], StandbyTasks=[], WarmupTasks=[])
+    second.beat()
+    assert (len(first.active), len(second.active)) == ((2, 2) if node.is_kafka else (4, 0))
+    app.settle(first, second)
+
+
+def test_a_static_successor_gets_an_epoch_although_it_loses_tasks(node: AuthorizedNode, app: Application) -> None:
+    if node.is_kafka:
+        pytest.skip("Kafka 4.3 rejects instance ids")
+    app.settle(static := app.join("a", InstanceId="i"))
+    static.send(MemberEpoch=-2, InstanceId="i")
+    other, successor = app.join("b"), app.join("c", InstanceId="i", ProcessId="a")
+    assert (successor.epoch, len(successor.active)) == (other.epoch, 2)

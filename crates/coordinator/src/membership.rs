@@ -227,6 +227,10 @@ impl Membership {
         for units in [&mut member.holding.assigned, &mut member.holding.revoking] {
             units.retain(|unit, _| self.claims.acquire(*unit, process));
         }
+        let holding = &mut member.holding;
+        holding
+            .unreported
+            .retain(|unit| holding.assigned.contains_key(unit));
         if let Some(instance) = &member.profile.instance_id {
             self.instances
                 .insert(instance.clone(), member_id.to_owned());
@@ -256,6 +260,9 @@ impl Membership {
     fn remove(&mut self, member_id: &str) {
         self.take(member_id);
         self.bump_epoch();
+        if self.members.is_empty() {
+            self.header.target_epoch = self.header.epoch;
+        }
     }
 
     /// Returns whether a member was removed or replaced since the last call.

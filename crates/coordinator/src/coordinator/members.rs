@@ -28,6 +28,7 @@ impl Coordinator {
             if beat.epoch >= JOIN_EPOCH {
                 let interval_ms = beat.settings.assignment_interval_ms;
                 group.update_target(now, interval_ms, |group| assign(group, default, topics));
+                group.revoke_unsubscribed(now, &beat.member_id, topics);
             }
             group.reconcile(now, beat)
         });

@@ -163,6 +163,9 @@ impl Membership {
         if member.profile.assignor_input() != profile.assignor_input() {
             self.bump_epoch();
         }
+        if old_id != member_id {
+            member.holding.expect_report();
+        }
         member.profile = profile;
         member.profile_bytes = bytes;
         member.holding.epoch = member.epoch().max(JOIN_EPOCH);

@@ -60,6 +60,7 @@ impl Membership {
                     .difference(&all_assigned)
                     .map(|unit| (*unit, epoch))
                     .collect(),
+                unreported: Units::new(),
             };
             let protocols = vec![(protocol.clone(), stored.subscription.clone())];
             let profile = Profile {
@@ -218,6 +219,7 @@ impl Membership {
             member.rebalance_deadline = None;
         }
         self.update_target(now, beat.settings.assignment_interval_ms, assign);
+        self.revoke_unsubscribed(now, member_id, topics);
         Ok(Joined {
             generation: GenerationId(self.reconcile(now, &beat)?.epoch),
             protocol_type: CONSUMER.to_owned(),

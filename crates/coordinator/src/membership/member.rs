@@ -14,7 +14,7 @@ use crate::{Assignor, Now};
 
 use super::{
     streams::Endpoint,
-    unit::{Unit, Units},
+    unit::{Role, Unit, Units},
 };
 
 /// What a member declared about itself. Every heartbeat clones it, so large fields are shared.
@@ -82,6 +82,19 @@ pub(super) struct Holding {
     pub(super) assigned: HeldUnits,
     /// Units that the member was asked to give up and may still use.
     pub(super) revoking: HeldUnits,
+    /// The assigned units that the member has not reported yet.
+    pub(super) unreported: Units,
+}
+
+impl Holding {
+    /// Waits for a report of all active units.
+    pub(super) fn expect_report(&mut self) {
+        let active = self
+            .assigned
+            .keys()
+            .filter(|unit| unit.role == Role::Active);
+        self.unreported = active.copied().collect();
+    }
 }
 
 /// A member of a consumer, share or streams group.
@@ -95,12 +108,10 @@ pub struct Member {
     /// The memory that is charged for the member.
     pub(super) profile_bytes: usize,
     pub(super) session_deadline: MonotonicMs,
-    /// When the member must have revoked its units or, if it is classic, have rejoined.
+    /// When the member must have reported or revoked its units or, if it is classic, have rejoined.
     pub(super) rebalance_deadline: Option<MonotonicMs>,
     /// Whether responses can omit the current assignment.
     pub(super) knows_assignment: bool,
-    /// The held units that the member has reported to this coordinator.
-    pub(super) reported: Units,
     /// The metadata index at which this coordinator saw the regular expression resolved.
     pub(super) matched_at: Option<u64>,
 }

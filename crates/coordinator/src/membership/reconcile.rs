@@ -1,14 +1,39 @@
 //! The last step of a heartbeat. A member first revokes what is not in its target. Then it enters
 //! the target epoch and receives each new unit as soon as its holder has released it.
+//!
+//! A client starts on a unit before it reports it, and repeats its old report after an error. So a
+//! member is asked to revoke a unit only after it has reported it: from then on, a report without
+//! the unit proves the revocation (G-9).
 
-use crate::{GroupError, MembershipKey, Now};
+use std::collections::BTreeSet;
+
+use crate::{GroupError, MembershipKey, Now, Topics};
 
 use super::{
-    Assigned, GroupType, JOIN_EPOCH, Member, MemberHeartbeat, Membership, Role, storage,
-    unit::Claims,
+    Assigned, GroupType, JOIN_EPOCH, Member, MemberHeartbeat, Membership, Role, Unit, Units,
+    storage, unit::Claims,
 };
 
 impl Membership {
+    /// Starts to revoke the partitions of topics that are deleted or no longer subscribed, without
+    /// waiting for a new target, or for a report that the client may be unable to make.
+    pub(crate) fn revoke_unsubscribed(&mut self, now: Now, member_id: &str, topics: &dyn Topics) {
+        let member = self.members.get_mut(member_id);
+        let Some(member) = member.filter(|member| !member.is_reconciled(self.header.epoch)) else {
+            return;
+        };
+        let names = member.profile.subscribed();
+        let sources = BTreeSet::from_iter(
+            names.filter_map(|name| Some(topics.topic_id(name)?.uuid().as_u128())),
+        );
+        member.target.retain(|unit| sources.contains(&unit.source));
+        if member.start_revocation(|unit| !sources.contains(&unit.source)) {
+            member.start_rebalance(now);
+            self.changes
+                .insert(MembershipKey::Assignment(member_id.to_owned()));
+        }
+    }
+
     /// Moves an admitted member towards its target and returns its response.
     pub(crate) fn reconcile(
         &mut self,
@@ -22,13 +47,7 @@ impl Membership {
                 units: None,
             });
         };
-        if beat.epoch == JOIN_EPOCH {
-            member.reported.clear();
-        }
-        let reported = beat.owned.iter().flatten();
-        member
-            .reported
-            .extend(reported.filter(|unit| member.holding.assigned.contains_key(unit)));
+        let mut changed = member.on_report(beat);
         match &beat.owned {
             Some(owned) if owned.iter().copied().eq(member.assigned()) => {
                 member.knows_assignment = true
@@ -42,10 +61,11 @@ impl Membership {
                     "the assignment exceeds message.max.bytes",
                 ));
             }
-            if member.advance(now, beat, target_epoch, &mut self.claims) {
-                self.changes
-                    .insert(MembershipKey::Assignment(beat.member_id.clone()));
-            }
+            changed |= member.advance(now, beat, target_epoch, &mut self.claims);
+        }
+        if changed {
+            self.changes
+                .insert(MembershipKey::Assignment(beat.member_id.clone()));
         }
         let is_known = member.knows_assignment && !beat.is_full && beat.epoch != JOIN_EPOCH;
         // A consumer gets its assignment until it reports it: after a timeout, librdkafka may not ask
@@ -62,6 +82,19 @@ impl Membership {
 }
 
 impl Member {
+    /// Notes the units that the heartbeat reports, and returns whether it reports the last new one.
+    fn on_report(&mut self, beat: &MemberHeartbeat) -> bool {
+        let unreported = &mut self.holding.unreported;
+        let Some(owned) = beat.owned.as_ref().filter(|_| !unreported.is_empty()) else {
+            return false;
+        };
+        unreported.retain(|unit| !owned.contains(unit));
+        if unreported.is_empty() && self.holding.revoking.is_empty() {
+            self.rebalance_deadline = None;
+        }
+        unreported.is_empty()
+    }
+
     /// Returns whether the member's epoch or units changed.
     fn advance(
         &mut self,
@@ -73,11 +106,14 @@ impl Member {
         if !self.has_revoked(beat) {
             return false;
         }
-        let mut changed = self.finish_revocation(claims);
-        (self.holding.assigned, self.holding.revoking) = std::mem::take(&mut self.holding.assigned)
-            .into_iter()
-            .partition(|(unit, _)| self.target.contains(unit));
-        self.knows_assignment &= self.holding.revoking.is_empty();
+        let mut changed = !self.holding.revoking.is_empty() && self.finish_revocation(claims);
+        // A join, as every request of a classic member, lists all that the member uses.
+        if beat.epoch != JOIN_EPOCH && !self.holding.unreported.is_subset(&self.target) {
+            self.start_rebalance(now);
+            return changed;
+        }
+        let lost = Units::from_iter(self.assigned().filter(|unit| !self.target.contains(unit)));
+        self.start_revocation(|unit| lost.contains(unit));
         if !self.has_revoked(beat) {
             self.start_rebalance(now);
             return true;
@@ -91,6 +127,9 @@ impl Member {
         for unit in &self.target {
             if self.held_since(unit).is_none() && claims.acquire(*unit, &self.profile.process_id) {
                 self.holding.assigned.insert(*unit, target_epoch);
+                if unit.role == Role::Active {
+                    self.holding.unreported.insert(*unit);
+                }
                 self.knows_assignment = false;
                 changed = true;
             }
@@ -99,24 +138,28 @@ impl Member {
     }
 
     /// Returns whether the heartbeat shows that the member uses none of the units being revoked.
-    ///
-    /// A consumer starts on a partition before it first reports it. So a report without that
-    /// partition counts only if it has caught up with the rest of the assignment.
     fn has_revoked(&self, beat: &MemberHeartbeat) -> bool {
-        let mut revoking = self
-            .holding
-            .revoking
-            .keys()
-            .filter(|unit| unit.role != Role::Shared);
-        let Some(owned) = &beat.owned else {
-            return revoking.next().is_none();
-        };
-        let may_lag = beat.group_type == GroupType::Consumer
-            && beat.epoch != JOIN_EPOCH
-            && self
-                .assigned()
-                .any(|unit| self.target.contains(&unit) && !owned.contains(&unit));
-        revoking.all(|unit| !owned.contains(unit) && (!may_lag || self.reported.contains(unit)))
+        let revoking = self.holding.revoking.keys();
+        revoking
+            .filter(|unit| unit.role != Role::Shared)
+            .all(|unit| {
+                beat.owned
+                    .as_ref()
+                    .is_some_and(|owned| !owned.contains(unit))
+            })
+    }
+
+    /// Asks the member to revoke the matching units, and returns whether it had any.
+    fn start_revocation(&mut self, is_lost: impl Fn(&Unit) -> bool) -> bool {
+        let holding = &mut self.holding;
+        let before = holding.revoking.len();
+        let lost = holding.assigned.iter().filter(|(unit, _)| is_lost(unit));
+        holding.revoking.extend(lost);
+        holding.assigned.retain(|unit, _| !is_lost(unit));
+        holding.unreported.retain(|unit| !is_lost(unit));
+        let has_lost = holding.revoking.len() > before;
+        self.knows_assignment &= !has_lost;
+        has_lost
     }
 
     /// Releases the units being revoked, and returns whether there were any.
@@ -124,7 +167,6 @@ impl Member {
         self.rebalance_deadline = None;
         let revoked = std::mem::take(&mut self.holding.revoking);
         for unit in revoked.keys() {
-            self.reported.remove(unit);
             claims.release(*unit, &self.profile.process_id);
         }
         !revoked.is_empty()

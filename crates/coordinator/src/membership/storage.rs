@@ -28,6 +28,9 @@ struct AssignmentValue {
     previous_epoch: i32,
     assigned: Vec<Run>,
     revoking: Vec<Run>,
+    /// Whether the member still owes a report. That report covers all of its units.
+    #[serde(default)]
+    is_unreported: bool,
 }
 
 impl Membership {
@@ -104,6 +107,7 @@ impl Membership {
                     previous_epoch: holding.previous_epoch,
                     assigned: to_runs(&holding.assigned),
                     revoking: to_runs(&holding.revoking),
+                    is_unreported: !holding.unreported.is_empty(),
                 })
             }
         })
@@ -149,12 +153,17 @@ fn encode(value: &impl Serialize) -> Bytes {
 
 fn decode_holding(bytes: &[u8]) -> Option<Holding> {
     let value: AssignmentValue = rmp_serde::from_slice(bytes).ok()?;
-    Some(Holding {
+    let mut holding = Holding {
         epoch: value.epoch,
         previous_epoch: value.previous_epoch,
         assigned: from_runs(value.assigned),
         revoking: from_runs(value.revoking),
-    })
+        unreported: Units::new(),
+    };
+    if value.is_unreported {
+        holding.expect_report();
+    }
+    Some(holding)
 }
 
 fn to_runs(units: &HeldUnits) -> Vec<Run> {

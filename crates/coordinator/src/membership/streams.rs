@@ -112,8 +112,11 @@ impl Membership {
         beat: &MemberHeartbeat,
         request: &StreamsRequest,
     ) -> Result<Option<Units>, GroupError> {
+        if beat.epoch == JOIN_EPOCH {
+            return Ok(Some(Units::new()));
+        }
         // A removed member may have an earlier topology, and must learn that it was removed.
-        let is_member = beat.epoch >= JOIN_EPOCH && self.members.contains_key(&beat.member_id);
+        let is_member = beat.epoch > JOIN_EPOCH && self.members.contains_key(&beat.member_id);
         let Some(tasks) = request.tasks.as_ref().filter(|_| is_member) else {
             return Ok(None);
         };

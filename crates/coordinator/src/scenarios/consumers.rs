@@ -82,6 +82,7 @@ fn a_failover_of_a_stable_group_changes_and_writes_nothing() {
     let mut world = World::new();
     let (a, b) = world.handover();
     let (a, b) = (world.beat("a", &a), world.beat("b", &b));
+    world.beat("b", &b);
     let records = world.log.len();
     world.fail_over();
     assert_eq!((world.beat("a", &a), world.beat("b", &b)), (a, b));
@@ -228,13 +229,37 @@ fn sync_group_renews_the_session_of_a_classic_member() {
 }
 
 #[test]
-fn a_report_from_before_an_assignment_does_not_revoke_it() {
+fn a_member_that_heartbeats_but_does_not_report_is_removed() {
     let mut world = World::new();
     let ((epoch, _), b) = (world.beat("a", &NEW), world.beat("b", &NEW));
-    let outdated = (epoch, Units::new());
-    world.beat("a", &outdated);
-    let a = world.beat("a", &outdated);
+    for _ in 0..REBALANCE_MS / 5_000 {
+        world.beat("a", &(epoch, Units::new()));
+        assert_eq!(world.beat("b", &b).1.len(), 0);
+        world.advance(5_000);
+    }
+    assert_eq!(world.beat("b", &b).1.len(), 10);
+}
+
+#[test]
+fn a_report_from_before_an_assignment_does_not_revoke_it_after_a_failover() {
+    let mut world = World::new();
+    let (a, b) = (world.beat("a", &NEW), world.beat("b", &NEW));
+    world.fail_over();
+    assert_eq!(world.beat("a", &(a.0, Units::new())), a);
+    let a = world.beat("a", &a);
     assert_eq!(world.beat("b", &b).1.len(), 0);
     world.beat("a", &a);
     assert_eq!(world.beat("b", &b).1.len(), 5);
+}
+
+#[test]
+fn a_delayed_join_does_not_ask_for_another_report() {
+    let mut world = World::new();
+    let a = world.beat("a", &NEW);
+    world.beat("a", &a);
+    world.beat("a", &NEW);
+    world.beat("b", &NEW);
+    let mut request = beat("a", a.0, &a.1, &["t"]);
+    request.member.owned = None;
+    assert_eq!(world.exchange(&request).unwrap().units.unwrap().len(), 5);
 }

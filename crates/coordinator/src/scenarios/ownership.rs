@@ -44,6 +44,8 @@ struct Client {
     epoch: i32,
     assigned: Units,
     owned: Units,
+    /// What heartbeats report: `owned` as of the last completed reconciliation.
+    reconciled: Units,
     /// No timeout allows the coordinator to take `owned` away before this time.
     lease: MonotonicMs,
     /// The request in flight, the lease that it can earn and the partitions that it reported.
@@ -59,6 +61,7 @@ impl Client {
             return;
         };
         self.request = None;
+        let is_join = self.epoch == 0;
         match reply {
             Reply::Assigned(Ok(response)) => {
                 (self.epoch, self.assigned) = (response.epoch, response.units.unwrap());
@@ -82,7 +85,7 @@ impl Client {
             other => panic!("{other:?}"),
         }
         self.owned.extend(&self.assigned);
-        if reported.is_subset(&self.assigned) {
+        if is_join || reported == self.assigned {
             self.lease = lease;
         }
     }
@@ -112,14 +115,14 @@ impl Client {
                 };
             }
         };
-        self.request = Some((token, lease, self.owned.clone()));
+        self.request = Some((token, lease, self.reconciled.clone()));
     }
 
     fn heartbeat(&mut self, world: &mut World, epoch: i32) -> ReplyToken {
         let member_id = self
             .member_id
             .get_or_insert_with(|| world.token().0.to_string());
-        let mut request = beat(member_id, epoch, &self.owned, &["t"]);
+        let mut request = beat(member_id, epoch, &self.reconciled, &["t"]);
         request.member.instance_id.clone_from(&self.instance_id);
         request.member.settings.assignment_interval_ms = 100;
         world.send(&request)
@@ -143,6 +146,7 @@ impl Client {
         (self.epoch, self.joined, self.synced) = (0, None, false);
         self.assigned.clear();
         self.owned.clear();
+        self.reconciled.clear();
     }
 }
 
@@ -150,7 +154,10 @@ fn apply(step: &Step, world: &mut World, clients: &mut [Client]) {
     match *step {
         Step::Poll(client) => clients[client].poll(world),
         Step::LoseResponse(client) => clients[client].request = None,
-        Step::Revoke(client) => clients[client].owned = clients[client].assigned.clone(),
+        Step::Revoke(client) => {
+            let client = &mut clients[client];
+            (client.owned, client.reconciled) = (client.assigned.clone(), client.assigned.clone());
+        }
         Step::Restart {
             client,
             graceful,

@@ -136,10 +136,12 @@ impl World {
         let consumer = &mut self.groups.consumers[slot];
         match response {
             Ok(Assigned { epoch, units }) => {
+                let is_join = consumer.epoch == JOIN_EPOCH;
                 (consumer.epoch, consumer.assigned) = (epoch, units.unwrap_or_default());
-                if consumer.owned.is_subset(&consumer.assigned) {
+                // The rebalance timeout may be running while a report or a revocation is due.
+                if is_join || consumer.owned == consumer.assigned {
                     consumer.lease = lease;
-                } else {
+                } else if !consumer.owned.is_subset(&consumer.assigned) {
                     self.trace.reach("a consumer had to revoke a partition");
                 }
                 consumer.owned.extend(&consumer.assigned);
