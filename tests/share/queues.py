@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import Any
 
+from contract.members import indexes
 from harness.waiting import until
 from security.access.protocol import Client, Message, errors
 from transactions import brokers
@@ -124,7 +125,11 @@ class Member:
         self.queue, self.version, self.client, self.epoch = queue, version, queue.connect(), 0
         self._ids = {"GroupId": queue.group, "MemberId": base64.b64encode(uuid.uuid4().bytes).decode()[:22]}
         self._member_epoch = 0
-        until("an assignment", LIMIT_S, self._heartbeat)
+        self.await_partition(0)
+
+    def await_partition(self, index: int) -> None:
+        """Sends heartbeats until one assigns this partition of the topic."""
+        until(f"partition {index}", LIMIT_S, lambda: index in self._heartbeat())
 
     def leave(self) -> None:
         """Leaves the group without closing the share session."""
@@ -159,11 +164,11 @@ class Member:
         (error,) = errors(self.send("ShareAcknowledge", acks, **fields)) or {0}
         return Error(error)
 
-    def _heartbeat(self) -> bool:
+    def _heartbeat(self) -> list[int]:
         response = self.queue.call(
             "ShareGroupHeartbeat", 1, MemberEpoch=self._member_epoch, RackId=None,
             SubscribedTopicNames=[self.queue.partition.topic], **self._ids,
         )
         assert not errors(response), response
         self._member_epoch = response["MemberEpoch"]
-        return bool(response["Assignment"] and response["Assignment"]["TopicPartitions"])
+        return indexes(response["Assignment"]["TopicPartitions"]) if response["Assignment"] else []

@@ -3,11 +3,13 @@
 import time
 
 import pytest
+from confluent_kafka.admin import NewPartitions
 
+from security.access import requests
 from security.access.protocol import errors
 from share import queues
 from share.queues import ACCEPT, GAP, REJECT, RELEASE, RENEW, Error, Member, Queue
-from transactions.brokers import Brokers
+from transactions.brokers import LIMIT_S, Brokers
 from transactions.partition import COMPACT, Partition, batches
 from transactions.producer import Producer
 from transactions.protocol import V2
@@ -224,7 +226,58 @@ def test_offsets_are_administered_while_the_group_is_empty(partition: Partition)
         assert member.take() == [(start, 9, 1)]
         assert queue.reset(0) == queue.delete_offsets() == queue.delete() == {Error.NON_EMPTY_GROUP}
         assert not member.acknowledge((start, 9, ACCEPT), ShareSessionEpoch=-1)
+        member.client = queue.connect()  # Kafka keeps its cached share partition until the connection closes.
         member.leave()
     assert not queue.delete_offsets()
     assert queue.delete_offsets() == {Error.UNKNOWN_TOPIC_OR_PARTITION}
     assert queue.progress() == (-1, -1)
+
+
+def test_a_reset_into_a_batch_delivers_each_later_record_once(partition: Partition) -> None:
+    """KAFKA-19954 acquired offsets below the start offset again, and in KAFKA-20034 a reset left no lag."""
+    queue = Queue(partition, 20)
+    assert not queue.reset(5)
+    assert queue.progress() == (5, 15)
+    member = Member(queue)
+    for first in (5, 10, 15):
+        assert member.take(MaxRecords=5, ShareAcquireMode=1) == [(first, first + 4, 1)]
+        assert not member.acknowledge((first, first + 4, ACCEPT))
+    assert member.poll() == []
+
+
+def test_a_fetch_gets_the_window_that_its_acknowledgements_free(partition: Partition) -> None:
+    """KAFKA-19227: the fetch waited until it timed out."""
+    member = Member(Queue(partition, 100, 100, configs={"share.partition.max.record.locks": 100}))
+    assert member.take(MaxRecords=100) == [(0, 99, 1)]
+    began = time.monotonic()
+    assert member.poll((0, 99, ACCEPT), MaxWaitMs=10_000) == [(100, 199, 1)]
+    assert time.monotonic() - began < 9
+
+
+def test_a_fetch_without_partitions_blocks_nobody(partition: Partition) -> None:
+    """KAFKA-17210."""
+    idle, member = Member(queue := Queue(partition, 1)), Member(queue)
+    assert idle.poll(Topics=[]) == []
+    assert member.take() == [(0, 0, 1)]
+
+
+@pytest.mark.parametrize("is_added", [True, False], ids=["added", "original"])
+def test_latest_skips_nothing_in_an_added_partition(
+    brokers: Brokers, partition: Partition, target: str, is_added: bool
+) -> None:
+    """KAFKA-20742, which Kafka 4.3 has. Partition 1 gets a record before the group first fetches it."""
+    queue, topic = Queue(partition, configs={"share.auto.offset.reset": "latest"}), partition.topic
+
+    def grow() -> None:
+        brokers.admin.create_partitions([NewPartitions(topic, 2, [[1, 2, 3]])])[topic].result(LIMIT_S)
+
+    if not is_added:
+        grow()
+    member = Member(queue)
+    member.poll(MaxWaitMs=500)
+    if is_added:
+        grow()
+    member.await_partition(1)
+    member.client.succeed("Produce", 12, **requests.produce(topic, partition=1))
+    spans = member.poll(MaxWaitMs=2_000, Topics=[{"TopicId": queue.topic_id, "Partitions": [{"PartitionIndex": 1}]}])
+    assert spans == ([(0, 0, 1)] if is_added and target != "kafka" else [])

@@ -14,8 +14,8 @@ from harness.waiting import until
 from security.access.protocol import errors
 from share import queues
 from share.queues import ACCEPT, DEAD_LETTERS, REJECT, RELEASE, Error, Member, Queue, alter_configs
-from transactions.brokers import GROUP, LIMIT_S, Brokers, unique
-from transactions.partition import Partition
+from transactions.brokers import GROUP, LIMIT_S, Brokers
+from transactions.partition import COMPACT, Partition
 
 SETTINGS = queues.SETTINGS
 pytestmark = pytest.mark.full
@@ -52,8 +52,14 @@ def test_dead_letters_are_copied_with_their_origin(brokers: Brokers, partition: 
         (b"k0", b"k0=v", partition.topic, "0", "0", queue.group, "1", "rejected by the consumer"),
         (b"k2", b"k2=v", partition.topic, "0", "2", queue.group, "2", "delivery count limit reached"),
     ]
-    for invalid in ("a", "a:a", "a:", "a:__consumer_offsets", "a:b:c"):
-        assert alter_configs(queue.connect(), queue.group, {DEAD_LETTERS: invalid}) == {Error.INVALID_CONFIG}
+
+
+def test_dead_letter_pairs_need_suitable_topics(brokers: Brokers, partition: Partition) -> None:
+    queue, source, compacted = Queue(partition), partition.topic, Partition(brokers, COMPACT).topic
+    targets = ("", source, "__consumer_offsets", f"{compacted}:c", "missing", compacted)
+    for invalid in (source, f"missing:{source}", *(f"{source}:{target}" for target in targets)):
+        assert alter_configs(queue.connect(), queue.group, {DEAD_LETTERS: invalid}) == {Error.INVALID_CONFIG}, invalid
+    assert not alter_configs(queue.connect(), queue.group, {DEAD_LETTERS: f"{compacted}:{source}"})
 
 
 def test_a_session_without_a_member_cannot_undo_a_reset_or_a_deletion(partition: Partition) -> None:
@@ -110,11 +116,12 @@ def test_group_commands(binary: Path, brokers: Brokers, partition: Partition) ->
 @pytest.mark.parametrize("victims", [(1,), (1, 2, 3)], ids=["leader", "all"])
 def test_state_survives_a_kill(start_cluster: Callable[..., OttlaProcesses], victims: tuple[int, ...]) -> None:
     brokers = Brokers(cluster := start_cluster(SETTINGS))
-    partition, dead = Partition(brokers), unique("dead")
+    partition, dead = Partition(brokers), Partition(brokers).topic
     latest = Member(Queue(partition, configs={"share.auto.offset.reset": "latest"}, group=brokers.key_on(1, GROUP)))
     assert latest.poll() == []
     configs = {DEAD_LETTERS: f"{partition.topic}:{dead}"}
     member = Member(queue := Queue(partition, 5, configs=configs, group=brokers.key_on(2, GROUP)))
+    brokers.admin.delete_topics([dead])[dead].result(LIMIT_S)
     assert latest.take() == member.take() == [(0, 4, 1)]
     assert member.poll((0, 2, REJECT, ACCEPT, RELEASE)) == [(2, 2, 2)]
     assert (_metric(brokers, 1, "dead_letters_pending"), _metric(brokers, 1, "locked_records")) == (1, 8)

@@ -12,4 +12,4 @@ mod properties;
 mod size_limit;
 mod static_members;
 mod txn_offsets;
-mod world;
+pub(crate) mod world;

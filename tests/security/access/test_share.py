@@ -13,6 +13,8 @@ _TOPIC_DENIED = {DENIED[Kind.TOPIC]}
 
 @pytest.mark.parametrize("operation", [0, 2], ids=["set", "append"])
 def test_a_dead_letter_topic_needs_read_on_its_source_and_write(node: AuthorizedNode, operation: int) -> None:
+    for topic in ("source", "target"):
+        node.ensure_topic(topic)
     request = requests.set_config(32, "jobs", "ottla.share.dead.letter.topics", "source:target")
     request["Resources"][0]["Configs"][0]["ConfigOperation"] = operation
     read, write = acl("allow", Op.READ, Kind.TOPIC, "source"), acl("allow", Op.WRITE, Kind.TOPIC, "target")

@@ -23,8 +23,8 @@ impl Call<Coordinator> for SyncShareState {
         &self.group_id
     }
 
-    fn serve(self, groups: &mut Coordinator, _: Context<'_>, token: ReplyToken) -> Outcome<Self> {
-        groups.sync_shares(self, token);
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        groups.sync_shares(self, &ImageTopics(cx.image), token);
         deferred!(Reply::SyncShares)
     }
 }

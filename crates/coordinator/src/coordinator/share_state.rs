@@ -25,7 +25,7 @@ impl Coordinator {
     }
 
     /// Loads and stores share partitions. The reply is emitted once they are committed.
-    pub fn sync_shares(&mut self, request: SyncShareState, token: ReplyToken) {
+    pub fn sync_shares(&mut self, request: SyncShareState, topics: &dyn Topics, token: ReplyToken) {
         // A session can outlive its member, and must not recreate offsets that were deleted since.
         let has_members =
             self.check_empty_share_group(&request.group_id) == Err(GroupError::NonEmptyGroup);
@@ -33,7 +33,7 @@ impl Coordinator {
             let results = request
                 .items
                 .into_iter()
-                .map(|(id, item)| write.sync(id, item, has_members));
+                .map(|(id, item)| write.sync(id, item, has_members, topics));
             Reply::SyncShares(Ok(results.collect()))
         });
     }
@@ -64,7 +64,7 @@ impl Coordinator {
                     .iter()
                     .filter_map(|(id, offset)| Some((*id, (*offset)?)))
                 {
-                    write.reset(id, offset);
+                    write.reset(id, offset, topics);
                 }
             }))
         });

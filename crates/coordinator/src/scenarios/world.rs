@@ -21,7 +21,7 @@ pub(super) const DELAY_MS: u64 = 3_000;
 
 /// Topics by name, each with ten partitions.
 #[derive(Clone, Debug, Default)]
-pub(super) struct TestTopics(pub(super) BTreeMap<String, TopicId>);
+pub(crate) struct TestTopics(pub(super) BTreeMap<String, TopicId>);
 
 impl TestTopics {
     pub(super) fn with(names: &[&str]) -> TestTopics {

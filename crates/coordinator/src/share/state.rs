@@ -28,6 +28,8 @@ pub struct ShareState {
     pub(super) version: i64,
     /// All records below this offset are finished.
     pub start_offset: Offset,
+    /// The topic's partition count when the group began to read the topic; 0 if it is unknown.
+    pub(super) first_partition_count: i32,
     /// The encoded [`Window`].
     pub(super) runs: Bytes,
 }
@@ -56,7 +58,8 @@ pub struct SyncShareState {
 /// The operation on one partition of a [`SyncShareState`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SyncItem {
-    /// Fences earlier leader epochs and returns the state. A new state starts at the given offset.
+    /// Fences earlier leader epochs and returns the state. A new state starts at the given offset,
+    /// unless the partition was added after the group began to read its topic.
     Load(LeaderEpoch, Offset),
     /// Stores a snapshot. If its version is already stored, this only confirms the ownership.
     Store(ShareState),
@@ -97,7 +100,7 @@ impl ShareRecord {
         let Some(state) = &self.value else {
             return Ok(None);
         };
-        let mut value = Vec::with_capacity(38 + state.runs.len());
+        let mut value = Vec::with_capacity(42 + state.runs.len());
         value.put_i16(0);
         value.put_i32(state.state_epoch.0.get());
         value.put_i64(state.state_epoch.1);
@@ -105,6 +108,7 @@ impl ShareRecord {
         value.put_i64(state.version);
         value.put_i64(state.start_offset.get());
         put_bytes(&mut value, &state.runs)?;
+        value.put_i32(state.first_partition_count);
         Ok(Some(value))
     }
 
@@ -141,5 +145,6 @@ fn decode_state(value: &[u8]) -> Result<ShareState, DecodeError> {
         version: value.i64()?,
         start_offset: Offset::saturating(value.i64()?),
         runs: value.bytes()?,
+        first_partition_count: value.i32().unwrap_or(0),
     })
 }

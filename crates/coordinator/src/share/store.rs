@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, TopicId};
+use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, PartitionIndex, TopicId};
+
+use crate::Topics;
 
 use super::state::{ShareRecord, ShareState, StateEpoch, SyncItem, SyncResult};
 
@@ -70,7 +72,13 @@ impl ShareWrites {
 
 impl ShareWrite<'_> {
     /// Loads or stores a state for a partition leader. Without `may_create`, no state is created.
-    pub(crate) fn sync(&mut self, id: PartitionId, item: SyncItem, may_create: bool) -> SyncResult {
+    pub(crate) fn sync(
+        &mut self,
+        id: PartitionId,
+        item: SyncItem,
+        may_create: bool,
+        topics: &dyn Topics,
+    ) -> SyncResult {
         let uncommitted = self
             .writes
             .uncommitted
@@ -82,10 +90,16 @@ impl ShareWrite<'_> {
             .cloned();
         let is_load = matches!(item, SyncItem::Load(..));
         let next = match (item, &current) {
-            (SyncItem::Load(leader_epoch, initial), None) if may_create => ShareState {
-                leader_epoch,
-                ..self.new_state(initial)
-            },
+            (SyncItem::Load(leader_epoch, initial), None) if may_create => {
+                let count = self.first_partition_count(id, topics);
+                // Under `latest`, an added partition would lose the records before its first fetch.
+                let is_added = (1..=id.partition.get()).contains(&count);
+                let start_offset = if is_added { Offset::ZERO } else { initial };
+                ShareState {
+                    leader_epoch,
+                    ..self.new_state(start_offset, count)
+                }
+            }
             (SyncItem::Load(leader_epoch, _), Some(current))
                 if leader_epoch >= current.leader_epoch =>
             {
@@ -118,8 +132,8 @@ impl ShareWrite<'_> {
     }
 
     /// Replaces a partition's state with one that starts at `offset`, which fences its leader.
-    pub(crate) fn reset(&mut self, id: PartitionId, offset: Offset) {
-        let state = self.new_state(offset);
+    pub(crate) fn reset(&mut self, id: PartitionId, offset: Offset, topics: &dyn Topics) {
+        let state = self.new_state(offset, self.first_partition_count(id, topics));
         self.put(id, Some(state));
     }
 
@@ -146,11 +160,27 @@ impl ShareWrite<'_> {
         (self.writes.last_write, self.records)
     }
 
-    fn new_state(&mut self, start_offset: Offset) -> ShareState {
+    /// Returns the count in a committed state of the topic, or else the topic's partition count.
+    fn first_partition_count(&self, id: PartitionId, topics: &dyn Topics) -> i32 {
+        let partition = PartitionIndex(0);
+        match self
+            .committed
+            .range(PartitionId { partition, ..id }..)
+            .next()
+        {
+            Some((known, state)) if known.topic_id == id.topic_id => state.first_partition_count,
+            _ => topics
+                .topic_name(id.topic_id)
+                .map_or(0, |name| topics.partition_count(name)),
+        }
+    }
+
+    fn new_state(&mut self, start_offset: Offset, first_partition_count: i32) -> ShareState {
         self.writes.last_epoch.1 += 1;
         ShareState {
             state_epoch: self.writes.last_epoch,
             start_offset,
+            first_partition_count,
             ..ShareState::default()
         }
     }

@@ -20,6 +20,7 @@ use super::{
     controller_call::{Call, Rejection, denial, execute, find_duplicates, missing_result, reject},
 };
 use crate::{
+    config_layers::topic_config,
     context::RequestContext,
     error_code,
     share_config::{DEAD_LETTER_TOPICS, dead_letter_routes},
@@ -115,13 +116,30 @@ pub(super) fn check(
 }
 
 /// The brokers copy dead letters on behalf of whoever configures them, so that client needs READ on
-/// each source topic and WRITE on each target.
+/// each source topic and WRITE on each target. Both must exist: a misspelled source would lose the
+/// dead letters, and a misspelled target would stop the group.
 fn check_dead_letter_topics(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
+    let (image, broker_id) = (cx.image(), cx.broker().broker_id());
     for route in dead_letter_routes(value) {
         let (source, target) = route.map_err(|reason| (ErrorCode::InvalidConfig, reason))?;
         cx.authorize(Operation::Read, Resource::topic(source))
             .and_then(|()| cx.authorize(Operation::Write, Resource::topic(target)))
             .map_err(denial)?;
+        let config = topic_config(&image, broker_id, &cx.config().server, target);
+        let problem = match [source, target]
+            .into_iter()
+            .find(|name| image.topic(name).is_none())
+        {
+            Some(name) => format!("topic {name} does not exist"),
+            None if config.cleanup_policy.compact => {
+                format!("topic {target} is compacted, which would discard dead letters")
+            }
+            None => continue,
+        };
+        return reject(
+            ErrorCode::InvalidConfig,
+            format!("{DEAD_LETTER_TOPICS}: {problem}"),
+        );
     }
     Ok(())
 }

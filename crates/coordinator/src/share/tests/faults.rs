@@ -10,6 +10,7 @@ use ottla_types::LeaderEpoch;
 use super::*;
 use crate::{
     OffsetsRecord,
+    scenarios::world::TestTopics,
     share::store::{Committed, ShareWrites},
 };
 
@@ -104,8 +105,9 @@ impl World {
             85..90 => self.tick(at, 5 * u64::from(choice)),
             90..95 => {
                 if let Some(item) = self.sent.iter().rev().nth(usize::from(choice % 8)) {
-                    self.coordinator
-                        .write(2, |write| write.sync(id(0), item.clone(), true));
+                    self.coordinator.write(2, |write| {
+                        write.sync(id(0), item.clone(), true, &TestTopics::default())
+                    });
                 }
             }
             95..97 => {
@@ -118,7 +120,7 @@ impl World {
             }
             _ => {
                 self.coordinator.write(2, |write| match choice % 2 {
-                    0 => write.reset(id(0), Offset::ZERO),
+                    0 => write.reset(id(0), Offset::ZERO, &TestTopics::default()),
                     _ => drop(write.delete(|_| true)),
                 });
                 self.resets += 1;
@@ -212,9 +214,9 @@ impl World {
             None => broker.sync = broker.leader.start_sync().pop().map(|(_, item)| Err(item)),
             Some(Err(item)) => {
                 self.sent.push(item.clone());
-                broker.sync = Some(Ok(self
-                    .coordinator
-                    .write(fault, |write| write.sync(id(0), item, true))));
+                broker.sync = Some(Ok(self.coordinator.write(fault, |write| {
+                    write.sync(id(0), item, true, &TestTopics::default())
+                })));
             }
             Some(Ok(result)) => broker.leader.finish_sync(self.now, id(0), result),
         }
