@@ -20,6 +20,12 @@ pub trait Call<S: StateMachine>: Send + 'static {
     /// directly, so it must follow a committed write.
     const CONFIRM_LEADERSHIP: bool;
 
+    /// Returns whether a successful response only reports that nothing has changed. A recent
+    /// leadership confirmation is then enough: a deposed leader can merely delay the next change.
+    fn reports_no_change(_response: &Self::Response) -> bool {
+        false
+    }
+
     /// Returns the coordinator key (a group id, for example), whose hash selects the partition.
     fn key(&self) -> &str;
 
@@ -130,8 +136,13 @@ impl<S: StateMachine> Request<S> {
     }
 }
 
-/// A withheld response. Calling it with an error sends that error instead.
-pub(crate) type Unconfirmed = Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>;
+/// A withheld response.
+pub(crate) struct Unconfirmed {
+    /// Sends the response or, if called with an error, that error.
+    pub(crate) send: Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>,
+    /// See [`Call::reports_no_change`].
+    pub(crate) reports_no_change: bool,
+}
 
 /// A call that waits for its reply. Calling it responds, unless leadership must be confirmed first.
 pub(crate) type Waiter<R> =
@@ -216,9 +227,12 @@ fn respond<S: StateMachine, C: Call<S>>(
     result: CallResult<S, C::Response>,
 ) -> Option<Unconfirmed> {
     if C::CONFIRM_LEADERSHIP && result.as_ref().err().is_none_or(S::is_fatal) {
-        return Some(Box::new(move |confirmed| {
-            drop(sender.send(confirmed.map_err(S::Error::from).and(result)));
-        }));
+        return Some(Unconfirmed {
+            reports_no_change: result.as_ref().is_ok_and(C::reports_no_change),
+            send: Box::new(move |confirmed| {
+                drop(sender.send(confirmed.map_err(S::Error::from).and(result)));
+            }),
+        });
     }
     drop(sender.send(result));
     None

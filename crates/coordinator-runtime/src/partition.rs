@@ -157,6 +157,7 @@ impl<S: StateMachine> Partition<S> {
             return;
         }
         self.perform_effects(env, None);
+        self.responses.send_unchanged(env.now.monotonic);
         if let Some(epoch) = self.role.epoch()
             && self.responses.needs_confirmation()
         {
@@ -165,7 +166,7 @@ impl<S: StateMachine> Partition<S> {
                 .now
                 .monotonic
                 .plus_ms(CONFIRMATION_WAIT.as_secs() * 1_000);
-            self.responses.start_confirmation(ticket);
+            self.responses.start_confirmation(ticket, env.now.monotonic);
             env.work.push(Work::Confirm(ticket, epoch, deadline));
         }
     }

@@ -3,8 +3,8 @@
 use ottla_coordinator::{
     Assigned, CommitKind, CommitRequest, CommittedTopic, Coordinator, DeletedOffset,
     FetchOffsetsRequest, FetchedTopic, GroupDescription, GroupError, GroupType, HeartbeatRequest,
-    JoinRequest, Joined, LeaveRequest, MemberHeartbeat, Membership, Reply, ReplyToken, SyncRequest,
-    Synced, TopicHeartbeat, check_group_id,
+    JOIN_EPOCH, JoinRequest, Joined, LeaveRequest, MemberHeartbeat, Membership, Reply, ReplyToken,
+    SyncRequest, Synced, TopicHeartbeat, check_group_id,
     streams::{StreamsAssigned, StreamsRequest},
 };
 use ottla_types::PartitionIndex;
@@ -192,6 +192,10 @@ impl Call<Coordinator> for FetchOffsetsRequest {
 impl Call<Coordinator> for TopicHeartbeat {
     type Response = Assigned;
     const CONFIRM_LEADERSHIP: bool = true;
+
+    fn reports_no_change(response: &Assigned) -> bool {
+        response.units.is_none() && response.epoch > JOIN_EPOCH
+    }
 
     fn key(&self) -> &str {
         &self.member.group_id

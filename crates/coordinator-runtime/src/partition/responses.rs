@@ -3,22 +3,29 @@
 //! A paused or partitioned leader may have been replaced without knowing it. A response that grants
 //! something without a write therefore waits for a leadership confirmation that started after the
 //! request arrived (P-29, P-44, C-12). One confirmation is in flight at a time, and the requests
-//! that arrive meanwhile share the next one.
+//! that arrive meanwhile share the next one. A response that grants nothing new may also rely on a
+//! confirmation that started shortly before (ADR 5).
 
 use std::collections::BTreeMap;
 
 use ottla_coordinator::{CoordinatorError, ReplyToken};
+use ottla_types::MonotonicMs;
 
 use crate::{
     call::{CallState, Unconfirmed, Waiter},
     work::Ticket,
 };
 
+/// How long after its start a confirmation covers responses that report no change.
+const RECENT_MS: u64 = 250;
+
 pub(super) struct Responses<R> {
     /// Calls that wait for a deferred reply, each with the number of the step that served it.
     waiters: BTreeMap<ReplyToken, (u64, Waiter<R>)>,
-    /// The leadership confirmation in flight and the responses that wait for it.
-    confirming: Option<(Ticket, Vec<Unconfirmed>)>,
+    /// The leadership confirmation in flight, when it started, and the responses that wait for it.
+    confirming: Option<(Ticket, MonotonicMs, Vec<Unconfirmed>)>,
+    /// When the last confirmation started, if it succeeded.
+    confirmed: Option<MonotonicMs>,
     /// Responses that wait for the next leadership confirmation.
     unconfirmed: Vec<Unconfirmed>,
 }
@@ -28,6 +35,7 @@ impl<R> Responses<R> {
         Responses {
             waiters: BTreeMap::new(),
             confirming: None,
+            confirmed: None,
             unconfirmed: Vec::new(),
         }
     }
@@ -47,8 +55,20 @@ impl<R> Responses<R> {
         match waiter(Ok(reply)) {
             Some(response) if served_in == step => self.unconfirmed.push(response),
             // A reply in a later step follows a committed write, which proves the leadership.
-            Some(response) => response(Ok(())),
+            Some(response) => (response.send)(Ok(())),
             None => {}
+        }
+    }
+
+    /// Sends the responses that a recent confirmation covers.
+    pub(super) fn send_unchanged(&mut self, now: MonotonicMs) {
+        if self
+            .confirmed
+            .is_some_and(|at| now.ms_since(at) < RECENT_MS)
+        {
+            for response in self.unconfirmed.extract_if(.., |it| it.reports_no_change) {
+                (response.send)(Ok(()));
+            }
         }
     }
 
@@ -56,14 +76,15 @@ impl<R> Responses<R> {
         self.confirming.is_none() && !self.unconfirmed.is_empty()
     }
 
-    pub(super) fn start_confirmation(&mut self, ticket: Ticket) {
-        self.confirming = Some((ticket, std::mem::take(&mut self.unconfirmed)));
+    pub(super) fn start_confirmation(&mut self, ticket: Ticket, now: MonotonicMs) {
+        self.confirming = Some((ticket, now, std::mem::take(&mut self.unconfirmed)));
     }
 
     pub(super) fn finish_confirmation(&mut self, ticket: Ticket, leads: bool) {
-        if let Some((_, responses)) = self.confirming.take_if(|(started, _)| *started == ticket) {
+        if let Some((_, at, responses)) = self.confirming.take_if(|(it, ..)| *it == ticket) {
+            self.confirmed = leads.then_some(at);
             for response in responses {
-                response(leads.then_some(()).ok_or(CoordinatorError::NotCoordinator));
+                (response.send)(leads.then_some(()).ok_or(CoordinatorError::NotCoordinator));
             }
         }
     }
@@ -73,13 +94,62 @@ impl<R> Responses<R> {
         for (_, waiter) in std::mem::take(&mut self.waiters).into_values() {
             waiter(Err(CoordinatorError::NotCoordinator));
         }
-        let confirming = self.confirming.take().map(|(_, responses)| responses);
+        self.confirmed = None;
+        let confirming = self.confirming.take().map(|(.., responses)| responses);
         for response in confirming
             .into_iter()
             .flatten()
             .chain(self.unconfirmed.drain(..))
         {
-            response(Err(CoordinatorError::NotCoordinator));
+            (response.send)(Err(CoordinatorError::NotCoordinator));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use ottla_types::{PartitionId, PartitionIndex, TopicId};
+
+    use super::*;
+
+    /// Adds a response at `now`, and returns whether it is sent without another confirmation.
+    fn is_sent(responses: &mut Responses<()>, now: u64, reports_no_change: bool) -> bool {
+        let (sender, sent) = mpsc::channel();
+        let response = Unconfirmed {
+            send: Box::new(move |result| sender.send(result).unwrap_or_default()),
+            reports_no_change,
+        };
+        responses.add(0, ReplyToken(0), CallState::Done(Some(response)));
+        responses.send_unchanged(MonotonicMs(now));
+        sent.try_recv().is_ok()
+    }
+
+    #[test]
+    fn p29_a_recent_confirmation_covers_only_responses_that_report_no_change() {
+        let partition = PartitionId {
+            topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
+            partition: PartitionIndex(0),
+        };
+        let confirm = |responses: &mut Responses<()>, leads| {
+            let ticket = Ticket {
+                partition,
+                number: 1,
+            };
+            responses.start_confirmation(ticket, MonotonicMs(1_000));
+            responses.finish_confirmation(ticket, leads);
+        };
+        let responses = &mut Responses::new();
+        assert!(!is_sent(responses, 1_000, true), "nothing is confirmed yet");
+        confirm(responses, true);
+        assert!(is_sent(responses, 999 + RECENT_MS, true));
+        assert!(!is_sent(responses, 1_000, false));
+        assert!(!is_sent(responses, 1_000 + RECENT_MS, true));
+        confirm(responses, false);
+        assert!(!is_sent(responses, 1_000, true), "the confirmation failed");
+        confirm(responses, true);
+        responses.reject_all();
+        assert!(!is_sent(responses, 1_000, true), "the coordinator resigned");
     }
 }
