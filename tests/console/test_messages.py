@@ -64,6 +64,15 @@ def test_invalid_searches_are_rejected(site: Site, numbers: str) -> None:
 
 
 @pytest.mark.quick
+def test_a_misspelled_filter_is_an_error(site: Site, numbers: str) -> None:
+    for page in ("messages", "download", "resend"):
+        rejected = site.get(f"topics/{numbers}/{page}", feild="id=1")
+        assert rejected.status == 400 and "`feild`" in rejected.text and "`field`" in rejected.text, page
+        assert site.get(f"topics/{numbers}/{page}", **{"from": "2021-01-01", "to": "2020-01-01"}).status == 400
+    assert site.get(f"topics/{numbers}/messages", destination="other").status == 400
+
+
+@pytest.mark.quick
 def test_filters_and_exact_numbers(shared_cluster: OttlaProcesses, site: Site) -> None:
     """redpanda-data/console#630 rounds 64-bit numbers."""
     odd, even = (json.dumps({"order": {"id": number}}) for number in (_BIG, _BIG - 1))

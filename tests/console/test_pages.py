@@ -32,6 +32,16 @@ def test_every_section_loads(site: Site) -> None:
 
 
 @pytest.mark.quick
+def test_a_misspelled_list_filter_is_an_error(site: Site) -> None:
+    for path in (
+        "topics?typo=1", "topics?show=typo", "groups?typo=1", "groups?type=typo", "groups?sort=typo", "registry?typo=1",
+        "groups/reset?id=g&typo=1", "groups/reset?id=g&to=typo", "transactions?typo=1", "security/acls?typo=1",
+    ):
+        page = site.get(path)
+        assert page.status == 400 and "“typo”" in page.text, path
+
+
+@pytest.mark.quick
 def test_a_topic_is_created_changed_and_deleted(site: Site, shared_cluster: OttlaProcesses) -> None:
     admin = topics.admin(shared_cluster.bootstrap)
 

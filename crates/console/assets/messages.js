@@ -54,7 +54,7 @@
 
   const showLocalTime = (row) => {
     const time = row.querySelector("[data-time]");
-    time.textContent = new Date(Number(time.dataset.time)).toLocaleString([], { timeZoneName: "longOffset" });
+    if (time) time.textContent = new Date(Number(time.dataset.time)).toLocaleString([], { timeZoneName: "longOffset" });
   };
   rows.querySelectorAll("[open]").forEach(showLocalTime);
   rows.addEventListener("toggle", ({ target }) => {

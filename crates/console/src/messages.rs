@@ -8,6 +8,7 @@ mod cursor;
 mod dead_letter;
 mod decode;
 mod download;
+mod escapes;
 mod filter;
 mod merge;
 mod produce;

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{
     decode::{Decoder, Part},
+    escapes,
     search::Search,
 };
 use crate::error::PageError;
@@ -19,6 +20,8 @@ const DEPTH_MAX: usize = 32;
 pub(super) struct Filter {
     times: RangeInclusive<i64>,
     text: Option<Finder<'static>>,
+    /// Whether JSON encoders may write a character of `text` as an escape sequence.
+    is_escapable: bool,
     key: String,
     header: Option<Condition>,
     field: Option<Condition>,
@@ -35,6 +38,8 @@ impl Filter {
         Ok(Filter {
             times: search.times()?,
             text: (!search.q.is_empty()).then(|| Finder::new(&search.q).into_owned()),
+            is_escapable: !(search.q.bytes())
+                .all(|byte| byte.is_ascii_alphanumeric() || b" -_.,:@".contains(&byte)),
             key: search.key.clone(),
             header: Condition::parse(&search.header),
             field: Condition::parse(&search.field),
@@ -50,7 +55,12 @@ impl Filter {
             && (self.key.is_empty()
                 || equals(&decoder.searchable(record, Part::Key), self.key.as_bytes()))
             && self.text.as_ref().is_none_or(|text| {
-                let contains = |bytes: &[u8]| text.find(bytes).is_some();
+                let contains = |bytes: &[u8]| {
+                    text.find(bytes).is_some()
+                        || (self.is_escapable
+                            && escapes::expand(bytes, |_| true)
+                                .is_some_and(|plain| text.find(&plain).is_some()))
+                };
                 contains(&decoder.searchable(record, Part::Value))
                     || contains(&decoder.searchable(record, Part::Key))
                     || record

@@ -3,6 +3,7 @@
 use super::{
     cursor::Cursor,
     decode::{Decoded, Decoder, Encoding, Part},
+    escapes,
     merge::Message,
     search::View,
 };
@@ -76,12 +77,16 @@ impl Row {
 
 impl Cell {
     fn new(bytes: Option<&[u8]>, decoded: Decoded<'_>, chars_max: usize) -> Cell {
-        let text = format!("{:.chars_max$}", decoded.text);
+        let mut text = format!("{:.chars_max$}", decoded.text);
+        let is_truncated = text.len() < decoded.text.len();
+        if decoded.encoding.is_json() {
+            text = escapes::readable(text);
+        }
         Cell {
             encoding: decoded.encoding,
             size_bytes: bytes.unwrap_or_default().len(),
             summary: format!("{text:.SUMMARY_CHARS_MAX$}"),
-            is_truncated: text.len() < decoded.text.len(),
+            is_truncated,
             text: if decoded.encoding.is_json() {
                 indent(&text)
             } else {

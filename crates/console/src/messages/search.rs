@@ -9,6 +9,7 @@ use axum::{
 use ottla_client::IsolationLevel;
 use serde::{Deserialize, Serialize};
 
+use super::resend;
 use crate::{context::Context, error::PageError, format::parse_time, state::Console};
 
 /// The order of the results.
@@ -35,7 +36,7 @@ pub(super) enum View {
 
 /// The parameters as the form sends them. Empty ones do not restrict the search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Search {
     /// Text in the key, the value or a header value.
     pub(super) q: String,
@@ -67,7 +68,13 @@ impl Search {
                 parse_time(text)
             }
         };
-        Ok(parse(&self.from, i64::MIN)?..=parse(&self.to, i64::MAX)?)
+        let times = parse(&self.from, i64::MIN)?..=parse(&self.to, i64::MAX)?;
+        if times.is_empty() {
+            return Err(PageError::bad_request(
+                "The time “from” is later than the time “to”.",
+            ));
+        }
+        Ok(times)
     }
 
     pub(super) fn isolation(&self) -> IsolationLevel {
@@ -112,11 +119,18 @@ impl FromRequestParts<Console> for TopicRequest {
         let Path(topic) = Path::from_request_parts(parts, console)
             .await
             .map_err(PageError::bad_request)?;
+        let page_fields: &[&str] = if cx.path.ends_with("/resend") {
+            &resend::FIELDS
+        } else {
+            &["cursor"]
+        };
         // Forms also send their empty fields, which are not valid numbers.
+        let is_filter = |pair: &&str| {
+            pair.split_once('=')
+                .is_none_or(|(name, value)| !value.is_empty() && !page_fields.contains(&name))
+        };
         let pairs = parts.uri.query().unwrap_or_default().split('&');
-        let filled: Vec<_> = pairs
-            .filter(|pair| !matches!(pair.split_once('='), Some((_, ""))))
-            .collect();
+        let filled: Vec<_> = pairs.filter(is_filter).collect();
         let search = serde_urlencoded::from_str(&filled.join("&"))
             .map_err(|error| PageError::bad_request(format!("The search is invalid: {error}.")))?;
         Ok(TopicRequest { cx, topic, search })

@@ -31,8 +31,11 @@ struct List<'a> {
 }
 
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
+    params.allow(&["q", "topic", "type", "sort", "page"])?;
+    let kind = params.choice("type", &["classic", "consumer", "share", "streams"])?;
+    let by_lag = params.choice("sort", &["lag"])? == "lag";
     let mut groups = cx.stats()?.groups().await;
-    let (matches, kind, topic) = (params.matcher(), params.get("type"), params.get("topic"));
+    let (matches, topic) = (params.matcher(), params.get("topic"));
     let mut rows = Vec::new();
     for (id, group) in &mut groups.value {
         hide_topics(&cx, group);
@@ -44,7 +47,7 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
             rows.push((id, &*group));
         }
     }
-    if params.is("sort", "lag") {
+    if by_lag {
         rows.sort_by_key(|(_, group)| Reverse(group.lag.records));
     }
     let pager = params.paginate("page", &mut rows);

@@ -38,6 +38,20 @@ impl Params {
         self.get(name) == value
     }
 
+    /// Rejects fields other than `names`, so that a misspelled filter does not select everything.
+    pub(super) fn allow(&self, names: &[&str]) -> Result<(), PageError> {
+        let mut given = self.0.keys();
+        given.try_for_each(|name| require_known("parameter", name, names))
+    }
+
+    /// Returns a field that must be empty or one of `values`.
+    pub(super) fn choice(&self, name: &str, values: &[&str]) -> Result<&str, PageError> {
+        if self.has(name) {
+            require_known(&format!("value of “{name}”"), self.get(name), values)?;
+        }
+        Ok(self.get(name))
+    }
+
     /// Parses a field, or returns `None` if it is empty.
     pub(super) fn optional<T: FromStr<Err: Display>>(
         &self,
@@ -82,6 +96,16 @@ impl Params {
         fields.insert(name.to_owned(), page.to_string());
         serde_urlencoded::to_string(fields).unwrap_or_default()
     }
+}
+
+fn require_known(what: &str, given: &str, known: &[&str]) -> Result<(), PageError> {
+    if known.contains(&given) {
+        return Ok(());
+    }
+    Err(PageError::bad_request(format!(
+        "“{given}” is not a known {what}. Use one of: {}.",
+        known.join(", ")
+    )))
 }
 
 #[cfg(test)]

@@ -73,6 +73,17 @@ pub(super) async fn preview(
     cx: Context,
     Query(params): Query<Params>,
 ) -> Result<Response, PageError> {
+    params.allow(&[
+        "id",
+        "topic",
+        "partition",
+        "to",
+        "time",
+        "offset",
+        "shift",
+        "page",
+    ])?;
+    params.choice("to", &["earliest", "latest", "time", "offset", "shift"])?;
     let id = params.get("id");
     let group = groups::describe(&cx, id).await?;
     let current: Offsets = if is_share_group(&group) {

@@ -36,6 +36,7 @@ pub(super) async fn users(
     cx: Context,
     Query(params): Query<Params>,
 ) -> Result<Response, PageError> {
+    params.allow(&["q", "page", "saved"])?;
     let users = cx.admin().scram_users().await?.into_iter();
     let matches = params.matcher();
     let users = users.filter(|(name, _)| matches(name));
@@ -85,6 +86,7 @@ struct Acls<'a> {
 }
 
 pub(super) async fn acls(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
+    params.allow(&["q", "page", "saved"])?;
     let (has_authorizer, mut rows) = match cx.admin().acls().await {
         Err(AdminError::Rejected(error)) if error.code == ErrorCode::SecurityDisabled => {
             (false, Vec::new())
@@ -146,6 +148,7 @@ pub(super) async fn quotas(
     cx: Context,
     Query(params): Query<Params>,
 ) -> Result<Response, PageError> {
+    params.allow(&["q", "page", "saved"])?;
     let quotas = cx.admin().quotas().await?;
     let (matches, mut rows) = (params.matcher(), Vec::new());
     for (entity, values) in &quotas {

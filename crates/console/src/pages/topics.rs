@@ -69,7 +69,9 @@ impl<'a> TopicRow<'a> {
 }
 
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
-    let (image, matches, show) = (cx.image(), params.matcher(), params.get("show"));
+    params.allow(&["q", "show", "page"])?;
+    let (image, matches) = (cx.image(), params.matcher());
+    let show = params.choice("show", &["all", "unhealthy"])?;
     let is_shown = |name: &str| match show {
         "all" => true,
         "unhealthy" => image

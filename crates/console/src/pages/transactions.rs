@@ -36,6 +36,7 @@ struct Row {
 }
 
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
+    params.allow(&["q", "page"])?;
     let (cx, image, admin) = (&cx, cx.image(), &sources::reader(&cx));
     let brokers: Vec<_> = image
         .live_brokers()
