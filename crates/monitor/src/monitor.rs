@@ -33,7 +33,7 @@ use crate::{
     groups::{self, Groups},
     peers::{MESSAGE_BYTES_MAX, Peers, QueryError},
     positions::Positions,
-    protocol::{Offsets, Query, Report},
+    protocol::{GroupRow, Offsets, Query, Report},
     traffic::{Meter, Throughput},
 };
 
@@ -93,9 +93,20 @@ impl Monitor {
                     (replica.log_start_offset, replica.high_watermark),
                 )
             });
+        let copy = |id: &str, group: &GroupLag| {
+            let group = GroupLag {
+                kind: group.kind.clone(),
+                state: group.state.clone(),
+                topics: group.topics.clone(),
+                partitions: group.partitions.clone(),
+                history: Vec::new(),
+                ..*group
+            };
+            (id.to_owned(), group)
+        };
         Offsets {
             watermarks: watermarks.collect(),
-            groups: self.sampled_groups(true),
+            groups: self.sampled_groups(copy).into_iter().collect(),
         }
     }
 
@@ -140,7 +151,7 @@ impl Monitor {
                     .after(self.broker.broker_id(), after_ms);
             }
             Query::Topics(names) => report.topics = self.local_topics(names),
-            Query::Groups => report.offsets.groups = self.sampled_groups(false),
+            Query::Groups => report.groups = self.sampled_groups(GroupRow::new),
             Query::GroupDetails(ids) => {
                 report.offsets.groups = self.measure(Some(ids.iter().cloned().collect())).await?;
                 let mut sampled = state.groups.lock();
@@ -184,26 +195,14 @@ impl Monitor {
         Ok(groups)
     }
 
-    /// Returns the last sample of the groups that this broker still coordinates.
-    fn sampled_groups(&self, with_partitions: bool) -> Groups {
+    /// Copies from the last sample of each group that this broker still coordinates.
+    fn sampled_groups<T>(&self, copy: impl Fn(&str, &GroupLag) -> T) -> Vec<T> {
         let (image, sampled) = (self.broker.image(), self.state.groups.lock());
         let local = sampled.iter().filter(|(id, _)| {
             let partition = self.coordinator.topic().partition_for(&image, id);
             partition.is_some_and(|(_, record)| record.leader == Some(self.broker.broker_id()))
         });
-        let copy = |group: &GroupLag| GroupLag {
-            kind: group.kind.clone(),
-            state: group.state.clone(),
-            topics: group.topics.clone(),
-            partitions: if with_partitions {
-                group.partitions.clone()
-            } else {
-                Vec::new()
-            },
-            history: Vec::new(),
-            ..*group
-        };
-        local.map(|(id, group)| (id.clone(), copy(group))).collect()
+        local.map(|(id, group)| copy(id, group)).collect()
     }
 
     fn local_topics(&self, names: Option<Vec<String>>) -> BTreeMap<String, TopicStats> {

@@ -1,10 +1,10 @@
 //! The queries and reports that brokers exchange.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use ottla_stats::{GroupLag, Rates, TopicStats};
+use ottla_stats::{GroupLag, Lag, Rates, TopicStats};
 use ottla_types::{Offset, PartitionId};
 
 /// An offset in a partition.
@@ -35,7 +35,51 @@ pub(crate) struct Report {
     pub(crate) backlogs: Vec<Option<Backlog>>,
     pub(crate) throughput: Vec<(i64, Rates)>,
     pub(crate) topics: BTreeMap<String, TopicStats>,
+    pub(crate) groups: Vec<GroupRow>,
     pub(crate) offsets: Offsets,
+}
+
+/// A group's id and its [`GroupLag`] without partitions and history. A tuple is encoded without
+/// field names, which would be most of a long list.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct GroupRow(
+    String,
+    String,
+    String,
+    usize,
+    Vec<Arc<str>>,
+    u64,
+    f64,
+    usize,
+);
+
+impl GroupRow {
+    pub(crate) fn new(id: &str, group: &GroupLag) -> GroupRow {
+        GroupRow(
+            id.to_owned(),
+            group.kind.clone(),
+            group.state.clone(),
+            group.members,
+            group.topics.clone(),
+            group.lag.records,
+            group.lag.seconds,
+            group.unknown_partitions,
+        )
+    }
+
+    pub(crate) fn into_group(self) -> (String, GroupLag) {
+        let GroupRow(id, kind, state, members, topics, records, seconds, unknown_partitions) = self;
+        let group = GroupLag {
+            kind,
+            state,
+            members,
+            topics,
+            lag: Lag { records, seconds },
+            unknown_partitions,
+            ..GroupLag::default()
+        };
+        (id, group)
+    }
 }
 
 /// The records from a position to the end of its partition.

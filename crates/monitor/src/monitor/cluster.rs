@@ -11,7 +11,7 @@ use super::Monitor;
 use crate::{
     clock::wall_ms,
     groups::Groups,
-    protocol::{Offsets, Query, Report},
+    protocol::{GroupRow, Offsets, Query, Report},
 };
 
 /// How long to wait for a broker, which may itself wait for partition leaders.
@@ -77,15 +77,22 @@ impl ClusterStats for Monitor {
     }
 
     async fn groups(&self) -> Gathered<Groups> {
-        self.gather(|_| Query::Groups, merge_groups).await
+        let merge = |all: &mut Groups, _, report: Report| {
+            // Appending sorted maps takes linear time, unlike inserting each group.
+            all.append(
+                &mut report
+                    .groups
+                    .into_iter()
+                    .map(GroupRow::into_group)
+                    .collect(),
+            );
+        };
+        self.gather(|_| Query::Groups, merge).await
     }
 
     async fn group_details(&self, ids: Vec<String>) -> Gathered<Groups> {
-        self.gather(|_| Query::GroupDetails(ids.clone()), merge_groups)
+        let merge = |all: &mut Groups, _, report: Report| all.extend(report.offsets.groups);
+        self.gather(|_| Query::GroupDetails(ids.clone()), merge)
             .await
     }
-}
-
-fn merge_groups(all: &mut Groups, _: BrokerId, report: Report) {
-    all.extend(report.offsets.groups);
 }
