@@ -103,6 +103,31 @@ def test_deleted_groups_and_topics_lose_their_series(cluster: OttlaProcesses, na
         expect(cluster, metric, [], topic=name)
 
 
+def test_a_partition_whose_records_expired_has_no_age(cluster: OttlaProcesses, name: str) -> None:
+    """https://github.com/redpanda-data/redpanda/issues/30624"""
+    commit(cluster, name, name, 1)
+    expect(cluster, _SECONDS, [_hours(2)], topic=name)
+    client = topics.admin(cluster.bootstrap)
+    for deletion in client.delete_records([TopicPartition(name, 0, 3)]).values():
+        deletion.result(30)
+    expect(cluster, _SECONDS, [0], topic=name)
+    assert values(cluster, _RECORDS, topic=name) == [2]
+
+
+def test_a_recreated_topic_starts_from_zero(cluster: OttlaProcesses, name: str) -> None:
+    """https://github.com/seglo/kafka-lag-exporter/issues/197"""
+    commit(cluster, name, name, 0, 1, 2)
+    expect(cluster, _SECONDS, [_hours(3)], topic=name)
+    client = topics.admin(cluster.bootstrap)
+    client.delete_topics([name])[name].result(30)
+    topics.create(cluster.bootstrap, name, 1)
+    produce(cluster, name, [3_600])
+    commit(cluster, name, name, 0)
+    expect(cluster, _RECORDS, [1], topic=name)
+    assert values(cluster, _SECONDS, topic=name) == [_hours(1)]
+    assert values(cluster, "kafka_topic_partition_current_offset", topic=name) == [1]
+
+
 def test_a_share_group_lags_from_its_start_offset(cluster: OttlaProcesses) -> None:
     queue = Queue(Partition(Brokers(cluster)), 5)
     assert not queue.reset(2)

@@ -3,8 +3,10 @@
 from collections.abc import Callable
 
 import pytest
+import requests
 from confluent_kafka.admin import NewTopic
 
+from console.messages import send
 from harness import http, topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -58,6 +60,17 @@ def test_the_lag_of_an_offline_partition_is_unknown(start_cluster: Start) -> Non
     expect(cluster, "ottla_consumergroup_unknown_lag_partitions", [1])
     assert values(cluster, "kafka_consumergroup_lag") == [1]
     assert values(cluster, "kafka_consumergroup_lag_sum") == []
+
+
+def test_a_topic_that_is_deleted_during_a_scrub_loses_its_series(start_cluster: Start) -> None:
+    cluster = start_cluster({"ottla.scrub.bytes.per.second.max": "4096"}, brokers=1)
+    client = topics.admin(cluster.bootstrap)
+    client.create_topics([NewTopic("scrubbed", 1, 1)])["scrubbed"].result(30)
+    send(cluster, "scrubbed", [dict(value=bytes(500_000))])
+    requests.post("http://{}:{}/scrub".format(*cluster.nodes[1].http), timeout=10).raise_for_status()
+    until("a scrub", 30, lambda: values(cluster, "ottla_broker_scrubbed_bytes_total")[0] > 0)
+    client.delete_topics(["scrubbed"])["scrubbed"].result(30)
+    expect(cluster, "kafka_server_brokertopicmetrics_bytesin_total", [], topic="scrubbed")
 
 
 def test_cardinality_can_be_limited(start_cluster: Start) -> None:

@@ -21,10 +21,10 @@ impl LocalTopics {
             .sort_unstable_by(|a, b| (&a.topic, a.id.partition).cmp(&(&b.topic, b.id.partition)));
         // While a topic is recreated, its old and new replicas would have the same labels.
         replicas.dedup_by(|a, b| a.id.partition == b.id.partition && a.topic == b.topic);
-        LocalTopics {
-            counters: broker.topic_counters(),
-            replicas,
-        }
+        // Background work, such as a scrub, can keep the counters of a deleted topic alive.
+        let mut counters = broker.topic_counters();
+        counters.retain(|name, _| replicas.binary_search_by(|log| log.topic.cmp(name)).is_ok());
+        LocalTopics { counters, replicas }
     }
 
     pub(super) fn encode(&self, out: &mut Limited, image: &Image) -> fmt::Result {
