@@ -45,6 +45,7 @@ class Prometheus:
 def scraping(cluster: OttlaProcesses, directory: Path) -> Iterator[Prometheus]:
     """Scrapes the cluster every second. Alerts keep their conditions, but fire after one second."""
     config = (MONITORING / "prometheus.yml").read_text().replace("15s", "1s")
+    config = config.replace("[alerts.yml]", f"[alerts.yml, {MONITORING}/aliases.yml]")
     for node in cluster.nodes.values():
         config = config.replace(f"broker-{node.id}:8080", "{}:{}".format(*node.http))
     (directory / "prometheus.yml").write_text(config)

@@ -11,6 +11,8 @@ from confluent_kafka.admin import AdminClient
 from harness import http, topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
+from security.access import requests
+from security.access.protocol import Client
 
 FAST = {"ottla.metrics.sample.interval.ms": "200", "offsets.topic.num.partitions": "6"}
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
@@ -61,3 +63,13 @@ def commit_with(client: AdminClient, group: str, offsets: list[TopicPartition]) 
         return not any(partition.error for partition in result.topic_partitions)
 
     until(f"the commit of {group}", 90, attempt, poll_s=0.1)
+
+
+def connect(cluster: OttlaProcesses, client_id: str = "test") -> Client:
+    """Opens a connection to the first broker."""
+    host, port = cluster.bootstrap.split(",")[0].rsplit(":", 1)
+    return Client((host, int(port)), client_id)
+
+
+def set_quota(cluster: OttlaProcesses, entity: dict[str, str | None], key: str, value: float) -> None:
+    connect(cluster).succeed("AlterClientQuotas", 1, **requests.set_quota(entity, key, value))

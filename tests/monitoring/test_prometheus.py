@@ -17,7 +17,7 @@ from harness import topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 from monitoring.prometheus import MONITORING, ROOT, Prometheus, scraping
-from monitoring.scraping import FAST, commit, produce
+from monitoring.scraping import FAST, commit, produce, set_quota
 
 pytestmark = [
     pytest.mark.full,
@@ -38,6 +38,8 @@ _PUBLIC = [
     'sum(kafka_cluster_partition_replicascount{topic="orders"}) == 9',
     'kafka_server_socket_server_metrics_connection_count{listener!=""} > 0',
     'kafka_network_requestmetrics_totaltimems{request="FetchConsumer", quantile="0.50"} > 0',
+    'kafka_server_quota_byte_rate{resource="Produce", clientId="rdkafka"} > 0',
+    'kafka_consumergroup_group_max_lag_seconds{cluster_name="ottla", group="billing"}',
     "0 < kafka_network_socketserver_networkprocessoravgidle_percent < 1",
     "0 < kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent < 1",
 ]
@@ -75,6 +77,8 @@ def _dashboard_queries() -> Iterator[str]:
 def test_every_dashboard_query_returns_data(cluster: OttlaProcesses, prometheus: Prometheus) -> None:
     empty = {Template(query).substitute(_VARIABLES) for query in _dashboard_queries()}
     assert len(empty) > 50
+    empty |= set(re.findall(r"record: (\w+)", (MONITORING / "aliases.yml").read_text()))
+    set_quota(cluster, {"client-id": None}, "producer_byte_rate", 1e9)
     awkward = 'quote " backslash \\ newline \n brace } é'
     commit(cluster, awkward, "orders", 0)
     empty |= {*_PUBLIC, f"kafka_consumergroup_lag{{consumergroup={json.dumps(awkward)}}}"}
@@ -112,7 +116,7 @@ def test_killed_brokers_fire_their_alerts(cluster: OttlaProcesses, prometheus: P
     prometheus.expect_alerts(*one_down, "OttlaUnderMinIsr", "OttlaOfflinePartitions")
     cluster.kill(1, 2)
     prometheus.expect_alerts("OttlaNodeDown", "OttlaNoActiveController")
-    assert {rule["health"] for rule in prometheus.get("rules")["groups"][0]["rules"]} == {"ok"}
+    assert {rule["health"] for group in prometheus.get("rules")["groups"] for rule in group["rules"]} == {"ok"}
 
 
 def test_promtool_accepts_the_configuration_and_fires_the_other_alerts() -> None:

@@ -14,6 +14,8 @@
 mod frame_clock;
 mod memory;
 mod service;
+mod timeouts;
+mod timing;
 mod transport;
 
 use std::{
@@ -38,6 +40,8 @@ use crate::{metrics::GatewayMetrics, outbox::Outbox};
 
 use frame_clock::FrameClock;
 use memory::{IncomingFrame, PendingPermit};
+use timeouts::next_tick;
+use timing::{RequestTimer, ResponseTimers};
 
 pub(crate) use memory::{FREE_BYTES, MemoryBudget, MemoryPermit};
 pub(crate) use service::{Admitted, Call, Response, Service};
@@ -86,6 +90,7 @@ struct InFlight<F> {
     response: BoxFuture<'static, Response<F>>,
     bytes: usize,
     since: Instant,
+    timer: RequestTimer,
     /// The request's share of the broker-wide request memory budget.
     permit: MemoryPermit,
 }
@@ -97,7 +102,7 @@ enum Intake<F> {
     /// Reading is paused until the request memory budget has capacity for the current frame.
     AwaitingMemory(Option<BytesMut>, Instant, PendingPermit),
     /// A complete request is being admitted by the service.
-    Admitting(usize, BoxFuture<'static, Admitted<F>>),
+    Admitting(usize, RequestTimer, BoxFuture<'static, Admitted<F>>),
     /// Reading is paused because the client exceeded a quota.
     Muted(Pin<Box<Sleep>>),
     /// No more requests are read, because the client disconnected or the broker is stopping.
@@ -114,11 +119,14 @@ pub(crate) struct Connection<S: Service> {
     frame_clock: FrameClock,
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     inbox: BytesMut,
+    /// When the frames in the inbox were read, or released from a mute.
+    received: Instant,
     last_frame_bytes: usize,
     intake: Intake<S::File>,
     in_flight: VecDeque<InFlight<S::File>>,
     in_flight_bytes: usize,
     outbox: Outbox<S::File>,
+    response_timers: ResponseTimers,
     last_progress: Instant,
     timer: Pin<Box<Sleep>>,
 }
@@ -145,11 +153,13 @@ impl<S: Service> Connection<S> {
             frame_clock: FrameClock::default(),
             shutdown: Box::pin(shutdown.cancelled_owned()),
             inbox: BytesMut::new(),
+            received: now,
             last_frame_bytes: 0,
             intake: Intake::Reading,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             outbox: Outbox::new(),
+            response_timers: ResponseTimers::default(),
             last_progress: now,
             timer,
         }
@@ -169,18 +179,19 @@ impl<S: Service> Connection<S> {
                 Ok(progress) => progress,
                 Err(closed) => return Poll::Ready(closed),
             };
+            if progress {
+                self.last_progress = Instant::now();
+                let (unsent, now) = (self.outbox.bytes(), self.last_progress);
+                self.response_timers.on_written(unsent, now, &self.metrics);
+            }
             if self.in_flight.is_empty()
                 && self.outbox.is_empty()
                 && let Intake::Ended(closed) = &mut self.intake
             {
                 return Poll::Ready(std::mem::replace(closed, Closed::ByPeer));
             }
-            if progress {
-                self.last_progress = Instant::now();
-            } else if let Poll::Ready(closed) = self.poll_timer(cx) {
-                return Poll::Ready(closed);
-            } else {
-                return Poll::Pending;
+            if !progress {
+                return self.poll_timer(cx);
             }
         }
     }
@@ -227,7 +238,7 @@ impl<S: Service> Connection<S> {
                 Intake::Muted(timer) => {
                     let is_over = timer.as_mut().poll(cx).is_ready();
                     if is_over {
-                        self.intake = Intake::Reading;
+                        (self.intake, self.received) = (Intake::Reading, Instant::now());
                     }
                     is_over
                 }
@@ -244,12 +255,12 @@ impl<S: Service> Connection<S> {
                     }
                     Poll::Pending => false,
                 },
-                Intake::Admitting(bytes, admission) => match admission.as_mut().poll(cx) {
+                Intake::Admitting(bytes, timer, admission) => match admission.as_mut().poll(cx) {
                     Poll::Ready(Admitted { response, permit }) => {
-                        let bytes = *bytes;
+                        let (bytes, timer) = (*bytes, *timer);
                         self.service.on_admitted();
                         self.intake = Intake::Reading;
-                        self.admitted(response, bytes, permit);
+                        self.admitted(response, bytes, timer, permit);
                         true
                     }
                     Poll::Pending => false,
@@ -337,6 +348,7 @@ impl<S: Service> Connection<S> {
                 Ok(read) => {
                     let read = u64::try_from(read).unwrap_or_default();
                     self.metrics.bytes_read.fetch_add(read, Relaxed);
+                    self.received = Instant::now();
                     return Ok(true);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -356,10 +368,13 @@ impl<S: Service> Connection<S> {
 
     fn call(&mut self, frame: BytesMut) -> Result<(), Closed> {
         let permit = self.incoming.take();
-        let bytes = frame.len();
+        let (bytes, timer) = (
+            frame.len(),
+            RequestTimer::new(self.received, Instant::now()),
+        );
         match self.service.call(frame) {
-            Call::Admitted(response) => self.admitted(response, bytes, permit),
-            Call::Admitting(admit) => self.intake = Intake::Admitting(bytes, admit(permit)),
+            Call::Admitted(response) => self.admitted(response, bytes, timer, permit),
+            Call::Admitting(admit) => self.intake = Intake::Admitting(bytes, timer, admit(permit)),
             Call::Rejected => return Err(Closed::Rejected),
         }
         Ok(())
@@ -369,13 +384,17 @@ impl<S: Service> Connection<S> {
         &mut self,
         response: BoxFuture<'static, Response<S::File>>,
         bytes: usize,
+        mut timer: RequestTimer,
         permit: MemoryPermit,
     ) {
+        let since = Instant::now();
+        timer.on_admitted(self.service.last_api(), since);
         self.in_flight_bytes += bytes;
         self.in_flight.push_back(InFlight {
             response,
             bytes,
-            since: Instant::now(),
+            since,
+            timer,
             permit,
         });
     }
@@ -387,16 +406,18 @@ impl<S: Service> Connection<S> {
             let Some(oldest) = self.in_flight.front_mut() else {
                 break;
             };
-            let Poll::Ready(response) = oldest.response.as_mut().poll(cx) else {
+            let began = Instant::now();
+            let polled = oldest.response.as_mut().poll(cx);
+            oldest.timer.on_polled(began, Instant::now());
+            let Poll::Ready(response) = polled else {
                 break;
             };
             progress = true;
             self.in_flight_bytes = self.in_flight_bytes.saturating_sub(oldest.bytes);
+            let (timer, before) = (oldest.timer, self.outbox.bytes());
             self.in_flight.pop_front();
-            if self.is_disconnected() {
-                continue;
-            }
             match response {
+                _ if self.is_disconnected() => {}
                 Response::Nothing => {}
                 Response::Bytes(bytes) => self.outbox.push(Chunk::Bytes(bytes)),
                 Response::Chunks(chunks) => {
@@ -408,6 +429,8 @@ impl<S: Service> Connection<S> {
                 }
                 Response::Close => return Err(Closed::ByHandler),
             }
+            let queue = (before, self.outbox.bytes());
+            self.response_timers.on_ready(&timer, queue, &self.metrics);
         }
         Ok(progress)
     }
@@ -438,60 +461,6 @@ impl<S: Service> Connection<S> {
         }
         progress
     }
-
-    /// Checks the idle and stall timeouts on a periodic tick, which avoids resetting a timer per
-    /// read.
-    fn poll_timer(&mut self, cx: &mut Context<'_>) -> Poll<Closed> {
-        while self.timer.as_mut().poll(cx).is_ready() {
-            if let Intake::Ended(closed) = &mut self.intake {
-                return Poll::Ready(std::mem::replace(closed, Closed::Stopping));
-            }
-            let now = Instant::now();
-            if self.service.login_deadline().is_some_and(|end| now >= end) {
-                return Poll::Ready(Closed::LoginTimeout);
-            }
-            let inactive_for = now.duration_since(self.last_progress);
-            let reading = matches!(self.intake, Intake::Reading) && self.has_capacity();
-            let stalled = !self.outbox.is_empty() || (reading && !self.inbox.is_empty());
-            if !reading && !matches!(self.intake, Intake::AwaitingMemory(..)) {
-                self.frame_clock.restart(now);
-            }
-            let limit = self.settings.stall_limit;
-            let late = reading && self.frame_clock.is_overdue(now, &self.inbox, limit);
-            let held_too_long = |request: &InFlight<S::File>| {
-                now.duration_since(request.since) >= limit
-                    && self.incoming.blocks_large_frames(&request.permit)
-            };
-            let blocks_others = self.in_flight.iter().any(held_too_long);
-            if late || blocks_others || (stalled && inactive_for >= limit) {
-                return Poll::Ready(Closed::Stalled);
-            }
-            let idle = self.in_flight.is_empty()
-                && matches!(self.intake, Intake::Reading | Intake::Muted(_));
-            if idle
-                && self
-                    .settings
-                    .idle_limit
-                    .is_some_and(|limit| inactive_for >= limit)
-            {
-                return Poll::Ready(Closed::Idle);
-            }
-            self.timer
-                .as_mut()
-                .reset(next_tick(now, &self.settings, &self.service));
-        }
-        Poll::Pending
-    }
-}
-
-/// Returns the time of the next check of a connection's idle, stall and login timeouts.
-fn next_tick(now: Instant, settings: &ConnectionSettings, service: &impl Service) -> Instant {
-    let limit = settings
-        .idle_limit
-        .unwrap_or(settings.stall_limit)
-        .min(settings.stall_limit);
-    let tick = now + (limit / 4).max(Duration::from_millis(10));
-    service.login_deadline().unwrap_or(tick).min(tick)
 }
 
 #[cfg(test)]

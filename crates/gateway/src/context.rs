@@ -165,10 +165,10 @@ impl RequestContext {
         }
     }
 
-    /// Records the request's latency and its number of errors in the metrics.
+    /// Counts the request and its errors in the metrics. The connection measures its latency.
     pub(crate) fn record_metrics(&self, errors: usize) {
         if let Some(metrics) = self.shared.metrics.api(self.header.api) {
-            metrics.record(self.arrived.elapsed(), errors);
+            metrics.record(errors);
         }
     }
 }

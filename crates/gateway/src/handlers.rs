@@ -199,6 +199,7 @@ pub(crate) struct Handlers {
     throttle: Option<Arc<Mutex<ConnectionThrottle>>>,
     /// Created by the first request of a share session.
     share_connection: Option<Arc<ShareConnection>>,
+    last_api: Option<Api>,
 }
 
 impl Handlers {
@@ -208,6 +209,7 @@ impl Handlers {
             login: LoginGate::new(&shared, &peer, security),
             throttle: None,
             share_connection: None,
+            last_api: None,
             shared,
             peer,
         }
@@ -275,7 +277,12 @@ impl Service for Handlers {
         }
     }
 
+    fn last_api(&self) -> Option<Api> {
+        self.last_api
+    }
+
     fn call(&mut self, mut frame: BytesMut) -> Call<File> {
+        self.last_api = None;
         if let Some(login) = &mut self.login
             && let Some(call) = login.intercept_frame(&mut frame)
         {
@@ -297,6 +304,7 @@ impl Service for Handlers {
             }
             Err(error) => return self.reject(HeaderSummary::peek(&frame).as_ref(), &error),
         };
+        self.last_api = Some(header.api);
         let summary = || HeaderSummary::from(&*header);
         let route = route(header.api).filter(|route| route.versions.contains(header.version));
         let Some(route) = route else {

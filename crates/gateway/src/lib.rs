@@ -47,7 +47,7 @@ pub use config::GatewayConfig;
 pub use gateway::{Gateway, GatewayListener};
 pub use loggers::{FixedLoggers, InvalidLogLevel, LogLevel, Loggers, ROOT_LOGGER};
 pub use metrics::{
-    ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, LoginCounts,
-    ThrottleSnapshot,
+    ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, LatencyBuckets,
+    LoginCounts, QuotaClient, QuotaUsage, Stage, ThrottleSnapshot,
 };
 pub use schema_source::{RecordCheck, RecordPart, SchemaSource, Schemas};

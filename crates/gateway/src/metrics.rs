@@ -2,7 +2,9 @@
 //!
 //! The values are plain atomics. The server's exporter assigns the metric names and labels.
 
+mod clients;
 mod logins;
+mod requests;
 
 use std::{
     collections::BTreeMap,
@@ -10,49 +12,22 @@ use std::{
     time::Duration,
 };
 
+use tokio::time::Instant;
+
 use ottla_access::QuotaKind;
 use ottla_wire::Api;
 
+use clients::ClientMetrics;
+pub use clients::{QuotaClient, QuotaUsage};
 pub use logins::LoginCounts;
 use logins::LoginMetrics;
-
-/// Upper bounds of the request latency histogram buckets, excluding the final +Inf bucket.
-pub const LATENCY_BUCKETS_SECONDS: [f64; 16] = [
-    0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
-    5.0, 10.0,
-];
+use requests::ApiMetrics;
+pub use requests::{ApiSnapshot, LATENCY_BUCKETS_SECONDS, LatencyBuckets, Stage};
 
 /// A response whose error codes can be counted for the request metrics.
 pub(crate) trait CountErrors {
     /// Returns the number of non-zero error codes at all levels of the response.
     fn count_errors(&self) -> usize;
-}
-
-/// Request, error and latency counters of one Kafka API.
-#[derive(Debug, Default)]
-pub(crate) struct ApiMetrics {
-    requests: AtomicU64,
-    errors: AtomicU64,
-    total_micros: AtomicU64,
-    buckets: [AtomicU64; LATENCY_BUCKETS_SECONDS.len() + 1],
-}
-
-impl ApiMetrics {
-    /// Records a completed request with its latency and the number of errors in its response.
-    pub(crate) fn record(&self, elapsed: Duration, errors: usize) {
-        self.requests.fetch_add(1, Relaxed);
-        if errors > 0 {
-            self.errors
-                .fetch_add(u64::try_from(errors).unwrap_or(u64::MAX), Relaxed);
-        }
-        let micros = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
-        self.total_micros.fetch_add(micros, Relaxed);
-        let seconds = elapsed.as_secs_f64();
-        let bucket = LATENCY_BUCKETS_SECONDS.partition_point(|bound| *bound < seconds);
-        if let Some(bucket) = self.buckets.get(bucket) {
-            bucket.fetch_add(1, Relaxed);
-        }
-    }
 }
 
 /// The gateway's live request and connection counters.
@@ -70,6 +45,7 @@ pub struct GatewayMetrics {
     pub(crate) denials: AtomicU64,
     /// The number of throttles and their total microseconds, by kind of quota.
     throttles: [(AtomicU64, AtomicU64); QuotaKind::ALL.len()],
+    pub(crate) clients: ClientMetrics,
     pub(crate) bytes_read: AtomicU64,
     pub(crate) bytes_written: AtomicU64,
 }
@@ -97,6 +73,7 @@ impl GatewayMetrics {
             idle_closed: AtomicU64::new(0),
             denials: AtomicU64::new(0),
             throttles: Default::default(),
+            clients: ClientMetrics::default(),
             bytes_read: AtomicU64::new(0),
             bytes_written: AtomicU64::new(0),
         }
@@ -111,22 +88,6 @@ impl GatewayMetrics {
     pub fn is_open(&self) -> bool {
         self.listeners_pending.load(Relaxed) == 0
     }
-}
-
-/// A snapshot of one Kafka API's request metrics.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ApiSnapshot {
-    /// Kafka's name for the API, such as `Produce`.
-    pub api: &'static str,
-    /// Number of completed requests.
-    pub requests: u64,
-    /// Number of error codes returned. One response can contain several.
-    pub errors: u64,
-    /// Total latency in seconds, from receiving each request until its response was ready.
-    pub total_seconds: f64,
-    /// Non-cumulative request counts per [`LATENCY_BUCKETS_SECONDS`] bound, followed by the +Inf
-    /// bucket.
-    pub buckets: Vec<u64>,
 }
 
 /// A snapshot of the throttling that one kind of quota has caused.
@@ -161,6 +122,8 @@ pub struct GatewaySnapshot {
     pub denials: u64,
     /// Throttling by kind of quota.
     pub throttles: Vec<ThrottleSnapshot>,
+    /// The usage of the quotas that clients have recently used.
+    pub clients: BTreeMap<QuotaClient, QuotaUsage>,
     /// Bytes read from clients.
     pub bytes_read: u64,
     /// Bytes written to clients.
@@ -198,17 +161,7 @@ impl GatewayMetrics {
     /// Returns the current values of all gateway metrics.
     #[must_use]
     pub fn snapshot(&self) -> GatewaySnapshot {
-        let api = |(api, metrics): &(Api, ApiMetrics)| ApiSnapshot {
-            api: api.name(),
-            requests: metrics.requests.load(Relaxed),
-            errors: metrics.errors.load(Relaxed),
-            total_seconds: Duration::from_micros(metrics.total_micros.load(Relaxed)).as_secs_f64(),
-            buckets: metrics
-                .buckets
-                .iter()
-                .map(|bucket| bucket.load(Relaxed))
-                .collect(),
-        };
+        let api = |(api, metrics): &(Api, ApiMetrics)| metrics.snapshot(*api);
         let throttle = |kind: QuotaKind| {
             let (count, micros) = &self.throttles[kind as usize];
             ThrottleSnapshot {
@@ -231,33 +184,9 @@ impl GatewayMetrics {
             idle_closed: self.idle_closed.load(Relaxed),
             denials: self.denials.load(Relaxed),
             throttles: QuotaKind::ALL.map(throttle).into(),
+            clients: self.clients.snapshot(Instant::now()),
             bytes_read: self.bytes_read.load(Relaxed),
             bytes_written: self.bytes_written.load(Relaxed),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn latency_is_recorded_in_the_matching_bucket() {
-        let metrics = GatewayMetrics::new(Vec::new(), [Api::Produce, Api::Metadata]);
-        let api = metrics.api(Api::Metadata).unwrap();
-        api.record(Duration::from_micros(100), 0);
-        api.record(Duration::from_millis(3), 2);
-        api.record(Duration::from_secs(60), 0);
-        let snapshot = metrics.snapshot();
-        let metadata = snapshot
-            .apis
-            .iter()
-            .find(|api| api.api == "Metadata")
-            .unwrap();
-        assert_eq!((metadata.requests, metadata.errors), (3, 2));
-        assert_eq!(metadata.buckets[0], 1);
-        assert_eq!(metadata.buckets[5], 1);
-        assert_eq!(metadata.buckets[16], 1);
-        assert!(metadata.total_seconds > 60.0);
     }
 }

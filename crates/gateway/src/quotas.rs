@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use ottla_access::{QuotaKind, Quotas};
 use ottla_config::QuotaConfig;
 
-use crate::metrics::GatewayMetrics;
+use crate::metrics::{GatewayMetrics, QuotaUsage};
 
 use meters::{Limit, Meters};
 
@@ -42,7 +42,7 @@ pub(crate) struct ConnectionThrottle {
 /// The quotas that apply to one request, and the throttle time that it has incurred.
 pub(crate) struct Throttle {
     manager: Arc<QuotaManager>,
-    limits: [Option<Limit>; QuotaKind::ALL.len()],
+    limits: [Option<(Limit, Arc<Mutex<QuotaUsage>>)>; QuotaKind::ALL.len()],
     connection: Arc<Mutex<ConnectionThrottle>>,
     delay: Mutex<Duration>,
 }
@@ -74,7 +74,13 @@ impl QuotaManager {
                 quota.per_user.then_some(user),
                 quota.per_client_id.then_some(client_id),
             );
-            Some(self.meters.limit(kind, quota.value, group))
+            let limit = self.meters.limit(kind, quota.value, group);
+            let names = (group.0.unwrap_or_default(), group.1.unwrap_or_default());
+            let clients = &self.metrics.clients;
+            Some((
+                limit,
+                clients.usage(kind, limit.meter, quota.value.get(), names),
+            ))
         });
         limits.iter().any(Option::is_some).then(|| {
             Arc::new(Throttle {
@@ -126,8 +132,11 @@ impl Throttle {
 
     /// Records usage, or a refund if `amount` is negative. Returns the delay without imposing it.
     pub(crate) fn record(&self, kind: QuotaKind, amount: f64) -> Duration {
-        self.limits[kind as usize]
-            .map_or(Duration::ZERO, |limit| self.manager.record(limit, amount))
+        let Some((limit, usage)) = &self.limits[kind as usize] else {
+            return Duration::ZERO;
+        };
+        usage.lock().used += amount;
+        self.manager.record(*limit, amount)
     }
 
     /// Returns the size limit of a Fetch response: one sample of the client's quota.
@@ -139,7 +148,10 @@ impl Throttle {
     pub(crate) fn fetch_bytes_max(&self) -> usize {
         let sample = self.manager.config.client.sustained.as_secs_f64();
         self.limits[QuotaKind::Fetch as usize]
-            .map_or(usize::MAX, |limit| (limit.value.get() * sample) as usize)
+            .as_ref()
+            .map_or(usize::MAX, |(limit, _)| {
+                (limit.value.get() * sample) as usize
+            })
     }
 
     /// Charges fetched records, or returns `false` if the response must omit them. A client that
@@ -175,6 +187,11 @@ impl Throttle {
         if delay > *current {
             *current = delay;
             self.manager.metrics.record_throttle(kind, delay);
+            if let Some((_, usage)) = &self.limits[kind as usize] {
+                let mut usage = usage.lock();
+                usage.throttles += 1;
+                usage.throttle_time += delay;
+            }
             let mut connection = self.connection.lock();
             connection.mute_until = connection.mute_until.max(Some(Instant::now() + delay));
         }

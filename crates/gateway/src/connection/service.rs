@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use ottla_wire::Chunk;
+use ottla_wire::{Api, Chunk};
 
 use super::memory::MemoryPermit;
 use crate::outbox::FileSlice;
@@ -37,6 +37,11 @@ pub(crate) trait Service: Send {
 
     /// Returns the time until which a quota suspends reading, once for each throttle (KIP-219).
     fn take_mute(&mut self) -> Option<Instant> {
+        None
+    }
+
+    /// Returns the API of the last frame, or `None` if it had no valid request header.
+    fn last_api(&self) -> Option<Api> {
         None
     }
 

@@ -22,7 +22,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Limit {
     pub(super) kind: QuotaKind,
     pub(super) value: QuotaValue,
-    meter: u64,
+    pub(super) meter: u64,
 }
 
 pub(super) struct Meters {

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, ThrottleSnapshot};
+use ottla_gateway::{
+    ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, Stage, ThrottleSnapshot,
+};
 use prometheus_client::{
     encoding::{DescriptorEncoder, NoLabelSet},
     metrics::MetricType,
@@ -89,14 +91,15 @@ fn requests(encoder: &mut DescriptorEncoder, apis: &[ApiSnapshot]) -> fmt::Resul
     )?;
     let mut latency = encoder.encode_descriptor(
         "kafka_network_requestmetrics_totaltime_seconds",
-        "Time from receiving a request's last byte to its response, by API (M-12).",
+        "Time from reading a request's last byte to writing its response's last, by API (M-12).",
         None,
         MetricType::Histogram,
     )?;
     for api in apis.iter().filter(|api| api.requests > 0) {
         let bounds = LATENCY_BUCKETS_SECONDS.into_iter().chain([f64::INFINITY]);
-        let buckets: Vec<(f64, u64)> = bounds.zip(api.buckets.iter().copied()).collect();
-        let count = api.buckets.iter().sum();
+        let counts = api.buckets[Stage::Total as usize];
+        let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
+        let count = counts.iter().sum();
         latency
             .encode_family(&labels(api))?
             .encode_histogram::<NoLabelSet>(api.total_seconds, count, &buckets, None)?;

@@ -1,12 +1,15 @@
-//! The gauges that Kafka computes over a recent window: idle ratios, raft rates and quantiles.
+//! The gauges that Kafka computes over a recent window: idle ratios, rates and quantiles.
 //!
 //! They are differences between the counters of this scrape and of one 30 to 60 seconds earlier, so
 //! they cost nothing between scrapes.
 
-use std::{fmt, mem, time::Duration};
+use std::{collections::BTreeMap, fmt, mem, time::Duration};
 
+use ottla_access::QuotaKind;
 use ottla_controller::{ControllerMetrics, RaftTraffic};
-use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS};
+use ottla_gateway::{
+    ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, QuotaClient, QuotaUsage, Stage,
+};
 use parking_lot::Mutex;
 use prometheus_client::encoding::DescriptorEncoder;
 use tokio::{runtime::Handle, time::Instant};
@@ -25,6 +28,39 @@ const QUANTILES: [(&str, f64); 6] = [
     ("0.98", 0.98),
     ("0.99", 0.99),
     ("0.999", 0.999),
+];
+
+const STAGES: [(Stage, &str, &str); 6] = [
+    (
+        Stage::Total,
+        "kafka_network_requestmetrics_totaltimems",
+        "Recent request latency in milliseconds, interpolated from the histogram.",
+    ),
+    (
+        Stage::RequestQueue,
+        "kafka_network_requestmetrics_requestqueuetimems",
+        "Recent milliseconds of waiting for memory or for a connection's earlier requests.",
+    ),
+    (
+        Stage::Local,
+        "kafka_network_requestmetrics_localtimems",
+        "Recent milliseconds of decoding, validating, handling and encoding in the gateway.",
+    ),
+    (
+        Stage::Remote,
+        "kafka_network_requestmetrics_remotetimems",
+        "Recent milliseconds of waiting for shards, disks, other nodes or new records.",
+    ),
+    (
+        Stage::ResponseQueue,
+        "kafka_network_requestmetrics_responsequeuetimems",
+        "Recent milliseconds of waiting for a connection's earlier responses to be written.",
+    ),
+    (
+        Stage::ResponseSend,
+        "kafka_network_requestmetrics_responsesendtimems",
+        "Recent milliseconds of writing a response to the socket.",
+    ),
 ];
 
 /// The readings that a node keeps between scrapes.
@@ -59,6 +95,9 @@ impl Recent {
             shard_seconds: process::average_cpu_seconds("shard-"),
             raft: controller.map(|stats| stats.traffic).unwrap_or_default(),
             apis: gateway.map(|stats| stats.apis.clone()).unwrap_or_default(),
+            clients: gateway
+                .map(|stats| stats.clients.clone())
+                .unwrap_or_default(),
         };
         self.kept.lock().advance(now)
     }
@@ -74,6 +113,7 @@ struct Reading {
     shard_seconds: f64,
     raft: RaftTraffic,
     apis: Vec<ApiSnapshot>,
+    clients: BTreeMap<QuotaClient, QuotaUsage>,
 }
 
 /// Two readings.
@@ -96,43 +136,10 @@ impl Window {
     }
 
     pub(super) fn broker(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let mut series = Vec::new();
-        for (index, api) in self
-            .end
-            .apis
-            .iter()
-            .enumerate()
-            .filter(|(_, api)| api.requests > 0)
-        {
-            let mut buckets = api.buckets.clone();
-            let earlier = self
-                .start
-                .apis
-                .get(index)
-                .into_iter()
-                .flat_map(|api| &api.buckets);
-            for (count, earlier) in buckets.iter_mut().zip(earlier) {
-                *count = count.saturating_sub(*earlier);
-            }
-            // Kafka also reports fetches by kind. Followers do not use Fetch here.
-            for name in [api.api]
-                .into_iter()
-                .chain((api.api == "Fetch").then_some("FetchConsumer"))
-            {
-                series.extend(QUANTILES.map(|(label, rank)| {
-                    (
-                        [("request", name), ("quantile", label)],
-                        1000.0 * quantile(&buckets, rank),
-                    )
-                }));
-            }
+        for (stage, name, help) in STAGES {
+            gauge_family(encoder, name, help, self.quantiles(stage))?;
         }
-        gauge_family(
-            encoder,
-            "kafka_network_requestmetrics_totaltimems",
-            "Recent request latency in milliseconds, interpolated from the histogram.",
-            series,
-        )?;
+        self.quotas(encoder)?;
         metrics! { encoder;
             gauge "kafka_network_socketserver_networkprocessoravgidle_percent"
                 = (1.0 - self.rate(|at| at.network_seconds)).clamp(0.0, 1.0),
@@ -157,11 +164,103 @@ impl Window {
         }
     }
 
+    /// Returns the milliseconds of one stage, for each API that has been used.
+    fn quantiles(&self, stage: Stage) -> Vec<([(&str, &str); 2], f64)> {
+        let mut series = Vec::new();
+        let apis = self.end.apis.iter().enumerate();
+        for (index, api) in apis.filter(|(_, api)| api.requests > 0) {
+            let mut buckets = api.buckets[stage as usize];
+            let earlier = self.start.apis.get(index).into_iter();
+            let earlier = earlier.flat_map(|api| api.buckets[stage as usize]);
+            for (count, earlier) in buckets.iter_mut().zip(earlier) {
+                *count = count.saturating_sub(earlier);
+            }
+            // Kafka also reports fetches by kind. Followers do not use Fetch here.
+            let alias = (api.api == "Fetch").then_some("FetchConsumer");
+            for name in [api.api].into_iter().chain(alias) {
+                series.extend(QUANTILES.map(|(label, rank)| {
+                    let labels = [("request", name), ("quantile", label)];
+                    (labels, 1000.0 * quantile(&buckets, rank))
+                }));
+            }
+        }
+        series
+    }
+
+    fn quotas(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        // A counter restarts from zero when its client has been idle.
+        let rate = |client: &QuotaClient, counter: fn(&QuotaUsage) -> f64| {
+            self.rate(|at| at.clients.get(client).map_or(0.0, counter))
+                .max(0.0)
+        };
+        let clients = || self.end.clients.keys();
+        for (name, help, kinds) in [
+            (
+                "kafka_server_quota_byte_rate",
+                "Recent bytes per second of a client with a quota.",
+                &[QuotaKind::Produce, QuotaKind::Fetch][..],
+            ),
+            (
+                "kafka_server_quota_request_time",
+                "Recent percent of a thread used by a client with a quota.",
+                &[QuotaKind::Request],
+            ),
+            (
+                "kafka_server_quota_mutation_rate",
+                "Recent partitions created or deleted per second by a client with a quota.",
+                &[QuotaKind::ControllerMutation],
+            ),
+        ] {
+            let series = clients()
+                .filter(|client| kinds.contains(&client.kind))
+                .map(|client| (labels(client), rate(client, |usage| usage.used)));
+            gauge_family(encoder, name, help, series)?;
+        }
+        let average_ms = |client| {
+            let throttles = rate(client, |usage| usage.throttles as f64);
+            let seconds = rate(client, |usage| usage.throttle_time.as_secs_f64());
+            if throttles > 0.0 {
+                1000.0 * seconds / throttles
+            } else {
+                0.0
+            }
+        };
+        gauge_family(
+            encoder,
+            "kafka_server_quota_throttle_time",
+            "Recent milliseconds per throttle of a client, or 0 if there was none.",
+            clients().map(|client| (labels(client), average_ms(client))),
+        )?;
+        let limits = self.end.clients.iter();
+        gauge_family(
+            encoder,
+            "ottla_quota_limit",
+            "The quota that applies to a client on this broker.",
+            limits.filter_map(|(client, usage)| Some((labels(client), usage.limit?))),
+        )
+    }
+
     /// Returns a counter's increase per second.
-    fn rate(&self, counter: fn(&Reading) -> f64) -> f64 {
+    fn rate(&self, counter: impl Fn(&Reading) -> f64) -> f64 {
         let elapsed = self.end.uptime.saturating_sub(self.start.uptime);
         (counter(&self.end) - counter(&self.start)) / elapsed.as_secs_f64()
     }
+}
+
+/// Returns the labels of a quota as the JMX exporter writes them.
+fn labels(client: &QuotaClient) -> [(&str, &str); 3] {
+    let resource = match client.kind {
+        QuotaKind::Produce => "Produce",
+        QuotaKind::Fetch => "Fetch",
+        QuotaKind::Request => "Request",
+        QuotaKind::ControllerMutation => "ControllerMutation",
+        QuotaKind::ConnectionCreation => "ConnectionCreation",
+    };
+    [
+        ("resource", resource),
+        ("user", &client.user),
+        ("clientId", &client.client_id),
+    ]
 }
 
 /// Interpolates a quantile in seconds, as Prometheus does. Like Kafka, returns 0 without requests.
@@ -184,7 +283,7 @@ mod tests {
     fn quantiles_are_interpolated_and_capped_at_the_last_bound() {
         let mut buckets = [0; LATENCY_BUCKETS_SECONDS.len() + 1];
         assert_eq!(quantile(&buckets, 0.99), 0.0);
-        (buckets[12], buckets[16]) = (2, 2);
+        (buckets[16], buckets[20]) = (2, 2);
         assert_eq!(
             [0.25, 0.5, 0.99].map(|rank| quantile(&buckets, rank)),
             [0.75, 1.0, 10.0]

@@ -10,7 +10,7 @@ fn page(api: &'static str) -> String {
         requests: 17,
         errors: 0,
         total_seconds: 0.5,
-        buckets: vec![1; LATENCY_BUCKETS_SECONDS.len() + 1],
+        buckets: [[1; LATENCY_BUCKETS_SECONDS.len() + 1]; _],
     };
     let gateway = GatewaySnapshot {
         apis: vec![api],
@@ -26,6 +26,7 @@ fn page(api: &'static str) -> String {
             count: 0,
             total_ms: 0,
         }],
+        clients: Default::default(),
         bytes_read: 0,
         bytes_written: 0,
     };
@@ -116,10 +117,10 @@ fn histogram_buckets_are_cumulative() {
         "kafka_network_requestmetrics_totaltime_seconds",
     );
     for (series, expected) in [
-        (r#"bucket{request="Fetch",le="0.0001"}"#, 1.0),
-        (r#"bucket{request="Fetch",le="1"}"#, 13.0),
-        (r#"bucket{request="Fetch",le="+Inf"}"#, 17.0),
-        (r#"count{request="Fetch"}"#, 17.0),
+        (r#"bucket{request="Fetch",le="0.0001"}"#, 5.0),
+        (r#"bucket{request="Fetch",le="1"}"#, 17.0),
+        (r#"bucket{request="Fetch",le="+Inf"}"#, 21.0),
+        (r#"count{request="Fetch"}"#, 21.0),
         (r#"sum{request="Fetch"}"#, 0.5),
     ] {
         assert_eq!(value(&page, &format!("{name}_{series}")), expected);

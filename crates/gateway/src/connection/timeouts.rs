@@ -1,0 +1,70 @@
+//! Closes a connection that is idle, stalled or late with its login.
+
+use std::{
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{Closed, Connection, ConnectionSettings, InFlight, Intake, Service};
+
+impl<S: Service> Connection<S> {
+    /// Checks the idle and stall timeouts on a periodic tick, which avoids resetting a timer per
+    /// read.
+    pub(super) fn poll_timer(&mut self, cx: &mut Context<'_>) -> Poll<Closed> {
+        while self.timer.as_mut().poll(cx).is_ready() {
+            if let Intake::Ended(closed) = &mut self.intake {
+                return Poll::Ready(std::mem::replace(closed, Closed::Stopping));
+            }
+            let now = Instant::now();
+            if self.service.login_deadline().is_some_and(|end| now >= end) {
+                return Poll::Ready(Closed::LoginTimeout);
+            }
+            let inactive_for = now.duration_since(self.last_progress);
+            let reading = matches!(self.intake, Intake::Reading) && self.has_capacity();
+            let stalled = !self.outbox.is_empty() || (reading && !self.inbox.is_empty());
+            if !reading && !matches!(self.intake, Intake::AwaitingMemory(..)) {
+                self.frame_clock.restart(now);
+            }
+            let limit = self.settings.stall_limit;
+            let late = reading && self.frame_clock.is_overdue(now, &self.inbox, limit);
+            let held_too_long = |request: &InFlight<S::File>| {
+                now.duration_since(request.since) >= limit
+                    && self.incoming.blocks_large_frames(&request.permit)
+            };
+            let blocks_others = self.in_flight.iter().any(held_too_long);
+            if late || blocks_others || (stalled && inactive_for >= limit) {
+                return Poll::Ready(Closed::Stalled);
+            }
+            let idle = self.in_flight.is_empty()
+                && matches!(self.intake, Intake::Reading | Intake::Muted(_));
+            if idle
+                && self
+                    .settings
+                    .idle_limit
+                    .is_some_and(|limit| inactive_for >= limit)
+            {
+                return Poll::Ready(Closed::Idle);
+            }
+            self.timer
+                .as_mut()
+                .reset(next_tick(now, &self.settings, &self.service));
+        }
+        Poll::Pending
+    }
+}
+
+/// Returns the time of the next check of a connection's idle, stall and login timeouts.
+pub(super) fn next_tick(
+    now: Instant,
+    settings: &ConnectionSettings,
+    service: &impl Service,
+) -> Instant {
+    let limit = settings
+        .idle_limit
+        .unwrap_or(settings.stall_limit)
+        .min(settings.stall_limit);
+    let tick = now + (limit / 4).max(Duration::from_millis(10));
+    service.login_deadline().unwrap_or(tick).min(tick)
+}
