@@ -27,8 +27,9 @@ pub trait ClusterStats: Send + Sync {
     /// Returns the size and traffic of the named topics, or of all topics if `None`.
     async fn topics(&self, names: Option<Vec<String>>) -> Gathered<BTreeMap<String, TopicStats>>;
 
-    /// Returns every group by id as last sampled, without `partitions` and `history`.
-    async fn groups(&self) -> Gathered<BTreeMap<String, GroupLag>>;
+    /// Returns every group's id and last sample, without `partitions` and `history`. The list is
+    /// unsorted, and has a group twice if two brokers report it while its coordinator moves.
+    async fn groups(&self) -> Gathered<Vec<(String, GroupLag)>>;
 
     /// Measures the named groups now, with `partitions` and `history`. Unknown ids are omitted.
     async fn group_details(&self, ids: Vec<String>) -> Gathered<BTreeMap<String, GroupLag>>;

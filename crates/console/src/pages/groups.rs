@@ -44,9 +44,11 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
             && (topic.is_empty() || group.topics.iter().any(|name| &**name == topic))
             && cx.allows(Operation::Describe, Resource::group(id))
         {
-            rows.push((id, &*group));
+            rows.push((&*id, &*group));
         }
     }
+    rows.sort_by_key(|(id, _)| *id);
+    rows.dedup_by_key(|(id, _)| *id);
     if by_lag {
         rows.sort_by_key(|(_, group)| Reverse(group.lag.records));
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 
-use ottla_stats::{ClusterStats, Gathered, ThroughputSample, TopicStats};
+use ottla_stats::{ClusterStats, Gathered, GroupLag, ThroughputSample, TopicStats};
 use ottla_types::BrokerId;
 
 use super::Monitor;
@@ -76,16 +76,9 @@ impl ClusterStats for Monitor {
         self.gather(|_| Query::Topics(names.clone()), merge).await
     }
 
-    async fn groups(&self) -> Gathered<Groups> {
-        let merge = |all: &mut Groups, _, report: Report| {
-            // Appending sorted maps takes linear time, unlike inserting each group.
-            all.append(
-                &mut report
-                    .groups
-                    .into_iter()
-                    .map(GroupRow::into_group)
-                    .collect(),
-            );
+    async fn groups(&self) -> Gathered<Vec<(String, GroupLag)>> {
+        let merge = |all: &mut Vec<_>, _, report: Report| {
+            all.extend(report.groups.into_iter().map(GroupRow::into_group));
         };
         self.gather(|_| Query::Groups, merge).await
     }
