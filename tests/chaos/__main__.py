@@ -21,6 +21,7 @@ from harness.console import Console
 from harness.history import require_verifier
 from harness.local import run_directory
 from harness.scenario import SKIPPED, Skipped
+from share import workers
 
 _RESULT = "outcome.json"
 
@@ -58,6 +59,10 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--members", nargs="+", choices=MEMBERS, default=["classic", "classic"],
         help="the group's members: librdkafka with either protocol, or Java with KIP-848 (default: two classic)",
+    )
+    parser.add_argument(
+        "--share-consumers", nargs="+", choices=workers.CLIENTS, default=[],
+        help="the members of a share group (default: none; java needs KAFKA_HOME)",
     )
     parser.add_argument("--report", type=Path, default=Path("chaos.html"), help="HTML report (default: %(default)s)")
     parser.add_argument("--ledger", type=Path, help="append a summary row to this Markdown file")
@@ -108,7 +113,7 @@ def _inside(arguments: argparse.Namespace) -> int:
     faults = arguments.faults.split(",")
     settings = Settings(
         arguments.seed, arguments.minutes, faults, arguments.rate, arguments.page, arguments.hold, arguments.copy_jobs,
-        arguments.members,
+        arguments.members, arguments.share_consumers,
     )
     try:
         rig = _rig(arguments)

@@ -17,6 +17,7 @@ from chaos.load import GROUP, OURS, PARTITIONS, THEIRS, Load
 from chaos.names import TopicChurn
 from chaos.nemesis import Nemesis
 from chaos.offsets import Offsets
+from chaos.queue import Queue
 from chaos.rig import Rig
 from chaos.transactions import CopyJob
 from chaos.watch import Watch
@@ -53,6 +54,8 @@ class Settings:
     copy_jobs: list[str] = field(default_factory=list)
     #: The members of the consumer group, as keys of `load.MEMBERS`.
     members: list[str] = field(default_factory=list)
+    #: The client of each share consumer.
+    share_consumers: list[str] = field(default_factory=list)
 
 
 @dataclass
@@ -96,11 +99,16 @@ def play(rig: Rig, settings: Settings, directory: Path, log: Callable[[str], Non
             config = {"segment.bytes": str(_SEGMENT_BYTES)}
             if settings.flush_page:
                 config["flush.messages"] = str(2**63 - 1)
-            with Load(rig.cluster.bootstrap, directory, body, settings.rate, config, settings.members) as load:
+            load = Load(rig.cluster.bootstrap, directory, body, settings.rate, config, settings.members)
+            with load, ExitStack() as consumers:
                 jobs = [
                     stack.enter_context(CopyJob(rig, client, command, directory, body, settings.seed, config))
                     for client, command in commands.items()
                 ]
+                queue = None
+                if settings.share_consumers:
+                    queue = consumers.enter_context(Queue(rig, body, settings.share_consumers))
+                    queue.wait_for_progress()
                 outputs = [job.output for job in jobs]
                 names = (*TOPICS, keyed.KEYED, *outputs)
                 nemesis = Nemesis(rig, body, _chosen(rig, settings), random, names, GROUP, log, settings.hold_s)
@@ -115,7 +123,12 @@ def play(rig: Rig, settings: Settings, directory: Path, log: Callable[[str], Non
                             job.heal()
                 outcome.findings += offsets.findings
                 log("faults finished; waiting for consumers to catch up")
+                if queue:
+                    queue.wait_for_progress()
                 outcome.findings += load.finish()
+                if queue:
+                    queue.drain()
+                    log(f"commits of the share consumers: {dict(queue.commits)}")
             outcome.findings += _finish_jobs(rig, jobs, load.acknowledged, log)
             _read_all(rig, body)
             removed = keyed.final_read(rig.cluster.bootstrap, body)

@@ -100,6 +100,7 @@ class Load:
         self._tail.start()
         until("ottla-chaos started", 60, lambda: all("begun" in log.read_text() for log in self._ours))
         until("acknowledgements", 60, lambda: self._steady.acks.acked > PARTITIONS)
+        self.group.settle(60)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:

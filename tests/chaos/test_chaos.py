@@ -23,9 +23,10 @@ def test_random_faults(run_program: Callable[..., None], minutes: float, faults:
 @pytest.mark.alone
 @pytest.mark.full
 @pytest.mark.kafka_home
-def test_consumer_protocol(run_program: Callable[..., None]) -> None:
+def test_consumer_and_share_groups(run_program: Callable[..., None]) -> None:
     options = ("--minutes=0.5", "--seed=3", "--faults=kill,pause,cut", "--report=/dev/null")
-    run_program("chaos", *options, "--copy-jobs", "--members", "consumer", "java")
+    members = ("--members", "consumer", "java", "--share-consumers", "librdkafka", "java")
+    run_program("chaos", *options, "--copy-jobs", *members)
 
 
 @pytest.mark.parametrize(("flush", "rounds"), [("ack", 2), pytest.param("page", 1, marks=pytest.mark.full)])

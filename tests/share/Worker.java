@@ -9,7 +9,7 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
-/** A share consumer of BOOTSTRAP GROUP TOPIC that serves the requests of `_Librdkafka.call` in test_clients.py. */
+/** A share consumer of BOOTSTRAP GROUP TOPIC that serves the requests of `_Librdkafka.call` in workers.py. */
 public class Worker {
     public static void main(String[] arguments) throws Exception {
         Map<String, Object> config = Map.of(
