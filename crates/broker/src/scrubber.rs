@@ -7,7 +7,11 @@
 //! The wall clock selects the first log of a periodic pass, so that a broker that restarts more
 //! often than once per period still covers all its logs.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use tracing::{info, warn};
 
@@ -71,8 +75,10 @@ async fn pass(shared: &Shared, requested: bool) {
         status.unread_logs = 0;
         status.found.clear();
     }
-    for log in &logs {
-        if let Err(error) = scrub_log(shared, log, &pace).await {
+    // A pass takes days, so it must not keep the state of deleted partitions alive.
+    let logs: Vec<_> = logs.into_iter().map(|log| Arc::downgrade(&log)).collect();
+    for log in logs.iter().filter_map(Weak::upgrade) {
+        if let Err(error) = scrub_log(shared, &log, &pace).await {
             warn!(topic = %log.topic, partition = %log.id.partition, %error, "scrub log");
             shared.scrubbing.status.lock().unread_logs += 1;
         }
