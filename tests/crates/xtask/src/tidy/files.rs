@@ -14,7 +14,7 @@ const LINES_MAX: usize = 500;
 const LONG_FILES: &[(&str, usize)] = &[];
 
 /// The files that may contain `unsafe`, each with SAFETY comments.
-const UNSAFE_FILES: &[&str] = &[];
+const UNSAFE_FILES: &[&str] = &["crates/storage/src/files/os.rs"];
 
 /// Crates without I/O, clocks, randomness or hash maps.
 const PURE_CRATES: &[&str] = &["replication", "metadata", "coordinator"];
