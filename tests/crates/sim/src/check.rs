@@ -114,6 +114,7 @@ impl World {
         ]);
         if before.incarnation == after.incarnation && after.log_end < before.log_end {
             self.trace.reach("a log was truncated");
+            self.on_truncation(node);
             if before.log_start == before.log_end {
                 // An empty log was reset, so no records were lost. R-4 still applies if it is in
                 // the ISR.

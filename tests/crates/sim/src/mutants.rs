@@ -45,7 +45,7 @@ const EXPECTED: [(Mutant, &[&str]); 27] = [
     (Mutant::MarkerBeforeDecision, &["T-1", "T-2"]),
     (Mutant::JournalNotSynced, &["S-1", "S-2"]),
     (Mutant::JournalReusedEarly, &["S-1", "S-2"]),
-    (Mutant::TruncatedBatchesReplayed, &["S-1", "S-2"]),
+    (Mutant::TruncatedBatchesReplayed, &["S-1", "S-2", "S-22"]),
 ];
 
 #[derive(Parser)]

@@ -45,7 +45,8 @@ impl World {
         self.trace.reach(kind.name());
         match kind {
             FaultKind::Kill => self.end(node, End::Kill, lasts / 4),
-            FaultKind::PowerCut => self.end(node, End::PowerCut, lasts / 2),
+            FaultKind::PowerCut => self.cut_power(node, number),
+            FaultKind::PowerCutAfterTruncation => self.cut_after_truncation = Some(number),
             FaultKind::KillAll | FaultKind::PowerCutAll => {
                 let how = if kind == FaultKind::KillAll {
                     End::Kill
@@ -156,6 +157,21 @@ impl World {
         }
         if self.active_faults.contains_key(&number) {
             self.queue.put(self.now + lasts, Event::Heal { number });
+        }
+    }
+
+    /// Cuts a node's power for the planned fault `number`, unless the faults have ended.
+    pub(crate) fn cut_power(&mut self, node: usize, number: usize) {
+        if let Some(lasts) = self.plan.get(number).map(|fault| fault.lasts) {
+            self.end(node, End::PowerCut, lasts / 2);
+        }
+    }
+
+    /// Schedules the power cut that waits for a truncation, if there is one.
+    pub(crate) fn on_truncation(&mut self, node: usize) {
+        if let Some(number) = self.cut_after_truncation.take() {
+            let at = self.now + self.rng.below(100 * MS);
+            self.queue.put(at, Event::PowerCut { node, number });
         }
     }
 

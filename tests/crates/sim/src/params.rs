@@ -62,6 +62,8 @@ pub(crate) enum FaultKind {
     PowerCutAll,
     /// Cuts the power between two file operations.
     PowerCutInCall,
+    /// Cuts the power of the next broker that truncates a log, soon after it has done so.
+    PowerCutAfterTruncation,
     Pause,
     Isolate,
     IsolateFromController,
@@ -120,8 +122,9 @@ pub(crate) const KINDS: [(FaultKind, &str); 25] = [
     (FaultKind::PreferredElection, "preferred-election"),
 ];
 
-/// The backup and restore faults, which [`crate::restore`] plans in pairs.
-const PAIRED: [(FaultKind, &str); 4] = [
+/// The fault kinds that are added to some plans after the random draw.
+const ADDED: [(FaultKind, &str); 5] = [
+    (FaultKind::PowerCutAfterTruncation, "power-cut-truncated"),
     (FaultKind::Backup, "backup"),
     (FaultKind::RestoreBackup, "restore-backup"),
     (FaultKind::Snapshot, "snapshot"),
@@ -130,7 +133,7 @@ const PAIRED: [(FaultKind, &str); 4] = [
 
 impl FaultKind {
     pub(crate) fn name(self) -> &'static str {
-        let found = KINDS.iter().chain(&PAIRED).find(|(kind, _)| *kind == self);
+        let found = KINDS.iter().chain(&ADDED).find(|(kind, _)| *kind == self);
         found.map_or("?", |(_, name)| name)
     }
 
@@ -258,6 +261,7 @@ impl Params {
         loop {
             at += rng.between(1, 2 * mean);
             if at >= self.faults_until {
+                self.add_power_cuts_after_truncations(&mut plan);
                 crate::restore::add_to_plan(self, &mut plan);
                 plan.sort_by_key(|fault| fault.at);
                 return plan;
@@ -274,6 +278,26 @@ impl Params {
                     kill_the_others(&mut plan, at, lasts, &mut rng);
                 }
             }
+        }
+    }
+
+    /// In a tenth of the plans, isolates brokers just long enough to replace them as leaders, and
+    /// cuts their power after they have truncated. Random faults rarely hit a journal that still
+    /// holds truncated batches (S-22).
+    fn add_power_cuts_after_truncations(&self, plan: &mut Vec<Fault>) {
+        let mut rng = Rng::new(self.seed ^ 0x74_7275_6e63);
+        if !self.allows(FaultKind::PowerCut) || !rng.chance(100) {
+            return;
+        }
+        for at in (2 * SECOND..self.faults_until).step_by(4_000_000) {
+            let (lasts, choice) = (rng.between(2_100, 2_600) * MS, rng.draw());
+            let kinds = [FaultKind::Isolate, FaultKind::PowerCutAfterTruncation];
+            plan.extend(kinds.map(|kind| Fault {
+                at,
+                kind,
+                lasts,
+                choice,
+            }));
         }
     }
 }

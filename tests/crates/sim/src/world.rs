@@ -41,6 +41,8 @@ const STEP_DELAY_MAX: Micros = 60;
 pub(crate) struct World {
     pub(crate) params: Params,
     pub(crate) plan: Vec<Fault>,
+    /// The planned power cut that waits for a truncation.
+    pub(crate) cut_after_truncation: Option<usize>,
     pub(crate) now: Micros,
     pub(crate) queue: Queue,
     pub(crate) rng: Rng,
@@ -118,6 +120,7 @@ impl World {
             rng,
             params,
             plan,
+            cut_after_truncation: None,
         }
     }
 
@@ -220,6 +223,7 @@ impl World {
             Event::Action(_, action) => action(self),
             Event::Fault { number } => self.fault(number),
             Event::Heal { number } => self.heal(number),
+            Event::PowerCut { node, number } => self.cut_power(node, number),
             Event::Start { node } => self.start(node),
             Event::EndFaults => self.end_faults(),
             Event::CheckConvergence => self.check_convergence(),

@@ -13,7 +13,7 @@ use crate::world::World;
 
 impl World {
     /// Checks that a recovered log equals the log before the restart, except for an unflushed tail
-    /// (S-1).
+    /// (S-1), and that no truncated batch has returned (S-22).
     ///
     /// If power failed in the middle of a shard's step, the exact earlier state is unknown. Then
     /// the committed records must still be present, without gaps (S-9).
@@ -61,6 +61,13 @@ impl World {
                 let message =
                     format!("broker {broker} {id} recovered up to {end}, {kept} was on disk");
                 found.push(Violation::new(statement, message));
+            }
+            let last = after.batches.last();
+            if let Some(batch) = last.filter(|batch| exact && batch.next > before.log_end) {
+                let end = before.log_end;
+                let message =
+                    format!("broker {broker} {id} recovered {batch:?} past its end {end}");
+                found.push(Violation::new("S-22", message));
             }
             let first = before.batches.first().map_or(0, |batch| batch.base);
             let mut old = before.batches.iter().peekable();
