@@ -29,6 +29,7 @@ pub struct ShareState {
     /// All records below this offset are finished.
     pub start_offset: Offset,
     /// The topic's partition count when the group began to read the topic; 0 if it is unknown.
+    #[serde(default)]
     pub(super) first_partition_count: i32,
     /// The encoded [`Window`].
     pub(super) runs: Bytes,
