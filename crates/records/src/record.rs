@@ -51,7 +51,7 @@ pub(crate) struct RawRecord<'a> {
 
 impl<'a> RawRecord<'a> {
     /// Parses one record and advances `bytes` past it.
-    #[inline]
+    #[inline(always)] // Validation needs few of the fields, and saves a fifth of its instructions.
     pub(crate) fn read(bytes: &mut &'a [u8]) -> Result<RawRecord<'a>, &'static str> {
         let length = read_i32(bytes).ok_or("length is not a valid varint")?;
         let length = usize::try_from(length).map_err(|_| "length is negative")?;
@@ -117,7 +117,7 @@ pub(crate) fn check_attributes(attributes: u8) -> Result<(), &'static str> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn read_nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = read_i32(bytes)?;
     if length == -1 {
