@@ -146,3 +146,21 @@ def test_locks_survive_a_coordinator_failover(start_cluster: Callable[..., Ottla
     cluster.kill(2)
     assert not member.acknowledge((0, 1, ACCEPT))
     assert queue.progress() == (2, 0)
+
+
+def test_commands_explain_a_wrong_group_type_or_config(binary: Path, brokers: Brokers, partition: Partition) -> None:
+    def run(*arguments: str) -> tuple[int, str]:
+        server = f"--bootstrap-server={brokers.cluster.bootstrap}"
+        done = subprocess.run([binary, *arguments, server], capture_output=True, text=True, check=False)
+        return done.returncode, done.stderr
+
+    group = f"{partition.topic}-readers"
+    reset = ("group", "reset-offsets", group, "--topic", partition.topic, "--to-earliest")
+    assert run(*reset, "--execute") == (0, f"{group} is a new group for consumers; share consumers need --share\n")
+    code, error = run(*reset, "--share")
+    assert code == 1 and "is a classic group, not a share group" in error
+    for key, meant in (
+        ("session.timeout.ms", "consumer.session.timeout.ms"),
+        ("errors.deadletterqueue.topic.name", "ottla.share.dead.letter.topics"),
+    ):
+        assert f"did you mean {meant}?" in run("config", "set", f"group/{group}", f"{key}=50000")[1]

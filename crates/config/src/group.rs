@@ -113,7 +113,14 @@ pub fn check_group_config(
     crate::alter::check_length(name, value)?;
     let Some(key) = group_key(name) else {
         let mut error = ConfigError::new(name, value, "unknown group config");
-        error.nearest = nearest(name, group_keys());
+        // A consumer's own setting, and the dead-letter settings that KIP-1191 adds to Kafka.
+        let meant = match name.starts_with("errors.deadletterqueue.") {
+            true => group_key("ottla.share.dead.letter.topics"),
+            false => group_key(&format!("consumer.{name}")),
+        };
+        error.nearest = meant
+            .map(|key| key.name)
+            .or_else(|| nearest(name, group_keys()));
         return Err(error);
     };
     key.check(value)?;

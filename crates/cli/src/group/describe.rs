@@ -123,11 +123,11 @@ pub(crate) async fn existing(session: &Session, name: &str) -> Outcome<GroupDesc
     Ok(described)
 }
 
-/// Returns whether a group exists and is a share group.
-pub(crate) async fn is_share_group(session: &Session, name: &str) -> Outcome<bool> {
+/// Returns the type of a group, such as "share", or `None` if it does not exist.
+pub(crate) async fn group_type(session: &Session, name: &str) -> Outcome<Option<String>> {
     match session.admin.describe_group(name).await {
-        Err(AdminError::Rejected(error)) if error.code == ErrorCode::GroupIdNotFound => Ok(false),
-        described => Ok(described?.kind == "share"),
+        Err(AdminError::Rejected(error)) if error.code == ErrorCode::GroupIdNotFound => Ok(None),
+        described => Ok(Some(described?.kind)),
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use ottla_client::{MemberToRemove, TopicPartition};
 
-use super::describe::{existing, is_share_group};
+use super::describe::{existing, group_type};
 use crate::{
     failure::{Failure, Outcome},
     items::TopicSlice,
@@ -46,7 +46,7 @@ pub(crate) struct DeleteOffsetsArguments {
 
 pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArguments) -> Outcome {
     let group = arguments.group.as_str();
-    if is_share_group(session, group).await? {
+    if group_type(session, group).await?.as_deref() == Some("share") {
         return share_offsets(session, arguments).await;
     }
     // Select partitions from the committed offsets rather than from metadata, so that offsets of
@@ -104,10 +104,13 @@ async fn share_offsets(session: &Session, arguments: &DeleteOffsetsArguments) ->
         .map(|slice| slice.topic.as_str())
         .collect();
     let mut report = Report::new(session.format);
-    for (topic, result) in session
+    let group = &arguments.group;
+    let results = session
         .admin
-        .delete_share_group_offsets(&arguments.group, &topics)
-        .await?
+        .delete_share_group_offsets(group, &topics)
+        .await;
+    for (topic, result) in
+        results.map_err(|error| Failure::from(error).context(format!("group {group}")))?
     {
         report.add(topic, "offsets deleted", result);
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use ottla_client::{CommittedOffset, ResetTarget, TopicPartition};
 use serde::Serialize;
 
-use super::describe::{is_share_group, stored_offsets};
+use super::describe::{group_type, stored_offsets};
 use crate::{
     arguments::Format,
     clock::wall_clock_ms,
@@ -109,7 +109,15 @@ struct Reset<'a> {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcome {
-    let is_share = arguments.share || is_share_group(session, &arguments.group).await?;
+    let group = &arguments.group;
+    let existing = group_type(session, group).await?;
+    let is_share = existing
+        .as_ref()
+        .map_or(arguments.share, |kind| kind == "share");
+    if let Some(kind) = existing.as_ref().filter(|_| arguments.share && !is_share) {
+        let message = format!("{group} is a {kind} group, not a share group");
+        return Err(Failure::failed(message).hint("omit --share, or delete the group first"));
+    }
     let current = selected(session, arguments, is_share).await?;
     if current.is_empty() {
         return Err(Failure::not_found("the group has no offsets")
@@ -133,9 +141,12 @@ pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcom
         });
     }
     if arguments.execute && !offsets.is_empty() {
-        execute(session, &arguments.group, is_share, &offsets, &mut rows).await?;
+        execute(session, group, is_share, &offsets, &mut rows).await?;
     }
     show(session, arguments, &rows)?;
+    if existing.is_none() && !is_share && session.format != Format::Json {
+        eprintln!("{group} is a new group for consumers; share consumers need --share");
+    }
     let failed = rows.iter().filter(|row| row.error.is_some()).count();
     match failed {
         0 => Ok(()),
