@@ -133,8 +133,13 @@ packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromiu
 [ "$(id --user)" != 0 ] || packages+=(iproute2 iptables debootstrap)
 prepare_build "${packages[@]}" && tests/python.sh --version || exit
 logs=$(mktemp -d)
-trap 'rm -rf "$logs"' EXIT
+trap 'rm -rf "$logs"; kill $(jobs -p) 2>/dev/null' EXIT
 export full logs
+
+# The release build uses the CPU time that the first steps leave. The step `build` waits for it and reports its errors.
+if [ ${#selected[@]} -eq 0 ]; then
+    timeout 40m nice -n 19 bash tests/run.sh --step build >/dev/null 2>&1 &
+fi
 
 for name in lint unit ${full:+lint-more one-build deny}; do
     if is_selected "$name"; then step "$name" 30; fi
