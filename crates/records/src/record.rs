@@ -51,7 +51,7 @@ pub(crate) struct RawRecord<'a> {
 
 impl<'a> RawRecord<'a> {
     /// Parses one record and advances `bytes` past it.
-    #[inline(always)] // Validation needs few of the fields, and saves a fifth of its instructions.
+    #[inline(always)]
     pub(crate) fn read(bytes: &mut &'a [u8]) -> Result<RawRecord<'a>, &'static str> {
         let length = read_i32(bytes).ok_or("length is not a valid varint")?;
         let length = usize::try_from(length).map_err(|_| "length is negative")?;
@@ -179,7 +179,7 @@ impl<'a> RecordIter<'a> {
     }
 
     /// Returns the next record and its index in the batch. An error ends the iteration.
-    #[inline]
+    #[inline(always)] // Validation needs few of the fields, and saves a fifth of its instructions.
     pub(crate) fn next_raw(&mut self) -> Option<Result<(usize, RawRecord<'a>), BatchError>> {
         if self.index >= self.count {
             let left_over = !self.rest.is_empty();
