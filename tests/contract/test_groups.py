@@ -302,7 +302,8 @@ def test_groups_are_listed_by_state_and_type(group: Group) -> None:
     assert_equal(group.listed(states=["Empty"], types=["classic"]), None)
     assert_equal(group.listed(3), {"group": group.name, "protocol_type": "consumer"})
     group.leave({"member": member})
-    assert_equal(group.listed(states=["Empty"]) is None, False)
+    # Kafka responds to LeaveGroup before the change is committed, and lists only committed state.
+    until("the group is listed as empty", 10, lambda: group.listed(states=["Empty"]))
 
 
 def test_describe_groups_shows_members_and_assignments(group: Group) -> None:

@@ -40,6 +40,8 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 _UNKNOWN_TOPIC, _INVALID_TOPIC, _UNSUPPORTED_VERSION, _INVALID_CONFIG, _INVALID_REQUEST = 3, 17, 35, 40, 42
 _KEYS = Path(__file__).parents[3] / "crates/config/src/keys"
+#: Kafka leaves these keys to its authorizer plugin, and describes them only if they are set.
+_AUTHORIZER_KEYS = {"allow.everyone.if.no.acl.found", "super.users"}
 
 
 def _requests(world: World, broker: int | None = None) -> ConfigRequests:
@@ -319,7 +321,8 @@ def _kafka_defaults(kind: str) -> dict[str, str]:
 
 
 def _differences(ours: Mapping[str, Entry], theirs: Mapping[str, Entry], defaults: Mapping[str, str]) -> list[str]:
-    problems = [f"{name}: only in Ottla" for name in ours if name not in theirs and defaults.get(name) != "none"]
+    extra = sorted(ours.keys() - theirs.keys() - _AUTHORIZER_KEYS)
+    problems = [f"{name}: only in Ottla" for name in extra if defaults.get(name) != "none"]
     for name, kafka in theirs.items():
         our = ours.get(name)
         if our is None:

@@ -76,4 +76,6 @@ def test_describe_filters_select_unhealthy_partitions(world: World) -> None:
 def test_internal_topics_can_be_excluded(world: World) -> None:
     everything = tool(world, "topics", "--list").split()
     without = tool(world, "topics", "--list", "--exclude-internal").split()
-    equal([name for name in everything if name not in without], ["__consumer_offsets"], "internal topics")
+    # The transaction log exists only if an earlier test on this cluster has used transactions.
+    internal = ["__consumer_offsets", *({"__transaction_state"} & set(everything))]
+    equal([name for name in everything if name not in without], internal, "internal topics")
