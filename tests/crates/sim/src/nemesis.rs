@@ -170,8 +170,8 @@ impl World {
     /// Schedules the power cut that waits for a truncation, if there is one.
     pub(crate) fn on_truncation(&mut self, node: usize) {
         if let Some(number) = self.cut_after_truncation.take() {
-            let at = self.now + self.rng.below(100 * MS);
-            self.queue.put(at, Event::PowerCut { node, number });
+            // Without delay, because the next flush removes the segment's journal link anyway.
+            self.queue.put(self.now, Event::PowerCut { node, number });
         }
     }
 

@@ -62,7 +62,7 @@ pub(crate) enum FaultKind {
     PowerCutAll,
     /// Cuts the power between two file operations.
     PowerCutInCall,
-    /// Cuts the power of the next broker that truncates a log, soon after it has done so.
+    /// Cuts the power of the next broker that truncates a log, right after it has done so.
     PowerCutAfterTruncation,
     Pause,
     Isolate,
