@@ -8,6 +8,7 @@ from compat.cases import World, contains, equal, fresh
 from compat.tools import rejected, tool
 from harness import topics
 from harness.waiting import until
+from transactions.brokers import GROUP, Brokers
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -74,6 +75,8 @@ def test_describe_filters_select_unhealthy_partitions(world: World) -> None:
 
 
 def test_internal_topics_can_be_excluded(world: World) -> None:
+    Brokers(world.cluster).coordinator("any", GROUP)  # Creates the offsets topic.
+    topics.wait_in_sync(world.cluster, "__consumer_offsets")
     everything = tool(world, "topics", "--list").split()
     without = tool(world, "topics", "--list", "--exclude-internal").split()
     # The transaction log exists only if an earlier test on this cluster has used transactions.
