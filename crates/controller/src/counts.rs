@@ -85,7 +85,7 @@ impl PartitionCounts {
         self.elections += 1;
         if now.possible_loss {
             tracing::warn!(partition = %id, leader = ?now.leader, leader_epoch = %now.leader_epoch,
-                "elected the longest log: records acknowledged before their flush may be lost");
+                "elected the longest log: acknowledged records that no replica kept may be lost");
             self.possible_losses += 1;
         } else if now.recovering && !before.recovering {
             self.unclean_elections += 1;

@@ -239,8 +239,20 @@ impl SessionHub {
 
     /// Waits until brokers have had time to connect to this newly active controller.
     pub(crate) async fn settled(&self) {
+        self.wait_while(|sessions| !sessions.settled(now())).await;
+    }
+
+    /// Waits until the broker's session has ended or has had another heartbeat. A registration is
+    /// then never rejected because of a process that died before it was sent (C-8).
+    pub(crate) async fn confirm_liveness(&self, id: BrokerId) {
+        let since = now();
+        self.wait_while(|sessions| sessions.is_in_doubt(id, since, now()))
+            .await;
+    }
+
+    async fn wait_while(&self, holds: impl Fn(&Sessions) -> bool) {
         let mut changes = self.changed.subscribe();
-        while self.with(|sessions| sessions.settled(now())) == Some(false) {
+        while self.with(|sessions| holds(sessions)) == Some(true) {
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(PROBE_INTERVAL) => {}

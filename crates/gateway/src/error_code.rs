@@ -159,9 +159,9 @@ pub(crate) fn command(error: &CommandError) -> ErrorCode {
     match error {
         CommandError::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
         CommandError::BrokerNotRegistered(_) => ErrorCode::BrokerIdNotRegistered,
-        CommandError::DuplicateBroker(_) | CommandError::RegisteredSince { .. } => {
-            ErrorCode::DuplicateBrokerRegistration
-        }
+        CommandError::DuplicateBroker(_)
+        | CommandError::BrokerIsRunning { .. }
+        | CommandError::RegisteredSince { .. } => ErrorCode::DuplicateBrokerRegistration,
         CommandError::InconsistentClusterId { .. } | CommandError::ForgottenByControllers => {
             ErrorCode::InconsistentClusterId
         }

@@ -318,6 +318,7 @@ mod tests {
             id: id(),
             last_epoch: None,
             log_end_offset: Offset::saturating(end),
+            contains: BTreeSet::new(),
         }
     }
 

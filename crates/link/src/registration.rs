@@ -83,12 +83,16 @@ impl OwnRegistration {
         recorded: Result<(), String>,
     ) -> bool {
         let mut request = self.registration.lock();
-        let accepted = request
-            .as_mut()
-            .filter(|request| request.incarnation == incarnation);
-        let Some(registration) = accepted else {
+        let Some(registration) = request.as_mut() else {
             return false;
         };
+        // The next request must name what the directory holds, even if this one is superseded.
+        if recorded.is_ok() {
+            registration.directory_epoch.recorded = Some(broker_epoch);
+        }
+        if registration.incarnation != incarnation {
+            return false;
+        }
         // The controller now knows of any data loss, so later registrations must not report it
         // again.
         registration.replaces = Some(broker_epoch);
@@ -97,14 +101,13 @@ impl OwnRegistration {
         registration.power_cut = None;
         let directory = &mut registration.directory_epoch;
         match recorded {
-            Ok(()) => directory.recorded = Some(broker_epoch),
             Err(error) if directory.will_record => {
                 warn!(%error, "cannot record the registration in the log directory");
                 directory.will_record = false;
                 registration.incarnation = Uuid::new_v4();
                 return false;
             }
-            Err(_) => {}
+            Ok(()) | Err(_) => {}
         }
         directory.will_record = true;
         self.broker_epoch

@@ -16,7 +16,7 @@ use ottla_types::{
 
 use crate::{
     AlterPartitionError, CommandError, ConfigResource, DirectoryEpoch, Endpoint, ImportTarget,
-    PartitionRecord, QuotaAlteration, StraySource,
+    LogEnd, PartitionRecord, QuotaAlteration, StraySource,
 };
 
 /// A request to change the cluster metadata.
@@ -371,6 +371,9 @@ pub struct LogReport {
     pub last_epoch: Option<LeaderEpoch>,
     /// The replica's log end offset.
     pub log_end_offset: Offset,
+    /// The reported ends of the other logs that are a prefix of this one.
+    #[serde(default)]
+    pub contains: BTreeSet<LogEnd>,
 }
 
 /// The type of a requested leader election (KIP-460).

@@ -44,9 +44,23 @@ pub enum CommandError {
     /// The broker is not registered.
     #[error("broker {0} is not registered")]
     BrokerNotRegistered(BrokerId),
-    /// A live process with different log directories is registered under this broker id (C-8).
-    #[error("broker {0} is registered by another live process with other directories")]
+    /// A process with other log directories or another address is registered under this broker id
+    /// and has not been fenced yet (C-8).
+    #[error("broker {0} is registered by another process that has not been fenced yet")]
     DuplicateBroker(BrokerId),
+    /// The process that is registered under this broker id is sending heartbeats (C-8).
+    #[error(
+        "broker {broker_id} is already running at {address}: stop that process first, or give this \
+         node its own node.id and an empty log directory"
+    )]
+    BrokerIsRunning {
+        /// The contested node id.
+        broker_id: BrokerId,
+        /// The running broker's epoch.
+        broker_epoch: BrokerEpoch,
+        /// The running broker's inter-broker address.
+        address: String,
+    },
     /// The registration does not name the current broker epoch as the one it replaces. A live
     /// sender retries with that epoch (C-8).
     #[error("the present registration is {present}")]

@@ -62,6 +62,8 @@ impl Image {
             record.candidates().contains(&log.broker_id)
                 && broker.is_some_and(|broker| broker.epoch == log.broker_epoch)
         });
+        let is_outside =
+            |id: &BrokerId| replicas.contains(id) && !isr.contains(id) && !elr.contains(id);
         let adding = set(&record.adding_replicas);
         let removing = set(&record.removing_replicas);
         let moves = adding.is_subset(&replicas)
@@ -112,6 +114,17 @@ impl Image {
             (
                 record.leader.is_none() || record.reported_logs.is_empty(),
                 "reported logs beside a leader",
+            ),
+            (
+                record
+                    .absent_logs
+                    .iter()
+                    .all(|log| record.leader.is_none() && is_outside(&log.broker_id)),
+                "an absent log beside a leader, or of an eligible replica",
+            ),
+            (
+                record.refilling.iter().all(is_outside),
+                "a refilling replica is eligible or not assigned",
             ),
             (reports_count, "a stale or unrequested log report"),
         ]

@@ -12,6 +12,7 @@
 //! Start at [`ClusterState::apply`]. The leader election rules are in `elections.rs`.
 
 mod apply;
+mod catch_up;
 mod changed;
 mod codec;
 mod command;
@@ -33,6 +34,7 @@ mod tombstones;
 pub use apply::{
     Applied, ClusterState, ImportTarget, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK, StraySource,
 };
+pub use catch_up::{Backlog, CatchUp};
 pub use changed::Changed;
 pub use codec::{COMMAND_BYTES_MAX, CodecError, decode, encode};
 pub use command::{
@@ -44,8 +46,8 @@ pub use error::{AlterPartitionError, CommandError};
 pub use image::{Image, TopicImage};
 pub use invariants::violations_between;
 pub use record::{
-    BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, PartitionRecord, QuotaAlteration,
-    Record, ReportedLog, SecurityProtocol,
+    AbsentLog, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, LogEnd, PartitionRecord,
+    QuotaAlteration, Record, ReportedLog, SecurityProtocol,
 };
 pub use scram::ScramChange;
 pub use tombstones::Tombstones;

@@ -1,6 +1,6 @@
 //! The metadata records that brokers apply to their image, modelled on KRaft's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -104,6 +104,14 @@ pub struct PartitionRecord {
     /// `page`, the longest log is elected once all of `last_known_elr` have reported.
     #[serde(default)]
     pub reported_logs: Vec<ReportedLog>,
+    /// Log directories that hold all committed records but are not in use. They are remembered
+    /// until the next election.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent_logs: Vec<AbsentLog>,
+    /// Replicas whose log directory was replaced by an empty one or an older copy, and that have
+    /// not been in the ISR since (P-36).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub refilling: BTreeSet<BrokerId>,
     /// Replicas being added by a reassignment.
     #[serde(default)]
     pub adding_replicas: Vec<BrokerId>,
@@ -129,8 +137,8 @@ pub struct PartitionRecord {
     /// The leader was elected uncleanly and has not reported its log recovered yet.
     #[serde(default)]
     pub recovering: bool,
-    /// The leader was elected because its log was the longest of `last_known_elr`: records that
-    /// were acknowledged before they were flushed may be gone (P-13).
+    /// The leader was elected because its log was the longest. Records that no replica has any
+    /// more are gone: unflushed ones (P-13), or those newer than every restored snapshot.
     #[serde(default)]
     pub possible_loss: bool,
     /// The leader epoch of the last election that was allowed to lose committed records (unclean
@@ -154,6 +162,33 @@ pub struct ReportedLog {
     pub last_epoch: Option<LeaderEpoch>,
     /// The replica's log end offset.
     pub log_end_offset: Offset,
+    /// The reported ends of the other logs that are a prefix of this one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub contains: BTreeSet<LogEnd>,
+}
+
+/// The leader epoch of a log's last record and its end offset, which identify its contents.
+pub type LogEnd = (Option<LeaderEpoch>, Offset);
+
+impl ReportedLog {
+    /// Returns where the log ends.
+    #[must_use]
+    pub fn end(&self) -> LogEnd {
+        (self.last_epoch, self.log_end_offset)
+    }
+}
+
+/// A former ISR or ELR member's log, in a directory that its broker no longer runs on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbsentLog {
+    /// The broker that owns the directory.
+    pub broker_id: BrokerId,
+    /// The directory ids of the broker's last registration on it.
+    pub directory_ids: Vec<Uuid>,
+    /// The broker epoch that the directory holds, unless it holds `registered`.
+    pub recorded: Option<BrokerEpoch>,
+    /// The broker epoch of the last registration on the directory.
+    pub registered: BrokerEpoch,
 }
 
 /// The security protocol of a listener.

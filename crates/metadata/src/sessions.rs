@@ -267,6 +267,16 @@ impl Sessions {
         live.map(|(id, _)| *id).collect()
     }
 
+    /// Returns whether the broker is in [`Sessions::live`] only on the strength of heartbeats from
+    /// before `since`. Its process may have died, for example with its machine (C-8).
+    pub fn is_in_doubt(&self, id: BrokerId, since: Instant, now: Instant) -> bool {
+        self.brokers.get(&id).is_some_and(|session| {
+            session.streams > 0
+                && !session.is_quiet(&self.limits, now)
+                && session.last_heartbeat <= since
+        })
+    }
+
     /// Schedules another election for connected brokers that were not among the `candidates` of an
     /// election that left partitions without a leader.
     pub fn passed_over(&mut self, candidates: &BTreeSet<BrokerId>) {

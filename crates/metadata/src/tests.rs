@@ -3,6 +3,7 @@
 mod admin;
 mod brokers;
 mod configs;
+mod directories;
 mod disks;
 mod histories;
 mod reassignments;

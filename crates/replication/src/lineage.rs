@@ -122,6 +122,24 @@ pub fn compare(
     }
 }
 
+/// Returns whether a log has every record of another log, except those that it has deleted below its
+/// log start offset. `other` is that log's last epoch and end offset.
+#[must_use]
+pub fn contains(
+    epochs: &[EpochStart],
+    log: Range<Offset>,
+    (other_epoch, other_end): (Option<LeaderEpoch>, Offset),
+) -> bool {
+    match compare(epochs, log.start, log.end, other_epoch, other_end) {
+        Position::Matches => true,
+        Position::Diverges { .. } => false,
+        // Records of a later epoch at deleted offsets were written by another leader.
+        Position::OutOfRange => {
+            other_end <= log.start && other_epoch <= epochs.first().map(|(epoch, _)| *epoch)
+        }
+    }
+}
+
 /// Returns the offset to which a follower truncates after a diverging-epoch response (KIP-279).
 ///
 /// The follower resubscribes after each truncation until the leader reports [`Position::Matches`].
@@ -190,6 +208,16 @@ mod tests {
         assert!(!loses(20, 20, 5, -1), "no committed record is left");
         assert!(!loses(0, 20, 5, 5), "written before the election");
         assert!(loses(0, 20, 5, 4), "written after the election");
+    }
+
+    #[test]
+    fn r26_a_log_contains_only_its_prefixes() {
+        let epochs = [(e(2), o(10)), (e(4), o(20))];
+        let has = |epoch, end| contains(&epochs, o(10)..o(30), (LeaderEpoch::new(epoch), o(end)));
+        assert!(has(2, 15) && has(2, 20) && has(4, 30) && has(-1, 0));
+        assert!(!has(2, 21) && !has(3, 21) && !has(4, 31) && !has(5, 25) && !has(-1, 31));
+        assert!(has(1, 5) && has(2, 5), "deleted by retention");
+        assert!(!has(5, 5), "written by a restored leader");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_link::Report;
-use ottla_metadata::{Image, LogReport, PartitionRecord};
+use ottla_metadata::{Image, LogReport, PartitionRecord, ReportedLog};
 use ottla_replication::{Role, lineage, lineage::EpochStart};
 use ottla_storage::{Log, PartitionMarks};
 
@@ -76,24 +76,33 @@ impl Partition {
         else {
             return;
         };
-        let is_reported = record
-            .reported_logs
-            .iter()
-            .any(|log| log.broker_id == env.config.broker_id && log.broker_epoch == broker_epoch);
-        if is_reported
-            || self.log.is_none()
-            || !image.asks_for_log(&self.handle.topic, record, env.config.broker_id)
-        {
+        let broker_id = env.config.broker_id;
+        if self.log.is_none() || !image.asks_for_log(&self.handle.topic, record, broker_id) {
             return;
         }
         let marks = self.replica.marks();
-        let last_epoch =
-            lineage::last_record_epoch(&self.epochs, marks.log_start_offset, marks.log_end_offset);
-        env.link.report(Report::Log(LogReport {
-            id: self.id,
-            last_epoch,
-            log_end_offset: marks.log_end_offset,
-        }));
+        let (start, log_end_offset) = (marks.log_start_offset, marks.log_end_offset);
+        let last_epoch = lineage::last_record_epoch(&self.epochs, start, log_end_offset);
+        let own_end = (last_epoch, log_end_offset);
+        // After a stale leader, the report is repeated as the other replicas report theirs.
+        let ends = record.reported_logs.iter().map(ReportedLog::end);
+        let contains = ends
+            .filter(|end| record.leader_was_stale && *end != own_end)
+            .filter(|end| lineage::contains(&self.epochs, start..log_end_offset, *end))
+            .collect();
+        let is_reported = record.reported_logs.iter().any(|log| {
+            (log.broker_id, log.broker_epoch) == (broker_id, broker_epoch)
+                && log.end() == own_end
+                && log.contains == contains
+        });
+        if !is_reported {
+            env.link.report(Report::Log(LogReport {
+                id: self.id,
+                last_epoch,
+                log_end_offset,
+                contains,
+            }));
+        }
     }
 
     pub(super) fn drop_empty_epochs(&mut self, env: &Env) {

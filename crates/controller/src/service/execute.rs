@@ -49,6 +49,9 @@ impl ControllerService {
         if may_elect {
             self.sessions.settled().await;
         }
+        if let Command::RegisterBroker(registration) = &command {
+            self.sessions.confirm_liveness(registration.broker_id).await;
+        }
         let live = self.sessions.live();
         let by_client = is_admin_change(&command);
         let (quorum, ended) = (self.quorum.clone(), active.ended.clone());

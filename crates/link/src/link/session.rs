@@ -1,7 +1,8 @@
 //! Registers the broker and keeps its heartbeat stream to the active controller open.
 //!
 //! A broken stream is reopened quickly, because the controller fences the broker after a short grace
-//! period (ADR 4). A stale registration is replaced under a new incarnation id.
+//! period (ADR 4). A stale registration is replaced under a new incarnation id, unless another
+//! running process has taken it over.
 
 use std::time::Duration;
 
@@ -30,12 +31,16 @@ const REGISTER_BACKOFF: Duration = Duration::from_millis(250);
 const INDEX_REPORT_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a newly elected controller gets to apply this broker's registration.
 const CONTROLLER_CATCH_UP: Duration = Duration::from_secs(1);
+/// The number of consecutive rejections in favor of a running broker after which this one gives up.
+/// The controller sends each only after a further heartbeat of that broker.
+const DUPLICATE_REJECTIONS_MAX: u32 = 4;
 
 pub(super) async fn run(link: &Link) {
     let mut stale_since = None;
     reconnect_forever(async || {
+        let mut duplicate_rejections = 0;
         while link.broker_epoch().is_none() {
-            register(link).await;
+            register(link, &mut duplicate_rejections).await;
         }
         let accepted = send_heartbeats(link, &mut stale_since).await;
         link.inner
@@ -47,11 +52,12 @@ pub(super) async fn run(link: &Link) {
 }
 
 /// Makes one attempt to register, or waits until the broker requests a registration.
-async fn register(link: &Link) {
+async fn register(link: &Link, duplicate_rejections: &mut u32) {
     let Some(registration) = link.pending_registration() else {
         return link.inner.heartbeat_due.notified().await;
     };
     let incarnation = registration.incarnation;
+    let recorded = registration.directory_epoch.recorded;
     let command = Command::RegisterBroker(registration);
     let deadline = Instant::now() + REGISTER_TIMEOUT;
     match link.inner.controllers.execute(command, deadline).await {
@@ -67,8 +73,22 @@ async fn register(link: &Link) {
             link.on_registration_conflict(incarnation, present);
         }
         Ok((_, Outcome::Refused(CommandError::DuplicateBroker(id)))) => {
-            warn!(%id, "another live process is registered under this id");
+            warn!(%id, "waiting until the process that is registered under this id is fenced");
             sleep(REGISTER_BACKOFF).await;
+        }
+        Ok((_, Outcome::Refused(reason @ CommandError::BrokerIsRunning { broker_epoch, .. }))) => {
+            *duplicate_rejections += 1;
+            if *duplicate_rejections < DUPLICATE_REJECTIONS_MAX {
+                warn!(%reason, "another live process is registered under this id");
+                return sleep(REGISTER_BACKOFF).await;
+            }
+            if recorded == Some(broker_epoch) && link.stats().registrations == 0 {
+                mark_as_copy(link).await;
+            }
+            error!(%reason, "registration rejected");
+            link.inner.rejection.send_replace(Some(reason.to_string()));
+            // Another attempt could succeed while the other broker restarts.
+            std::future::pending().await
         }
         Ok((_, Outcome::Refused(reason))) => {
             error!(%reason, "registration rejected");
@@ -80,6 +100,14 @@ async fn register(link: &Link) {
             sleep(REGISTER_BACKOFF).await;
         }
         Err(reason) => debug!(%reason, "not registered yet"),
+    }
+}
+
+/// Makes a snapshot of a running broker's directory recognizable as an older copy. It would
+/// otherwise pass for the original if it were started again while that broker is down.
+async fn mark_as_copy(link: &Link) {
+    if let Some(Err(error)) = link.inner.host.persist_epoch(BrokerEpoch::ZERO).await {
+        warn!(%error, "mark the log directory as a copy");
     }
 }
 

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::Draft;
 use crate::elections::{
-    elect, electable, forget_report, leave, leave_blank, leave_failed, leave_unclean,
+    absent, elect, electable, forget_report, leave, leave_blank, leave_failed, leave_unclean,
     update_partitions, update_partitions_with_id,
 };
 use crate::reassignment::complete;
@@ -50,20 +50,24 @@ impl Draft<'_> {
                     broker_epoch: former.epoch,
                 };
             }
-            let same_directories =
-                share_a_directory(&former.directory_ids, &registration.directory_ids);
-            if !former.fenced && !same_directories {
-                return Outcome::Refused(CommandError::DuplicateBroker(broker_id));
-            }
-            if registration.replaces != Some(former.epoch) {
-                let present = former.epoch;
-                return Outcome::Refused(CommandError::RegisteredSince { present });
+            if let Err(error) = check_succession(former, registration, live) {
+                return Outcome::Refused(error);
             }
         }
         let broker_epoch = BrokerEpoch::saturating(i64::try_from(index).unwrap_or(i64::MAX));
         let stale = former
             .as_ref()
             .is_some_and(|former| is_older_copy(former, registration));
+        // A directory that returns after an older copy ran in its place has the lower epoch too.
+        let is_awaited = || {
+            let partitions = self.image.partitions();
+            let mut logs = partitions.flat_map(|(_, record)| &record.absent_logs);
+            logs.any(|log| log.is_back(registration))
+        };
+        let directory_epoch = DirectoryEpoch {
+            stale: stale && !is_awaited(),
+            ..registration.directory_epoch
+        };
         self.emit(Record::Broker(BrokerRecord {
             broker_id,
             epoch: broker_epoch,
@@ -77,21 +81,21 @@ impl Draft<'_> {
             offline_directories: registration.offline_directories.clone(),
             no_space: false,
             default_flush_mode: registration.default_flush_mode,
-            directory_epoch: DirectoryEpoch {
-                stale,
-                ..registration.directory_epoch
-            },
+            directory_epoch,
         }));
-        let former = former.map_or_else(Vec::new, |former| former.directory_ids.clone());
-        let end = if stale || !share_a_directory(&former, &registration.directory_ids) {
-            DataState::Replaced
-        } else if registration.unclean || as_set(&former) != as_set(&registration.directory_ids) {
-            // If the set of log directories changed, any replica may be missing.
-            DataState::Unclean
-        } else {
-            DataState::Clean
-        };
-        self.restart_replicas(registration, end, live);
+        // A broker that was not registered has no replicas.
+        if let Some(former) = &former {
+            let (before, now) = (&former.directory_ids, &registration.directory_ids);
+            let end = if stale || !share_a_directory(before, now) {
+                DataState::Replaced
+            } else if registration.unclean || as_set(before) != as_set(now) {
+                // If the set of log directories changed, any replica may be missing.
+                DataState::Unclean
+            } else {
+                DataState::Clean
+            };
+            self.restart_replicas(former, registration, broker_epoch, end, live);
+        }
         Outcome::Registered { broker_epoch }
     }
 
@@ -121,7 +125,9 @@ impl Draft<'_> {
     /// may have lost data.
     fn restart_replicas(
         &mut self,
+        former: &BrokerRecord,
         registration: &Registration,
+        broker_epoch: BrokerEpoch,
         end: DataState,
         live: &BTreeSet<BrokerId>,
     ) {
@@ -134,14 +140,17 @@ impl Draft<'_> {
         };
         let changed = update_partitions_with_id(
             self.image,
-            |record| record.involves(broker_id) || record.last_known_elr.contains(&broker_id),
+            |record| record.replicas.contains(&broker_id),
             |topic, id, rules, record| {
                 let min_isr = rules.min_isr_of(record);
                 forget_report(record, broker_id);
-                let unclean = end != DataState::Clean
+                let lost_records = registration.unclean
                     || registration.damaged.contains(&id)
                     || lost_its_tail(&topic.name);
+                absent::recognize(record, registration, broker_epoch, lost_records);
+                let unclean = end != DataState::Clean || lost_records;
                 if end == DataState::Replaced && !active(Mutant::UncleanStaysEligible) {
+                    absent::remember(record, former);
                     leave_blank(record, broker_id, min_isr, live);
                 } else if unclean && !active(Mutant::UncleanStaysEligible) {
                     leave_unclean(record, broker_id, min_isr, live);
@@ -211,10 +220,14 @@ impl Draft<'_> {
         let mut live = live.clone();
         live.insert(broker_id);
         let electable = electable(self.image, &live);
+        let broker = self.image.broker(broker_id);
         let changed = update_partitions(
             self.image,
             |record| record.wants_leader() && record.replicas.contains(&broker_id),
             |_, rules, record| {
+                if let Some(broker) = broker {
+                    absent::reinstate(record, broker);
+                }
                 let min_isr = rules.min_isr_of(record);
                 elect(record, &electable, min_isr, rules.unclean_leader_election);
                 complete(record, &electable, rules);
@@ -296,6 +309,32 @@ impl Draft<'_> {
     }
 }
 
+/// Checks that a new process may take the place of the registered one (C-8).
+fn check_succession(
+    former: &BrokerRecord,
+    registration: &Registration,
+    live: &BTreeSet<BrokerId>,
+) -> Result<(), CommandError> {
+    if live.contains(&former.broker_id) {
+        return Err(CommandError::BrokerIsRunning {
+            broker_id: former.broker_id,
+            broker_epoch: former.epoch,
+            address: former.replication_address.clone(),
+        });
+    }
+    // Anything but a restart in place waits for the fencing: the broker may only be reconnecting.
+    let is_in_place = share_a_directory(&former.directory_ids, &registration.directory_ids)
+        && former.replication_address == registration.replication_address;
+    if !former.fenced && !is_in_place {
+        return Err(CommandError::DuplicateBroker(former.broker_id));
+    }
+    if registration.replaces != Some(former.epoch) {
+        let present = former.epoch;
+        return Err(CommandError::RegisteredSince { present });
+    }
+    Ok(())
+}
+
 /// Returns whether the log directory holds an older broker epoch than it is known to have persisted
 ///
 fn is_older_copy(former: &BrokerRecord, registration: &Registration) -> bool {
@@ -313,8 +352,7 @@ fn is_same_process(former: &BrokerRecord, registration: &Registration) -> bool {
         && former.rack == registration.rack
 }
 
-/// Returns whether two registrations share a log directory. If so, the directory lock proves that
-/// the earlier process has exited.
+/// Returns whether two registrations share a log directory, or a copy of one.
 fn share_a_directory(former: &[Uuid], now: &[Uuid]) -> bool {
     former.iter().any(|directory| now.contains(directory)) || (former.is_empty() && now.is_empty())
 }

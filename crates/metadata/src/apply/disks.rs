@@ -174,6 +174,7 @@ fn record_log_end(
         broker_epoch,
         last_epoch: log.last_epoch,
         log_end_offset: log.log_end_offset,
+        contains: log.contains.clone(),
     });
     record.reported_logs.sort_by_key(|known| known.broker_id);
 }

@@ -3,7 +3,8 @@
 //! # Invariants
 //! * The successor comes from the ISR or ELR. A replica that cannot follow the stale leader is
 //!   still a member only if nothing was committed without it, so its election loses nothing.
-//! * Without such a member, both logs may hold acknowledged records: an operator decides.
+//! * Without such a member, all replicas report their logs. One that contains all others is elected
+//!   . If they have diverged, both sides may hold acknowledged records: an operator decides.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,10 @@
-//! Ranks the replicas of a leaderless partition by their reported log ends.
+//! Ranks the replicas of a leaderless partition by their reported log ends.
 
 use std::cmp::Reverse;
 
 use ottla_types::{BrokerId, Offset};
 
-use crate::PartitionRecord;
+use crate::{PartitionRecord, ReportedLog};
 
 /// Returns the election candidates, longest log first. A replica that has not reported ranks above
 /// those known to be empty.
@@ -40,4 +40,26 @@ pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
     last_known
         .filter(|broker| longest.is_some() && length(broker) == longest)
         .collect()
+}
+
+/// Returns the replicas whose log contains the log of every other replica, after a stale leader
+/// left the ISR and ELR empty. The result is empty until all replicas have reported, while
+/// a directory with all committed records may come back, and if the logs have diverged.
+pub(super) fn complete_logs(record: &PartitionRecord) -> Vec<BrokerId> {
+    let logs = &record.reported_logs;
+    let has_reported = |broker: &BrokerId| logs.iter().any(|log| log.broker_id == *broker);
+    let is_decidable = record.leader_was_stale
+        && record.isr.is_empty()
+        && record.elr.is_empty()
+        && record.absent_logs.is_empty()
+        && record.replicas.iter().all(has_reported);
+    if !is_decidable {
+        return Vec::new();
+    }
+    let contains_all = |log: &&ReportedLog| {
+        let mut ends = logs.iter().map(ReportedLog::end);
+        ends.all(|end| end == log.end() || log.contains.contains(&end))
+    };
+    let complete = logs.iter().filter(contains_all);
+    complete.map(|log| log.broker_id).collect()
 }

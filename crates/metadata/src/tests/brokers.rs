@@ -22,19 +22,41 @@ fn a_process_with_the_same_directory_supersedes_the_former_immediately() {
 }
 
 #[test]
-fn a_process_with_another_directory_waits_until_the_former_is_fenced() {
-    let mut world = World::with_brokers(3);
-    let stranger = Registration {
-        directory_ids: vec![Uuid::from_u128(99)],
-        ..world.registration(1)
-    };
-    let outcome = world.apply(Command::RegisterBroker(stranger.clone()));
-    assert_eq!(
-        outcome,
-        Outcome::Refused(CommandError::DuplicateBroker(BrokerId(1)))
-    );
-    world.fence(1);
-    world.register(stranger);
+fn r25_a_copy_never_replaces_a_broker_that_sends_heartbeats() {
+    let mut world = World::with_brokers(1);
+    for is_recovering in [false, true] {
+        if is_recovering {
+            let registration = world.registration(1);
+            world.register(registration);
+            world.live.insert(BrokerId(1));
+        }
+        let copy = Command::RegisterBroker(world.registration(1));
+        assert!(matches!(
+            world.apply(copy),
+            Outcome::Refused(CommandError::BrokerIsRunning { .. })
+        ));
+    }
+}
+
+#[test]
+fn a_process_with_another_directory_or_address_waits_until_the_former_is_fenced() {
+    let changes: [fn(&mut Registration); 2] = [
+        |it| it.directory_ids = vec![Uuid::from_u128(99)],
+        |it| it.replication_address = "elsewhere:9094".to_owned(),
+    ];
+    for change in changes {
+        let mut world = World::with_brokers(3);
+        let mut stranger = world.registration(1);
+        change(&mut stranger);
+        world.live.remove(&BrokerId(1));
+        let outcome = world.apply(Command::RegisterBroker(stranger.clone()));
+        assert_eq!(
+            outcome,
+            Outcome::Refused(CommandError::DuplicateBroker(BrokerId(1)))
+        );
+        world.fence(1);
+        world.register(stranger);
+    }
 }
 
 #[test]
@@ -46,6 +68,7 @@ fn c8_a_registration_that_comes_late_replaces_no_newer_one() {
         ..world.registration(1)
     };
     world.start(1);
+    world.live.remove(&BrokerId(1));
     let (record, present) = (world.record(id), world.epoch(1));
     let rejected = Outcome::Refused(CommandError::RegisteredSince { present });
     assert_eq!(world.apply(Command::RegisterBroker(late.clone())), rejected);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, PartitionId};
 use proptest::prelude::*;
+use uuid::Uuid;
 
 use super::steps::{RestartKind, Step, command, step};
 use super::world::{World, ids, new_topic, part};
@@ -14,6 +15,8 @@ use crate::{AlterPartition, ClusterState, Command, CreateTopic, Image, Outcome, 
 #[derive(Default)]
 struct Disks {
     logs: BTreeMap<BrokerId, Vec<u64>>,
+    /// The logs in directories that are not in use, by directory id.
+    absent: BTreeMap<Vec<Uuid>, Vec<u64>>,
     committed: Vec<u64>,
     written: u64,
 }
@@ -44,6 +47,14 @@ impl Model {
             .retain(|id, _| image.partition(*id).is_some());
         for (id, record) in image.partitions() {
             let disks = self.partitions.entry(id).or_default();
+            for (broker, now) in &image.brokers {
+                let old = former.broker(*broker).map(|old| &old.directory_ids);
+                if let Some(old) = old.filter(|old| **old != now.directory_ids) {
+                    let log = disks.absent.remove(&now.directory_ids).unwrap_or_default();
+                    let replaced = disks.logs.insert(*broker, log).unwrap_or_default();
+                    disks.absent.insert(old.clone(), replaced);
+                }
+            }
             if let Some(wiped) = wiped {
                 disks.logs.remove(&wiped);
             }
@@ -64,6 +75,8 @@ impl Model {
                 !former.isr.contains(&leader)
                     && !former.elr.contains(&leader)
                     && !joined.contains(&leader)
+                    && (record.last_unclean_epoch == Some(record.leader_epoch)
+                        || former.absent_logs.iter().all(|log| log.broker_id != leader))
             });
             if unclean {
                 assert!(
@@ -183,9 +196,7 @@ fn run(steps: &[Step]) -> World {
         let lost = matches!(
             step,
             Step::Restart {
-                how: RestartKind::Unclean
-                    | RestartKind::NewDisk
-                    | RestartKind::PowerCut(FlushMode::Page),
+                how: RestartKind::Unclean | RestartKind::PowerCut(FlushMode::Page),
                 ..
             }
         );

@@ -1,4 +1,4 @@
-//! Brokers that start from an older copy of their log directory.
+//! Brokers that start from an older copy of their log directory.
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
@@ -134,4 +134,24 @@ fn r23_a_topic_that_allows_unclean_elections_continues_from_the_reporter() {
     let epoch = world.record(id).leader_epoch;
     report(&mut world, 3, id, epoch);
     assert_eq!(world.record(id).leader, Some(BrokerId(3)));
+}
+
+#[test]
+fn r26_the_log_that_contains_all_others_is_elected_once_all_have_reported() {
+    for diverged in [false, true] {
+        let (mut world, id, _) = stopped("1");
+        (1..=3).for_each(|broker| restart(&mut world, broker));
+        let epoch = world.record(id).leader_epoch;
+        report(&mut world, 2, id, epoch);
+        world.report_log(1, id, 0, 10);
+        world.report_log_containing(2, id, (0, 20), &[(0, 10)]);
+        assert_eq!(world.record(id).leader, None, "3 may have more");
+        let prefixes = [(0, 10), (0, 20)];
+        let prefixes = &prefixes[..if diverged { 1 } else { 2 }];
+        world.report_log_containing(3, id, (1, 30), prefixes);
+        let record = world.record(id);
+        assert_eq!(record.leader, (!diverged).then_some(BrokerId(3)));
+        assert_eq!(record.possible_loss, !diverged);
+        assert_eq!(record.last_unclean_epoch, None, "R-23 still applies");
+    }
 }

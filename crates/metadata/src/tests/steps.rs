@@ -101,6 +101,8 @@ pub(super) enum RestartKind {
     Unclean,
     PowerCut(FlushMode),
     NewDisk,
+    /// The directory that the broker started with, whether or not it was replaced since.
+    FirstDisk,
 }
 
 pub(super) fn step() -> impl Strategy<Value = Step> {
@@ -111,7 +113,8 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         2 => Just(RestartKind::Unclean),
         1 => Just(RestartKind::PowerCut(FlushMode::Page)),
         1 => Just(RestartKind::PowerCut(FlushMode::Ack)),
-        1 => Just(RestartKind::NewDisk),
+        3 => Just(RestartKind::NewDisk),
+        3 => Just(RestartKind::FirstDisk),
     ];
     prop_oneof![
         6 => (broker(), how).prop_map(|(broker, how)| Step::Restart { broker, how }),
@@ -169,7 +172,7 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             world.live.remove(&BrokerId(broker));
             let mut registration = world.registration(broker);
             match how {
-                RestartKind::Clean => {}
+                RestartKind::Clean | RestartKind::FirstDisk => {}
                 RestartKind::Unclean => registration.unclean = true,
                 RestartKind::PowerCut(mode) => {
                     registration.power_cut = Some(mode);
@@ -177,10 +180,21 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                 }
                 RestartKind::NewDisk => registration.directory_ids = vec![registration.incarnation],
             }
-            if how != RestartKind::NewDisk
+            if !matches!(how, RestartKind::NewDisk | RestartKind::FirstDisk)
                 && let Some(former) = image.broker(BrokerId(broker))
             {
                 registration.directory_ids.clone_from(&former.directory_ids);
+            }
+            let former = image.broker(BrokerId(broker));
+            registration.directory_epoch.recorded = former.map(|former| former.epoch);
+            registration.directory_epoch.will_record = true;
+            if let Some(former) = former.filter(|it| it.directory_ids != registration.directory_ids)
+            {
+                world
+                    .recorded
+                    .insert(former.directory_ids.clone(), former.epoch);
+                registration.directory_epoch.recorded =
+                    world.recorded.get(&registration.directory_ids).copied();
             }
             Command::RegisterBroker(registration)
         }
@@ -385,6 +399,7 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                 id,
                 last_epoch: None,
                 log_end_offset: Offset::saturating(length),
+                contains: Default::default(),
             });
             Command::ReportLogs {
                 broker_id: BrokerId(broker),

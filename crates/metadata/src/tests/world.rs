@@ -23,6 +23,8 @@ pub(super) struct World {
     /// An image built only from the emitted records, as on a broker.
     pub(super) folded: Image,
     pub(super) live: BTreeSet<BrokerId>,
+    /// The broker epoch recorded in each directory that was replaced.
+    pub(super) recorded: BTreeMap<Vec<Uuid>, BrokerEpoch>,
     incarnations: u128,
 }
 
@@ -101,7 +103,9 @@ impl World {
         }
     }
 
+    /// Registers a broker whose previous process, if any, has ended.
     pub(super) fn register(&mut self, registration: Registration) -> BrokerEpoch {
+        self.live.remove(&registration.broker_id);
         match self.apply(Command::RegisterBroker(registration)) {
             Outcome::Registered { broker_epoch } => broker_epoch,
             other => panic!("not registered: {other:?}"),
@@ -205,11 +209,25 @@ impl World {
         last_epoch: i32,
         end: i64,
     ) {
+        self.report_log_containing(id, partition, (last_epoch, end), &[]);
+    }
+
+    /// Like [`World::report_log`], with the ends of other logs that are a prefix of this one.
+    pub(super) fn report_log_containing(
+        &mut self,
+        id: i32,
+        partition: PartitionId,
+        own: (i32, i64),
+        others: &[(i32, i64)],
+    ) {
+        let end = |&(epoch, end): &(i32, i64)| (LeaderEpoch::new(epoch), Offset::saturating(end));
+        let (last_epoch, log_end_offset) = end(&own);
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
         let logs = vec![LogReport {
             id: partition,
-            last_epoch: LeaderEpoch::new(last_epoch),
-            log_end_offset: Offset::saturating(end),
+            last_epoch,
+            log_end_offset,
+            contains: others.iter().map(end).collect(),
         }];
         let outcome = self.apply(Command::ReportLogs {
             broker_id,

@@ -55,10 +55,10 @@ async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
         handle.cluster.read(|image, _| leader(image))
     };
     let led = leader().unwrap();
-    let (leads, follows, broken) = if led == one.id {
-        (one, two, second)
+    let (leads, follows, own, broken) = if led == one.id {
+        (one, two, first, second)
     } else {
-        (two, one, first)
+        (two, one, second, first)
     };
     drop(broken);
     while handle.sessions.live().contains(&follows.id) {
@@ -66,6 +66,10 @@ async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
     }
 
     // The partition leader registers again while a slow controller disk delays the commit.
+    drop(own);
+    while handle.sessions.live().contains(&leads.id) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
     let again = net.execute(Command::RegisterBroker(Registration {
         replaces: Some(leads.epoch),
         ..registration(leads.id, &address)
@@ -86,5 +90,35 @@ async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
         elected.is_ok(),
         "the reconnected ISR member was not elected"
     );
+    net.stop_all().await;
+}
+
+/// A machine that loses power closes no connection, so its stream is still open when it comes back.
+#[tokio::test]
+async fn c8_only_a_later_heartbeat_gets_a_registration_rejected() {
+    let mut net = TestQuorum::new(1);
+    net.start_all().await;
+    let active = net.active().await;
+    let broker = Broker::register(&net, 11, "127.0.0.1:1").await;
+    let mut session = broker.connect(&net, active).await;
+    session.unfenced().await;
+    let again = || {
+        net.execute(Command::RegisterBroker(Registration {
+            replaces: Some(broker.epoch),
+            ..registration(broker.id, "127.0.0.1:1")
+        }))
+    };
+    let beating = async {
+        loop {
+            let beat = broker.beat(1, true, false);
+            session.heartbeats.send(beat).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        () = beating => {}
+        (_, outcome) = again() => assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}"),
+    }
+    assert!(matches!(again().await.1, Outcome::Registered { .. }));
     net.stop_all().await;
 }

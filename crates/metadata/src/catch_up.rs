@@ -1,0 +1,55 @@
+//! Decides when a restarted broker has caught up, so that the next one may be stopped or wiped
+//! (P-36).
+
+use std::collections::BTreeSet;
+
+use ottla_types::{BrokerId, PartitionId};
+
+use crate::Image;
+
+/// The progress of one broker process towards the ISRs of its partitions.
+#[derive(Debug, Default)]
+pub struct CatchUp {
+    /// The replicas that this process has been seen to have in sync.
+    joined: BTreeSet<PartitionId>,
+    is_complete: bool,
+}
+
+/// The replicas that a broker has yet to catch up on.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Replicas that are outside the ISR of a partition with a leader.
+    pub fetching: Vec<PartitionId>,
+    /// Replicas that lost their log directory and have no leader to fetch from.
+    pub leaderless: Vec<PartitionId>,
+}
+
+impl CatchUp {
+    /// Returns what the broker still lacks, or `None` from the first time that it lacks nothing.
+    /// `image` must include the broker's current registration.
+    ///
+    /// A replica that kept its log does not wait for a leader, because brokers may be started one
+    /// at a time. Neither does a partition's only replica, which has nothing to fetch.
+    pub fn backlog(&mut self, image: &Image, broker_id: BrokerId) -> Option<Backlog> {
+        if self.is_complete {
+            return None;
+        }
+        let mut backlog = Backlog::default();
+        for (id, record) in image.partitions_of(broker_id) {
+            if record.isr.contains(&broker_id) {
+                self.joined.insert(id);
+            } else if self.joined.contains(&id) || record.adding_replicas.contains(&broker_id) {
+                // No partition relies on a replica that a reassignment is still adding.
+            } else if record.leader.is_some() {
+                backlog.fetching.push(id);
+            } else if record.refilling.contains(&broker_id) && record.replicas.len() > 1 {
+                backlog.leaderless.push(id);
+            }
+        }
+        if backlog == Backlog::default() {
+            (self.is_complete, self.joined) = (true, BTreeSet::new());
+            return None;
+        }
+        Some(backlog)
+    }
+}

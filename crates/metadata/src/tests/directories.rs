@@ -1,0 +1,159 @@
+//! Brokers that run on another log directory for a while, and their readiness (P-36).
+
+use ottla_types::{BrokerEpoch, BrokerId, FlushMode, PartitionId};
+use uuid::Uuid;
+
+use super::world::{World, ids};
+use crate::{Backlog, CatchUp, ElectionKind, Registration};
+
+/// What identifies a log directory: its id and the broker epoch recorded in it.
+#[derive(Clone, Copy)]
+struct Disk(Uuid, Option<BrokerEpoch>);
+
+fn empty(number: u128) -> Disk {
+    Disk(Uuid::from_u128(number), None)
+}
+
+fn registration(world: &mut World, id: i32, disk: Disk) -> Registration {
+    let mut registration = world.registration(id);
+    registration.directory_ids = vec![disk.0];
+    registration.directory_epoch.recorded = disk.1;
+    registration.directory_epoch.will_record = true;
+    registration
+}
+
+/// Registers a stopped broker, and returns its directory after it has recorded the new epoch.
+fn register(world: &mut World, id: i32, disk: Disk) -> Disk {
+    world.fence(id);
+    let registration = registration(world, id, disk);
+    Disk(disk.0, Some(world.register(registration)))
+}
+
+fn start(world: &mut World, id: i32, disk: Disk) -> Disk {
+    let disk = register(world, id, disk);
+    world.unfence(id);
+    disk
+}
+
+/// Returns a partition with ISR [1] and ELR [2], the directories of its three stopped brokers, and
+/// an older copy of the first.
+fn stopped() -> (World, PartitionId, [Disk; 3], Disk) {
+    let mut world = World::with_brokers(3);
+    let old = [1, 2, 3].map(|id| start(&mut world, id, empty(id.unsigned_abs().into())));
+    let disks = [1u8, 2, 3].map(|id| start(&mut world, id.into(), old[usize::from(id) - 1]));
+    let id = world.create_on(1, &[1, 2, 3]);
+    world.set_topic_config("t1", "min.insync.replicas", "2");
+    (1..=3).rev().for_each(|id| world.fence(id));
+    (world, id, disks, old[0])
+}
+
+#[test]
+fn r26_only_a_directory_with_all_committed_records_leads_on_its_return() {
+    let (mut world, id, disks, _) = stopped();
+    for round in [10, 20] {
+        for broker in 1..=3 {
+            start(&mut world, broker, empty(round));
+        }
+    }
+    start(&mut world, 3, disks[2]);
+    assert_eq!(world.record(id).leader, None, "3 left a sufficient ISR");
+    start(&mut world, 2, disks[1]);
+    let record = world.record(id);
+    assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
+    assert!(!record.recovering && !record.possible_loss && record.absent_logs.is_empty());
+}
+
+#[test]
+fn r26_an_older_copy_never_passes_for_the_absent_directory() {
+    let (mut world, id, disks, mut copy) = stopped();
+    let mut real = disks[0];
+    for _ in 0..3 {
+        copy = start(&mut world, 1, copy);
+        assert_eq!(world.record(id).leader, None);
+        // The real directory registers twice but crashes each time, once before it has recorded
+        // the epoch.
+        register(&mut world, 1, real);
+        real = register(&mut world, 1, real);
+    }
+    start(&mut world, 1, real);
+    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+    start(&mut world, 1, copy);
+    assert_eq!(world.record(id).leader, None);
+}
+
+#[test]
+fn r26_an_absent_log_is_forgotten_once_the_partition_has_had_a_leader() {
+    for unclean in [false, true] {
+        let (mut world, id, disks, _) = stopped();
+        start(&mut world, 1, empty(10));
+        if unclean {
+            assert_eq!(world.elect(ElectionKind::Unclean, None), [Ok(())]);
+        } else {
+            start(&mut world, 2, disks[1]);
+            world.fence(2);
+        }
+        start(&mut world, 1, disks[0]);
+        assert_eq!(world.record(id).leader, None);
+    }
+}
+
+#[test]
+fn r26_a_directory_that_returns_without_some_records_is_not_elected() {
+    let changes: [fn(&mut Registration, PartitionId); 3] = [
+        |it, id| _ = it.damaged.insert(id),
+        |it, _| it.power_cut = Some(FlushMode::Page),
+        |it, _| it.directory_epoch.recorded = Some(BrokerEpoch::ZERO),
+    ];
+    for change in changes {
+        let (mut world, id, disks, _) = stopped();
+        start(&mut world, 1, empty(10));
+        world.fence(1);
+        let mut registration = registration(&mut world, 1, disks[0]);
+        change(&mut registration, id);
+        world.register(registration);
+        world.unfence(1);
+        assert_eq!(world.record(id).leader, None);
+    }
+}
+
+fn backlog(world: &World, broker: i32) -> Option<Backlog> {
+    CatchUp::default().backlog(world.state.image(), BrokerId(broker))
+}
+
+#[test]
+fn p36_without_a_leader_only_a_broker_that_lost_its_directory_waits() {
+    let (mut world, id, disks, _) = stopped();
+    start(&mut world, 3, disks[2]);
+    assert_eq!(backlog(&world, 3), None, "a cold start continues");
+    let replaced = start(&mut world, 3, empty(10));
+    start(&mut world, 3, replaced);
+    assert_eq!(backlog(&world, 3).unwrap().leaderless, [id]);
+    start(&mut world, 1, disks[0]);
+    assert_eq!(backlog(&world, 3).unwrap().fetching, [id]);
+    world.set_isr(id, &[1, 3]).unwrap();
+    assert_eq!(backlog(&world, 3), None);
+    assert!(world.record(id).refilling.is_empty());
+}
+
+#[test]
+fn p36_a_broker_waits_once_and_only_for_what_it_can_fetch() {
+    let mut world = World::with_brokers(2);
+    let [first, second] = [1, 2].map(|number| world.create_on(number, &[1, 2]));
+    world.create_on(3, &[2]);
+    let moved = world.create_on(4, &[1]);
+    world.reassign(moved, Some(&[2])).unwrap();
+    start(&mut world, 2, empty(10));
+    let mut catch_up = CatchUp::default();
+    let mut fetching = |world: &World| {
+        let backlog = catch_up.backlog(world.state.image(), BrokerId(2));
+        backlog.map(|backlog| backlog.fetching)
+    };
+    assert_eq!(fetching(&world), Some(vec![first, second]));
+    world.set_isr(first, &[1, 2]).unwrap();
+    assert_eq!(fetching(&world), Some(vec![second]));
+    world.set_isr(first, &[1]).unwrap();
+    world.set_isr(second, &[1, 2]).unwrap();
+    assert_eq!(fetching(&world), None);
+    world.set_isr(second, &[1]).unwrap();
+    assert_eq!(fetching(&world), None, "a ready broker stays ready");
+}
