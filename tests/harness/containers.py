@@ -112,7 +112,7 @@ class OttlaContainers(Cluster):
         def ready() -> bool:
             if not self.inspect(node)["State"]["Running"]:
                 raise LimitExceeded(f"the container of node {node} exited during startup")
-            return http.is_ready(self.http(node))
+            return http.is_serving(self.http(node))
 
         until(f"node {node} of {self.name} ready", limit_s, ready, poll_s=0.1)
 

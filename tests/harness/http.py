@@ -29,6 +29,12 @@ def is_ready(address: tuple[str, int]) -> bool:
     return response is not None and response[0] == 200
 
 
+def is_serving(address: tuple[str, int]) -> bool:
+    """Returns whether the node serves requests, even if it has not caught up yet."""
+    response = get(address, "/readyz?serving")
+    return response is not None and response[0] == 200
+
+
 def metric(address: tuple[str, int], name: str) -> float | None:
     """Returns the sum of a metric over all label values, or None if it is unavailable."""
     response = get(address, "/metrics")

@@ -94,7 +94,7 @@ class OttlaProcesses(LocalCluster):
         return self.nodes[node].data
 
     def is_serving(self, node: int) -> bool:
-        return http.is_ready(self.nodes[node].http)
+        return http.is_serving(self.nodes[node].http)
 
     def active_controller(self) -> int | None:
         for node in self.nodes.values():

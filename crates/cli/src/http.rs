@@ -117,7 +117,7 @@ async fn exchange(
     // Health endpoints are public, and probes must not depend on a token endpoint.
     let sasl = security
         .sasl()
-        .filter(|_| !matches!(path, "healthz" | "readyz"));
+        .filter(|_| !matches!(path, "healthz" | "readyz" | "readyz?serving"));
     if let Some(authorization) = request.authorization {
         head = head.header("authorization", authorization);
     } else if let Some(sasl) = sasl {

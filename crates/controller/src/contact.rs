@@ -80,6 +80,12 @@ impl Contact {
         ((last.at + self.lease).max(last.held_until), last.gone)
     }
 
+    /// Returns whether a leader's message was accepted within `limit`.
+    pub(crate) fn is_within(&self, limit: Duration) -> bool {
+        let last = *self.last.lock();
+        last.leader.is_some() && last.at.elapsed() <= limit
+    }
+
     /// Waits until the leader's process is found to be dead.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;

@@ -357,7 +357,7 @@ fn wire(
     let raft = RaftService {
         quorum: quorum.clone(),
         peers: peers.clone(),
-        contact,
+        contact: contact.clone(),
         quorum_limit,
         snapshot_timeout: config.quorum.snapshot_timeout,
         resigning: resigning.clone(),
@@ -377,6 +377,7 @@ fn wire(
     tasks.spawn(serve(incoming, raft, brokers, shutdown.clone()));
 
     let handle = ControllerHandle {
+        contact,
         quorum: quorum.clone(),
         cluster,
         sessions,

@@ -1,8 +1,11 @@
 //! The status and metrics of a running controller, for the rest of the process.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use tokio::sync::watch;
@@ -12,10 +15,14 @@ use uuid::Uuid;
 
 use crate::{
     cluster::Cluster,
+    contact::Contact,
     leadership::ActiveWatch,
     raft::{Quorum, RaftTraffic, Role},
     sessions::SessionHub,
 };
+
+/// How long a controller counts as ready without a leader's message. It outlasts an election.
+const CONTACT_LIMIT: Duration = Duration::from_secs(5);
 
 /// A cheap handle to a running controller.
 #[derive(Clone)]
@@ -23,6 +30,7 @@ pub struct ControllerHandle {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) sessions: Arc<SessionHub>,
+    pub(crate) contact: Arc<Contact>,
     pub(crate) active: ActiveWatch,
     pub(crate) activations: Arc<AtomicU64>,
     pub(crate) rejections: Arc<AtomicU64>,
@@ -128,6 +136,29 @@ impl ControllerHandle {
             && state.applied >= state.last_log.map(|id| id.index)
             && !self.quorum.is_stale()
             && self.cluster_id().is_some()
+    }
+
+    /// Returns why the quorum could not rely on this controller if another one stopped (P-36).
+    #[must_use]
+    pub fn not_ready_reason(&self) -> Option<&'static str> {
+        let is_voter = self
+            .quorum
+            .state()
+            .settled_voters
+            .contains(&self.quorum.me());
+        if !self.is_active() && !self.contact.is_within(CONTACT_LIMIT) {
+            Some(if is_voter {
+                "the controller has no contact with a quorum leader"
+            } else {
+                "the controller is not a voter, and no quorum leader is adding it"
+            })
+        } else if !self.quorum.has_caught_up() {
+            Some("the controller is catching up with the metadata log")
+        } else if !is_voter {
+            Some("the controller is not a voter")
+        } else {
+            None
+        }
     }
 
     /// Waits until the cluster is bootstrapped and returns its id.

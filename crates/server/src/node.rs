@@ -1,5 +1,6 @@
 //! Starts, monitors and stops the roles of one node.
 
+mod backlog;
 mod console;
 mod registry;
 mod state;
@@ -312,10 +313,9 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until `/readyz` would return 200. Polls, because readiness depends on state in three
-    /// crates.
+    /// Waits until the node serves requests. Polls, because that depends on state in three crates.
     pub(crate) async fn wait_ready(&self) {
-        while self.state.not_ready_reason().is_some() {
+        while self.state.not_serving_reason().is_some() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

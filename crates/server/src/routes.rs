@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::{
     Extension, Router,
     extract::State,
-    http::{Method, StatusCode, header::CONTENT_TYPE},
+    http::{Method, StatusCode, Uri, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -23,7 +23,10 @@ pub(crate) trait NodeStatus: Send + Sync + 'static {
     fn metrics(&self) -> NodeMetrics;
     /// Gathers the partition and group metrics of all brokers, or returns why it cannot.
     fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>>;
-    /// Returns why the node cannot serve traffic, or `None` if it is ready.
+    /// Returns why the node cannot serve traffic, or `None` if it can.
+    fn not_serving_reason(&self) -> Option<String>;
+    /// Returns why the node does not serve or has not caught up, or `None` if it is safe to take
+    /// the next node down (P-36).
     fn not_ready_reason(&self) -> Option<String>;
     /// Returns the scrub status as JSON, or `None` without a running broker. If `begin` is set,
     /// requests a scrub pass first.
@@ -60,8 +63,13 @@ async fn cluster_metrics(State(node): State<Node>, pages: Extension<Pages>) -> R
     }
 }
 
-async fn ready(State(node): State<Node>) -> impl IntoResponse {
-    let (status, body) = match node.not_ready_reason() {
+/// With the query `serving`, for load balancers, a node that is still catching up counts as ready.
+async fn ready(State(node): State<Node>, uri: Uri) -> impl IntoResponse {
+    let reason = match uri.query() {
+        Some("serving") => node.not_serving_reason(),
+        _ => node.not_ready_reason(),
+    };
+    let (status, body) = match reason {
         None => (StatusCode::OK, json!({"ready": true})),
         Some(reason) => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -97,6 +105,10 @@ mod tests {
             Box::pin(async { Err("no broker".to_owned()) })
         }
 
+        fn not_serving_reason(&self) -> Option<String> {
+            None
+        }
+
         fn not_ready_reason(&self) -> Option<String> {
             (!self.ready).then(|| "no \"quorum\"\n".to_owned())
         }
@@ -116,6 +128,7 @@ mod tests {
             get(false, "/readyz").await.unwrap_err(),
             r#"503: {"ready":false,"reason":"no \"quorum\"\n"}"#
         );
+        assert!(get(false, "/readyz?serving").await.is_ok());
         assert!(get(false, "/healthz").await.is_ok());
         assert_eq!(get(true, "/scrub").await.unwrap(), "false");
         assert!(get(false, "/scrub").await.is_err());

@@ -58,6 +58,8 @@ pub(super) struct Freshness {
     unreported: BTreeSet<BrokerId>,
     /// Whether this controller has tried to contact every configured voter at least once.
     probed: bool,
+    /// Whether this controller has caught up with a leader since it started.
+    caught_up: bool,
 }
 
 impl Freshness {
@@ -77,6 +79,7 @@ impl Freshness {
             committed: None,
             unreported: configured.filter(|id| *id != me.node_id).collect(),
             probed: false,
+            caught_up: false,
         }
     }
 
@@ -126,7 +129,12 @@ impl Freshness {
 
     pub(super) fn on_generation_stored(&mut self, generation: u64) {
         self.generation = generation;
+        self.caught_up = true;
         self.raise(self.me, generation);
+    }
+
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.caught_up && !self.is_stale()
     }
 
     /// Returns the store generations to save, if they changed since the last call.

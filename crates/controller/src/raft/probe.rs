@@ -30,6 +30,14 @@ pub(crate) struct Probe {
     pub(crate) quorum_limit: Duration,
 }
 
+impl Quorum {
+    /// Returns whether this controller has caught up with a leader since it started, and its store
+    /// has not turned out to be an older copy since.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.shared.freshness.lock().has_caught_up()
+    }
+}
+
 impl Probe {
     /// Runs until it is dropped, or the store is closed or fails.
     pub(crate) async fn run(self) {

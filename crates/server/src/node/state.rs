@@ -13,20 +13,25 @@ use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
 use ottla_gateway::GatewayMetrics;
+use ottla_metadata::CatchUp;
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
 use parking_lot::Mutex;
 
+use super::backlog;
 use crate::{
     metrics::{NamedMetrics, NodeMetrics, Recent},
     routes::NodeStatus,
     scrub,
-    security::NodeSecurity,
+    security::{NodeSecurity, is_secured},
 };
 
 /// Handles used by the HTTP endpoints, set as each role starts.
 pub(super) struct NodeState {
     has_broker: bool,
+    /// Whether `/readyz`, which needs no login, must not reveal topic names.
+    is_secured: bool,
+    catch_up: Mutex<CatchUp>,
     pub(super) security: Arc<NodeSecurity>,
     started_at_seconds: f64,
     metrics_config: MetricsConfig,
@@ -50,6 +55,8 @@ impl NodeState {
         let now = SystemTime::now();
         NodeState {
             has_broker: config.roles.broker,
+            is_secured: is_secured(config),
+            catch_up: Mutex::default(),
             security,
             started_at_seconds: now
                 .duration_since(UNIX_EPOCH)
@@ -73,7 +80,7 @@ impl NodeState {
         broker.zip(self.monitor.lock().clone())
     }
 
-    fn broker_not_ready_reason(&self) -> Option<String> {
+    fn broker_not_serving_reason(&self) -> Option<String> {
         let Some(broker) = self.broker.lock().clone() else {
             return Some("broker is starting and looking for the controller quorum".to_owned());
         };
@@ -87,8 +94,11 @@ impl NodeState {
             BrokerState::Recovering => {
                 "broker is recovering its logs or still fenced by the controller".to_owned()
             }
+            BrokerState::Running if broker.log_dir_info().failed => {
+                "broker's log directory has failed".to_owned()
+            }
             BrokerState::Running => {
-                "broker is running but not ready: its metadata is behind, or a log directory failed"
+                "broker is fenced, has no contact with the active controller, or its disk is stalled"
                     .to_owned()
             }
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => {
@@ -97,7 +107,20 @@ impl NodeState {
         })
     }
 
-    fn controller_not_ready_reason(&self) -> Option<String> {
+    /// Describes the replicas that a serving broker has yet to catch up on (P-36).
+    fn broker_backlog(&self) -> Option<String> {
+        let broker = self.broker.lock().clone()?;
+        let (image, broker_id) = (broker.image(), broker.broker_id());
+        // An earlier image still shows the ISR memberships of the previous registration.
+        let own = image.broker(broker_id);
+        if !own.is_some_and(|own| !own.fenced && Some(own.epoch) == broker.broker_epoch()) {
+            return Some("broker's metadata is behind its registration".to_owned());
+        }
+        let backlog = self.catch_up.lock().backlog(&image, broker_id)?;
+        Some(backlog::describe(&backlog, &image, !self.is_secured))
+    }
+
+    fn controller_not_serving_reason(&self) -> Option<String> {
         let Some(controller) = self.controller.lock().clone() else {
             return Some("controller is starting".to_owned());
         };
@@ -141,7 +164,7 @@ impl NodeStatus for NodeState {
 
     fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>> {
         Box::pin(async {
-            if let Some(reason) = self.not_ready_reason() {
+            if let Some(reason) = self.not_serving_reason() {
                 return Err(reason);
             }
             let (broker, monitor) = self.monitored_broker().ok_or("this node is not a broker")?;
@@ -150,12 +173,22 @@ impl NodeStatus for NodeState {
     }
 
     fn not_ready_reason(&self) -> Option<String> {
-        // A ready broker is in contact with the active controller, so a lagging controller role on
-        // the same node does not make the node unready.
+        let controller = || {
+            let controller = self.controller.lock().clone()?;
+            controller.not_ready_reason().map(str::to_owned)
+        };
+        self.not_serving_reason()
+            .or_else(|| self.broker_backlog())
+            .or_else(controller)
+    }
+
+    fn not_serving_reason(&self) -> Option<String> {
+        // A serving broker is in contact with the active controller, so it does not depend on the
+        // controller role of the same node.
         if self.has_broker {
-            self.broker_not_ready_reason()
+            self.broker_not_serving_reason()
         } else {
-            self.controller_not_ready_reason()
+            self.controller_not_serving_reason()
         }
     }
 
