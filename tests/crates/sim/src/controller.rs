@@ -64,7 +64,7 @@ impl Controllers {
         self.state.image()
     }
 
-    fn live(&self, now: Instant) -> BTreeSet<BrokerId> {
+    pub(crate) fn live(&self, now: Instant) -> BTreeSet<BrokerId> {
         let sessions = self.sessions.as_ref();
         sessions.map_or_else(BTreeSet::new, |sessions| sessions.live(now))
     }
@@ -292,7 +292,7 @@ impl World {
     }
 
     /// Returns the current virtual time as an `Instant`.
-    fn instant(&self) -> Instant {
+    pub(crate) fn instant(&self) -> Instant {
         self.base + Duration::from_micros(self.now)
     }
 

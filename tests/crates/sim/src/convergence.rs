@@ -25,6 +25,7 @@ impl World {
         self.plan.clear();
         self.net.unblock_all();
         self.active_faults.clear();
+        self.remount();
         for node in 0..self.nodes.len() {
             self.resume(node);
             // Let a controlled shutdown in progress finish, because the controller may already have

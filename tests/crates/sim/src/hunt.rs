@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ottla_sim::{Outcome, Params, run};
 
 /// Coverage points that a search over many seeds is expected to reach.
-const COVERAGE_POINTS: [&str; 63] = [
+const COVERAGE_POINTS: [&str; 65] = [
     "a log was truncated",
     "a truncation removed several epochs",
     "a leader was elected",
@@ -39,6 +39,8 @@ const COVERAGE_POINTS: [&str; 63] = [
     "recovery found damage",
     "records were corrupted",
     "a backup was restored",
+    "an absent log directory came back",
+    "a copy of a running broker was rejected",
     "a follower reported a stale leader",
     "a corrupt replica was reset",
     "power failed between file operations",

@@ -18,6 +18,7 @@ mod coordinator;
 mod corruption;
 mod event;
 mod groups;
+mod identity;
 mod late;
 mod link;
 mod loss;

@@ -46,6 +46,10 @@ impl World {
             if waits || now < link.not_before {
                 return;
             }
+            // A process that registers again first closes its heartbeat stream.
+            if self.nodes[node].link.last_status.take().is_some() {
+                self.session_broke(node);
+            }
             let (token, incarnation_id) = (self.new_id(), registration.incarnation);
             self.nodes[node].link.registering = Some((token, incarnation_id, now));
             let command = Box::new(Command::RegisterBroker(registration));

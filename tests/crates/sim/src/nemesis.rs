@@ -112,6 +112,8 @@ impl World {
             FaultKind::Backup | FaultKind::Snapshot => self.back_up(node, kind, &mut rng),
             FaultKind::RestoreBackup => self.restore_backup(lasts),
             FaultKind::RestoreSnapshot => self.restore_snapshot(lasts),
+            FaultKind::Unmount => self.unmount(&mut rng),
+            FaultKind::StartCopy => self.start_copy(node),
             FaultKind::ClockJump => {
                 let hours = i64::try_from(rng.below(96)).unwrap_or(0) - 48;
                 self.nodes[node].wall_offset_ms += hours * 3_600_000;
@@ -151,7 +153,7 @@ impl World {
         }
         if matches!(
             kind,
-            FaultKind::Pause | FaultKind::DiskFull | FaultKind::SyncError
+            FaultKind::Pause | FaultKind::DiskFull | FaultKind::SyncError | FaultKind::Unmount
         ) {
             self.active_faults.insert(number, node);
         }
@@ -226,6 +228,7 @@ impl World {
         });
         match fault.kind {
             FaultKind::Pause => self.resume(node),
+            FaultKind::Unmount => self.remount(),
             FaultKind::DiskFull => {
                 self.with_faults(node, |faults| faults.space_left = None);
             }

@@ -91,6 +91,10 @@ pub(crate) enum FaultKind {
     /// Copies a broker's disk while the broker keeps its broker epoch.
     Snapshot,
     RestoreSnapshot,
+    /// Restarts all brokers on empty directories, and later on their own again.
+    Unmount,
+    /// Registers a copy of a running broker.
+    StartCopy,
 }
 
 /// The fault kinds that are drawn at random, with their names in reports.
@@ -123,12 +127,14 @@ pub(crate) const KINDS: [(FaultKind, &str); 25] = [
 ];
 
 /// The fault kinds that are added to some plans after the random draw.
-const ADDED: [(FaultKind, &str); 5] = [
+const ADDED: [(FaultKind, &str); 7] = [
     (FaultKind::PowerCutAfterTruncation, "power-cut-truncated"),
     (FaultKind::Backup, "backup"),
     (FaultKind::RestoreBackup, "restore-backup"),
     (FaultKind::Snapshot, "snapshot"),
     (FaultKind::RestoreSnapshot, "restore-snapshot"),
+    (FaultKind::Unmount, "unmount"),
+    (FaultKind::StartCopy, "start-copy"),
 ];
 
 impl FaultKind {
@@ -139,7 +145,7 @@ impl FaultKind {
 
     /// Returns whether this fault loses durable data on one disk. Surviving it requires
     /// `min.insync.replicas` of at least 2 (P-14, R-14).
-    fn damages_disk(self) -> bool {
+    pub(crate) fn damages_disk(self) -> bool {
         matches!(
             self,
             FaultKind::CorruptIndex
@@ -152,7 +158,7 @@ impl FaultKind {
 
     /// Returns whether this fault loses unflushed data. Flush mode `page` permits that loss (P-13),
     /// but the consumer group checks do not model it.
-    fn cuts_power(self) -> bool {
+    pub(crate) fn cuts_power(self) -> bool {
         matches!(
             self,
             FaultKind::PowerCut | FaultKind::PowerCutAll | FaultKind::PowerCutInCall
@@ -263,6 +269,7 @@ impl Params {
             if at >= self.faults_until {
                 self.add_power_cuts_after_truncations(&mut plan);
                 crate::restore::add_to_plan(self, &mut plan);
+                crate::identity::add_to_plan(self, &mut plan);
                 plan.sort_by_key(|fault| fault.at);
                 return plan;
             }

@@ -48,6 +48,23 @@ fn p28_a_replica_with_corrupt_records_is_repaired() {
 }
 
 #[test]
+fn r26_a_cluster_recovers_from_a_start_without_its_volumes() {
+    let [returned] = reached(
+        FaultKind::Unmount,
+        false,
+        ["an absent log directory came back"],
+    );
+    assert!(returned > 2, "{returned}");
+}
+
+#[test]
+fn r25_a_copy_of_a_running_broker_is_rejected() {
+    let wanted = ["a copy of a running broker was rejected"];
+    let [rejected] = reached(FaultKind::StartCopy, false, wanted);
+    assert!(rejected > 5, "{rejected}");
+}
+
+#[test]
 fn s6_a_failed_disk_is_never_written_again() {
     let [failed] = reached(FaultKind::SyncError, true, ["sync-error"]);
     assert!(failed > 5, "{failed}");

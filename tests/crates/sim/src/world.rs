@@ -63,6 +63,8 @@ pub(crate) struct World {
     pub(crate) committed: Committed,
     pub(crate) losses: Losses,
     pub(crate) backup: Option<Backup>,
+    /// The real disk of each node, while the brokers run on empty directories.
+    pub(crate) unmounted: Vec<ottla_storage::testing::MemFiles>,
     pub(crate) violations: Vec<Violation>,
     pub(crate) trace: Trace,
     pub(crate) active_faults: BTreeMap<usize, usize>,
@@ -107,6 +109,7 @@ impl World {
             committed: Committed::default(),
             losses: Losses::default(),
             backup: None,
+            unmounted: Vec::new(),
             violations: Vec::new(),
             trace: Trace::new(with_lines),
             active_faults: BTreeMap::new(),

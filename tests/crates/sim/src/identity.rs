@@ -1,0 +1,108 @@
+//! Mistakes about which process and which directory is a broker: all brokers start without their
+//! volumes, and a copy of a running broker is started.
+
+use std::{collections::BTreeSet, mem::replace};
+
+use ottla_metadata::{Command, DirectoryEpoch, Outcome, Registration};
+use ottla_storage::testing::MemFiles;
+use uuid::Uuid;
+
+use crate::{
+    nemesis::End,
+    params::{Fault, FaultKind, MS, Params, SECOND},
+    rng::Rng,
+    world::World,
+};
+
+/// Adds these faults to some plans. A separate random number generator leaves the others unchanged.
+pub(crate) fn add_to_plan(params: &Params, plan: &mut Vec<Fault>) {
+    let mut rng = Rng::new(params.seed ^ 0x69_6465_6e74);
+    let kind = match rng.below(100) {
+        0..10 => FaultKind::StartCopy,
+        // An internal topic that is created without the volumes is lost with the empty directories.
+        10..25 if params.groups.is_none() => FaultKind::Unmount,
+        _ => return,
+    };
+    if kind == FaultKind::Unmount {
+        // So is a re-created topic. A directory that also loses records does not count as complete.
+        plan.retain(|fault| {
+            let loses_records = fault.kind.damages_disk() || params.page && fault.kind.cuts_power();
+            let copies = matches!(fault.kind, FaultKind::Snapshot | FaultKind::RestoreSnapshot);
+            !loses_records && !copies && fault.kind != FaultKind::RecreateTopic
+        });
+    }
+    plan.push(Fault {
+        at: rng.between(2 * SECOND, params.faults_until - SECOND),
+        kind,
+        lasts: rng.between(500, 5_000) * MS,
+        choice: rng.draw(),
+    });
+}
+
+impl World {
+    /// Restarts every broker on an empty directory.
+    pub(crate) fn unmount(&mut self, rng: &mut Rng) {
+        if self.partitions.is_empty() || !self.unmounted.is_empty() {
+            return;
+        }
+        let nodes = 0..self.nodes.len();
+        let empty = nodes.map(|_| MemFiles::with_seed(rng.draw())).collect();
+        self.unmounted = self.swap_disks(empty, rng);
+    }
+
+    /// Restarts every broker on the directory that [`World::unmount`] took away, if it did.
+    pub(crate) fn remount(&mut self) {
+        let disks = std::mem::take(&mut self.unmounted);
+        if !disks.is_empty() {
+            let image = self.controllers.image();
+            if image.partitions().any(|(_, it)| !it.absent_logs.is_empty()) {
+                self.trace.reach("an absent log directory came back");
+            }
+            let mut rng = Rng::new(self.rng.draw());
+            self.swap_disks(disks, &mut rng);
+        }
+    }
+
+    fn swap_disks(&mut self, disks: Vec<MemFiles>, rng: &mut Rng) -> Vec<MemFiles> {
+        let swap = |(node, files)| {
+            self.end(node, End::Kill, rng.between(100, 1_500) * MS);
+            self.mark_degraded(node);
+            replace(&mut self.nodes[node].files, files)
+        };
+        disks.into_iter().enumerate().map(swap).collect()
+    }
+
+    /// Sends the registration of a snapshot of a running broker, which must be rejected.
+    pub(crate) fn start_copy(&mut self, node: usize) {
+        let id = self.nodes[node].id;
+        let is_live = self.controllers.live(self.instant()).contains(&id);
+        let Some(original) = self.controllers.image().broker(id).filter(|_| is_live) else {
+            return;
+        };
+        let copy = Registration {
+            broker_id: id,
+            cluster_id: None,
+            formation_id: None,
+            incarnation: Uuid::max(),
+            replaces: Some(original.epoch),
+            directory_ids: original.directory_ids.clone(),
+            endpoints: original.endpoints.clone(),
+            replication_address: original.replication_address.clone(),
+            rack: None,
+            unclean: false,
+            damaged: BTreeSet::new(),
+            power_cut: None,
+            default_flush_mode: original.default_flush_mode,
+            directory_epoch: DirectoryEpoch {
+                recorded: Some(original.epoch),
+                will_record: true,
+                stale: false,
+            },
+            offline_directories: Vec::new(),
+        };
+        match self.commit(Command::RegisterBroker(copy)) {
+            (_, Outcome::Refused(_)) => self.trace.reach("a copy of a running broker was rejected"),
+            _ => self.violated("R-25", format!("a copy replaced the running broker {id}")),
+        }
+    }
+}
