@@ -79,6 +79,13 @@ LAYOUTS = {
 QUICK = ("stock-with-a-second-broker", "testcontainers", "bitnami", "migrated-from-zookeeper")
 
 
+def _require_ipv6() -> None:
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6")
+
+
 @pytest.fixture
 def host_names(workspace: Path) -> None:
     """Makes `box` and `kafka` resolve to this machine, and gives `localhost` an IPv6 address as well."""
@@ -97,6 +104,13 @@ def test_layout(host_names: None, server: Start, name: str) -> None:
         round_trip(address, brokers)
 
 
+def test_localhost_refuses_none_of_its_addresses(host_names: None, server: Start) -> None:
+    _require_ipv6()
+    server("node", LAYOUTS["migrated-from-zookeeper"][2][0]).ready()
+    for address in ("::1", "127.0.0.1"):
+        socket.create_connection((address, 9092)).close()
+
+
 def test_a_taken_http_port_is_fatal_only_if_configured(server: Start) -> None:
     with socket.create_server(("127.0.0.1", 8080)):
         assert "http.listener" in server("node", "http.listener=0.0.0.0:8080").refusal(code=1)
@@ -105,9 +119,6 @@ def test_a_taken_http_port_is_fatal_only_if_configured(server: Start) -> None:
 
 @pytest.mark.full
 def test_the_ipv4_wildcard_accepts_ipv6(server: Start) -> None:
-    try:
-        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
-    except OSError:
-        pytest.skip("this machine has no IPv6")
+    _require_ipv6()
     server("node", "listeners=PLAINTEXT://0.0.0.0:9092 advertised.listeners=PLAINTEXT://[::1]:9092" + FAST).ready()
     round_trip("[::1]:9092")

@@ -24,7 +24,7 @@ environment, then the file, then the default.
   key; it is an error if it starts with `ottla.` or looks like a misspelt security key.
 - Addresses bind as on the JVM: a host name prefers its IPv4 address, and an empty host or `0.0.0.0`
   accepts both IPv4 and IPv6. An empty host is advertised as the machine's name, fully qualified if
-  `/etc/hosts` says how.
+  `/etc/hosts` says how. Unlike Kafka, a client listener on `localhost` also accepts `::1`.
 - Topic keys are set at topic creation or with `kafka-configs`. A topic without an override inherits
   the matching broker key: per-broker, cluster-wide, static or default, in that order.
 - Most keys work as in Kafka. A key that requires something Ottla cannot provide (a Java class, a

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{SocketAddr, TcpListener, ToSocketAddrs},
+    net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs},
 };
 
 use ottla_config::{Listener, ServerConfig};
@@ -39,12 +39,14 @@ impl BoundListeners {
         let bind = |listener: &Listener| bind_listener(listener, Some(backlog));
         let bind_only = |listener: &Listener| bind_listener(listener, None);
         let listeners = &config.listeners;
+        let mut clients = Vec::new();
+        for listener in &listeners.clients {
+            let bound = bind_only(listener)?;
+            let second = bind_ipv6_loopback(&listener.host, &bound);
+            clients.extend([Some(bound), second].into_iter().flatten());
+        }
         Ok(BoundListeners {
-            clients: listeners
-                .clients
-                .iter()
-                .map(bind_only)
-                .collect::<Result<_, _>>()?,
+            clients,
             controllers: listeners
                 .controllers
                 .iter()
@@ -100,6 +102,27 @@ fn bind_listener(listener: &Listener, backlog: Option<i32>) -> Result<Bound, Exi
         protocol: listener.protocol,
         socket,
         advertised,
+    })
+}
+
+/// Adds a socket on `::1` to a listener whose host name, such as `localhost`, also has that address.
+///
+/// Clients try it first. After a refused connection librdkafka 2.16 bootstraps again, and can fail
+/// the admin request that it has meanwhile sent over IPv4 with `_DESTROY_BROKER`.
+fn bind_ipv6_loopback(host: &str, first: &Bound) -> Option<Bound> {
+    let port = first
+        .socket
+        .local_addr()
+        .ok()
+        .filter(SocketAddr::is_ipv4)?
+        .port();
+    let mut addresses = (host, port).to_socket_addrs().ok()?;
+    let address = addresses.find(|address| address.ip() == Ipv6Addr::LOCALHOST)?;
+    Some(Bound {
+        name: first.name.clone(),
+        protocol: first.protocol,
+        socket: bind(address, None).ok()?,
+        advertised: None,
     })
 }
 
