@@ -135,3 +135,14 @@ def test_a_start_script_that_runs_kafka_storage(binary: Path, unstarted: OttlaPr
     run_format()
     unstarted.start()
     assert_serves_across_a_crash(Operator(binary, unstarted), run_format)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("pattern", ["*.log", "CURRENT"])
+def test_a_controller_store_with_a_file_missing(binary: Path, unstarted: OttlaProcesses, pattern: str) -> None:
+    unstarted.start()
+    Operator(binary, unstarted).run("topic create orders")
+    unstarted.kill(1)
+    for path in unstarted.data_dir(1).glob(f"__cluster_metadata/{pattern}"):
+        path.unlink()
+    assert_refused(unstarted, 1, "a file is missing or damaged")

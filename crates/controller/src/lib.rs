@@ -34,4 +34,4 @@ pub use config::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 pub use controller::{Controller, STORE_DIRECTORY, StartError};
 pub use handle::{ControllerHandle, ControllerMetrics};
 pub use listener::ControllerListener;
-pub use raft::RaftTraffic;
+pub use raft::{RaftTraffic, has_store};

@@ -12,7 +12,7 @@ use std::{
 
 use ottla_broker::{BrokerConfig, check_cluster};
 use ottla_config::{QuorumConfig, ServerConfig};
-use ottla_controller::{ControllerHandle, STORE_DIRECTORY};
+use ottla_controller::{ControllerHandle, STORE_DIRECTORY, has_store};
 use ottla_metadata::CommandError;
 use ottla_storage::{DirOwner, LogDirError, OsFiles};
 use ottla_types::BrokerId;
@@ -56,7 +56,7 @@ impl Preflight {
         found.store_owner = found.check_dir(&store, "LOCK")?;
         // The `meta.properties` in `metadata.log.dir` matters only until the controller's store has
         // its own cluster id.
-        let is_new = !found.has_store();
+        let is_new = !has_store(&store);
         let unformed = found
             .store_owner
             .as_ref()
@@ -77,10 +77,6 @@ impl Preflight {
             return Err(rejected(&CommandError::ForgottenByControllers));
         }
         Ok(found)
-    }
-
-    fn has_store(&self) -> bool {
-        self.store.join("CURRENT").exists()
     }
 
     fn check_dir(&mut self, dir: &Path, lock: &str) -> Result<Option<DirOwner>, ExitReason> {
@@ -149,7 +145,7 @@ impl Preflight {
     /// Writes the node id to the `meta.properties` of a new controller store, before the store is
     /// opened.
     pub(crate) async fn label_new_store(&self) {
-        if !self.has_store() {
+        if !has_store(&self.store) {
             self.label_store(None).await;
         }
     }

@@ -82,7 +82,7 @@ pub(crate) fn listener_error(error: std::io::Error) -> ExitReason {
 }
 
 fn has_store(config: &ServerConfig) -> bool {
-    store_directory(config).join("CURRENT").exists()
+    ottla_controller::has_store(&store_directory(config))
 }
 
 /// Rejects running as the only voter if this node may be intended for a larger cluster.

@@ -2,7 +2,7 @@
 //!
 //! | column family | key | value |
 //! |---|---|---|
-//! | `meta` | `identity`, `vote`, `committed`, `purged`, `snapshot`, `generation`, `generations` | see the types here |
+//! | `meta` | `identity`, `vote`, `committed`, `purged`, `snapshot`, `generation`, `generations`, `writes` | see the types here |
 //! | `log` | index, 8 bytes big-endian | entry |
 //! | `snapshot` | snapshot number and chunk number, 8 + 4 bytes big-endian | raw bytes |
 //!
@@ -26,6 +26,7 @@ pub(crate) const KEY_PURGED: &[u8] = b"purged";
 pub(crate) const KEY_SNAPSHOT: &[u8] = b"snapshot";
 pub(crate) const KEY_GENERATION: &[u8] = b"generation";
 pub(crate) const KEY_GENERATIONS: &[u8] = b"generations";
+pub(crate) const KEY_WRITES: &[u8] = b"writes";
 
 /// The size of a stored snapshot chunk, which keeps each RocksDB write short.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;

@@ -25,8 +25,9 @@ use ottla_types::BrokerId;
 use super::freshness::Generations;
 use super::layout::{
     self, BadValue, Identity, KEY_COMMITTED, KEY_GENERATION, KEY_GENERATIONS, KEY_IDENTITY,
-    KEY_PURGED, KEY_SNAPSHOT, KEY_VOTE, LOG, META, SNAPSHOT, SnapshotHead,
+    KEY_PURGED, KEY_SNAPSHOT, KEY_VOTE, KEY_WRITES, LOG, META, SNAPSHOT, SnapshotHead,
 };
+use super::sequence::{SEQUENCE_FILE, SequenceFile};
 use super::types::{LogId, Vote};
 
 /// An error from the controller's raft store.
@@ -47,6 +48,13 @@ pub(crate) enum StoreError {
     /// The store belongs to another node.
     #[error("the controller's store belongs to node {found}, this is node {expected}")]
     OtherNode { found: BrokerId, expected: BrokerId },
+    /// The store has lost writes that it had acknowledged (S-26).
+    #[error(
+        "a file is missing or damaged: {0}. Nothing was changed. Put the file back; or, if most \
+         other controllers are running, move the store away to let this one join again; or \
+         restore a backup. Removing {SEQUENCE_FILE} from the store accepts the loss"
+    )]
+    LostWrites(String),
     /// An earlier write failed.
     #[error("the controller's store has failed: {0}")]
     Failed(String),
@@ -71,6 +79,8 @@ pub(crate) struct LogBounds {
 /// An open raft store.
 pub(crate) struct Store {
     db: DB,
+    sequence: SequenceFile,
+    writes: u64,
     identity: Identity,
     /// The last entry that openraft has purged. The purge on disk may lag behind it.
     purged: Option<LogId>,
@@ -93,15 +103,17 @@ impl Store {
                 .and_then(|file| file.sync_all())
                 .map_err(directory)?;
         }
-        let families = [META, LOG, SNAPSHOT]
-            .map(|name| ColumnFamilyDescriptor::new(name, family_options(name)));
-        let db = DB::open_cf_descriptors(&database_options(), path, families)?;
+        check_complete(path)?;
+        let db = DB::open_cf_descriptors(&database_options(), path, families())?;
+        let sequence = SequenceFile::open(path).map_err(directory)?;
         let fresh = Identity {
             node_id,
             directory_id: Uuid::new_v4(),
         };
         let mut store = Store {
+            writes: writes(&db)?,
             db,
+            sequence,
             identity: fresh,
             purged: None,
             snapshot: None,
@@ -372,17 +384,54 @@ impl Store {
         self.write_batch(batch, !active(Mutant::RaftNotSynced))
     }
 
-    fn write_batch(&mut self, batch: WriteBatch, sync: bool) -> Result<(), StoreError> {
+    fn write_batch(&mut self, mut batch: WriteBatch, sync: bool) -> Result<(), StoreError> {
         if let Some(reason) = &self.failed {
             return Err(StoreError::Failed(reason.clone()));
         }
+        batch.put_cf(
+            self.family(META)?,
+            KEY_WRITES,
+            layout::encode(&(self.writes + 1)),
+        );
         let mut options = WriteOptions::default();
         options.set_sync(sync);
         self.db.write_opt(batch, &options).map_err(|error| {
             self.failed = Some(error.to_string());
             StoreError::Database(error)
-        })
+        })?;
+        self.writes += 1;
+        if sync {
+            self.sequence.record(self.writes);
+        }
+        Ok(())
     }
+}
+
+/// Fails if the store lacks a write that its sequence file records (S-26). Changes no file.
+fn check_complete(path: &Path) -> Result<(), StoreError> {
+    let Some(expected) = SequenceFile::read(path) else {
+        return Ok(());
+    };
+    let db = DB::open_cf_descriptors_read_only(&database_options(), path, families(), false);
+    match db.map_err(StoreError::from).and_then(|db| writes(&db)) {
+        Ok(found) if found >= expected => Ok(()),
+        Ok(found) => Err(StoreError::LostWrites(format!(
+            "the store has only {found} of its {expected} writes"
+        ))),
+        Err(error) => Err(StoreError::LostWrites(error.to_string())),
+    }
+}
+
+/// Returns the number of batches that were ever written to the store. RocksDB's own sequence number
+/// cannot serve: in 11.8 it goes back at a reopen if the last batch deleted an empty range.
+fn writes(db: &DB) -> Result<u64, StoreError> {
+    let meta = db.cf_handle(META).ok_or(StoreError::Missing(META))?;
+    let bytes = db.get_cf(meta, KEY_WRITES)?;
+    Ok(bytes.map_or(Ok(0), |bytes| layout::decode("meta", &bytes))?)
+}
+
+fn families() -> [ColumnFamilyDescriptor; 3] {
+    [META, LOG, SNAPSHOT].map(|name| ColumnFamilyDescriptor::new(name, family_options(name)))
 }
 
 fn database_options() -> Options {

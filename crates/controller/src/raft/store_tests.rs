@@ -302,3 +302,54 @@ async fn reads_for_an_append_call_are_bounded_in_bytes() {
     assert_eq!(opened.log.try_get_log_entries(1..5).await.unwrap().len(), 4);
     opened.disk.close().await;
 }
+
+#[test]
+fn s26_a_store_that_lost_any_file_is_complete_or_rejected_unchanged() {
+    let files = |path: &std::path::Path| -> BTreeMap<_, _> {
+        let paths = path.read_dir().unwrap().map(|file| file.unwrap().path());
+        paths
+            .map(|path| (path.clone(), std::fs::read(path).unwrap()))
+            .collect()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
+    let vote = |term| Vote::new(term, 0.into());
+    Store::open(&path, NODE)
+        .unwrap()
+        .save_vote(&vote(1))
+        .unwrap();
+    drop(Store::open(&path, NODE).unwrap());
+    Store::open(&path, NODE)
+        .unwrap()
+        .save_vote(&vote(2))
+        .unwrap();
+    let (intact, mut rejected) = (files(&path), 0);
+    for (file, content) in &intact {
+        for damaged in [None, Some(&content[..content.len() * 9 / 10])] {
+            std::fs::remove_dir_all(&path).unwrap();
+            std::fs::create_dir(&path).unwrap();
+            for (other, content) in &intact {
+                if let Some(content) = if other == file {
+                    damaged
+                } else {
+                    Some(&content[..])
+                } {
+                    std::fs::write(other, content).unwrap();
+                }
+            }
+            let before = files(&path);
+            match Store::open(&path, NODE) {
+                Ok(store) => assert_eq!(store.vote().unwrap(), Some(vote(2)), "{file:?}"),
+                Err(error) => {
+                    assert!(
+                        matches!(error, StoreError::LostWrites(_)),
+                        "{file:?}: {error}"
+                    );
+                    assert!(files(&path) == before, "{file:?}");
+                    rejected += 1;
+                }
+            }
+        }
+    }
+    assert!((6..2 * intact.len()).contains(&rejected));
+}

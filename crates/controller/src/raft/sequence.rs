@@ -1,0 +1,58 @@
+//! Records the number of the store's last synced write outside RocksDB's own files (S-26).
+//!
+//! RocksDB takes a missing, shortened or damaged last write-ahead log for the end of its data, and
+//! opens without an error on older metadata.
+//!
+//! # Invariant
+//! The number is written after the sync that it describes, so it is never ahead of an intact store.
+//! It needs no sync of its own: after a power loss it is at worst behind or unreadable.
+
+use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
+
+/// The name of the file, in the controller's store, that records how many writes the store holds.
+pub(super) const SEQUENCE_FILE: &str = "ottla-sequence";
+const MAGIC: &str = "ottla-sequence-1";
+
+/// Returns whether the directory holds a controller's store, or what is left of one.
+#[must_use]
+pub fn has_store(directory: &Path) -> bool {
+    ["CURRENT", SEQUENCE_FILE]
+        .iter()
+        .any(|file| directory.join(file).exists())
+}
+
+/// The open sequence file, which is synced when it is dropped.
+pub(super) struct SequenceFile(File);
+
+impl SequenceFile {
+    /// Returns the recorded number, or `None` if the file is missing or unreadable.
+    pub(super) fn read(store: &Path) -> Option<u64> {
+        let text = std::fs::read_to_string(store.join(SEQUENCE_FILE)).ok()?;
+        let sequence = text.split(' ').nth(1)?.parse().ok()?;
+        (encode(sequence) == text).then_some(sequence)
+    }
+
+    pub(super) fn open(store: &Path) -> io::Result<SequenceFile> {
+        let mut options = File::options();
+        let unreadable = SequenceFile::read(store).is_none();
+        options.write(true).create(true).truncate(unreadable);
+        options.open(store.join(SEQUENCE_FILE)).map(SequenceFile)
+    }
+
+    pub(super) fn record(&self, sequence: u64) {
+        // A failure only weakens the check, and RocksDB reports a failing disk itself.
+        let _ = self.0.write_all_at(encode(sequence).as_bytes(), 0);
+    }
+}
+
+impl Drop for SequenceFile {
+    fn drop(&mut self) {
+        let _ = self.0.sync_data();
+    }
+}
+
+/// Encodes the number at a fixed width, so that the file can be overwritten in place.
+fn encode(sequence: u64) -> String {
+    let crc = crc32c::crc32c(&sequence.to_be_bytes());
+    format!("{MAGIC} {sequence:020} {crc:08x}\n")
+}
