@@ -18,7 +18,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::transport::Server;
 
 use ottla_metadata::{COMMAND_BYTES_MAX, sessions::Limits};
-use ottla_rpc::{controller::controller_server::ControllerServer, raft::raft_server::RaftServer};
+use ottla_rpc::{
+    RejectOldBrokers, controller::controller_server::ControllerServer,
+    raft::raft_server::RaftServer,
+};
 
 use crate::{
     balance::Balance,
@@ -408,7 +411,7 @@ async fn serve(
     shutdown: CancellationToken,
 ) {
     let peers = raft.peers.clone();
-    let old_brokers = ottla_rpc::RejectOldBrokers(move || peers.incompatible("a broker"));
+    let incompatible = move || peers.incompatible("a broker");
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -421,7 +424,8 @@ async fn serve(
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20)
         .add_service(raft)
-        .add_service(old_brokers)
+        .add_service(RejectOldBrokers::<1, _>(incompatible.clone()))
+        .add_service(RejectOldBrokers::<3, _>(incompatible))
         .add_service(brokers);
     let incoming = incoming.map(std::io::Result::Ok);
     let serving = server.serve_with_incoming_shutdown(incoming, shutdown.cancelled());

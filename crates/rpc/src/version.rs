@@ -14,7 +14,7 @@ use tonic::{Status, body::Body, server::NamedService};
 
 /// The inter-node protocol version. Raise it, and the package of `controller.proto`, with every
 /// incompatible change.
-pub const PROTOCOL_VERSION: u32 = 3;
+pub const PROTOCOL_VERSION: u32 = 4;
 
 /// Returns the error message for a `peer` with a different protocol version.
 #[must_use]
@@ -26,15 +26,21 @@ pub fn version_mismatch(peer: &str) -> String {
     )
 }
 
-/// Rejects every call of a version 1 broker with the status that the function returns.
+/// Rejects every call of a broker of an earlier `VERSION` with the status that the function returns.
 #[derive(Clone)]
-pub struct RejectOldBrokers<F>(pub F);
+pub struct RejectOldBrokers<const VERSION: u32, F>(pub F);
 
-impl<F> NamedService for RejectOldBrokers<F> {
+impl<F> NamedService for RejectOldBrokers<1, F> {
     const NAME: &'static str = "ottla.controller.v1.Controller";
 }
 
-impl<F: Fn() -> Status> Service<http::Request<Body>> for RejectOldBrokers<F> {
+impl<F> NamedService for RejectOldBrokers<3, F> {
+    const NAME: &'static str = "ottla.controller.v3.Controller";
+}
+
+impl<const VERSION: u32, F: Fn() -> Status> Service<http::Request<Body>>
+    for RejectOldBrokers<VERSION, F>
+{
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Ready<Result<Self::Response, Infallible>>;
