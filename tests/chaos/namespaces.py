@@ -32,7 +32,9 @@ class Namespaces(Rig):
             for node, disks in self.disks.items()
         }
         # Use few partitions for internal topics, which would otherwise account for most files on the small disks.
-        properties = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3", **(extra or {})}
+        properties = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
+        # Check retention often enough for a wrong clock to matter.
+        properties |= {"log.retention.check.interval.ms": "2000", **(extra or {})}
         self.cluster = OttlaProcesses(binary, extra=properties, only=places, hosts=self.links.hosts)
         for node, disks in self.disks.items():
             self.cluster.launch[node] = Launch(self.links.launch(node).prefix, disks.shim.launch.env)
