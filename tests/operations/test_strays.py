@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Producer
 
 from harness import http
 from harness.ottla import OttlaProcesses
@@ -143,3 +144,47 @@ def test_records_and_group_offsets_outlive_the_loss_of_all_controllers(site: Sit
     site.run("stray import orders --execute")
     assert site.read("orders") == written
     assert len(site.run("consume orders --group billing --until-end").splitlines()) == 10
+
+
+@pytest.mark.full
+def test_running_brokers_stop_when_the_metadata_goes_back_in_time(site: Site) -> None:
+    site.run("topic create orders --replicas 1,2")
+    site.back_up_controller()
+    site.run("topic create later --replicas 1,2")
+    written = site.write("orders", "before")
+    site.cluster.stop(CONTROLLER)
+    shutil.rmtree(site.cluster.data_dir(CONTROLLER))
+    shutil.copytree(site.cluster.directory / "backup", site.cluster.data_dir(CONTROLLER))
+    site.cluster.start_node(CONTROLLER)
+    for broker in site.cluster.broker_ids:
+        assert site.cluster.wait_for_exit(broker, 20) == 3
+        assert "metadata went back in time" in site.cluster.log_path(broker).read_text()
+    for broker in site.cluster.broker_ids:
+        site.cluster.start_node(broker)
+    written |= site.write("orders", "after")
+    assert len(written) == 40 and site.read("orders") == written
+
+
+@pytest.mark.full
+def test_another_clusters_log_drops_no_record_of_a_running_producer(
+    binary: Path, site: Site, start_cluster: Callable[..., OttlaProcesses]
+) -> None:
+    def first_producer(cluster: OttlaProcesses) -> Producer:
+        return Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 2})
+
+    def send(producer: Producer, topic: str, value: bytes) -> None:
+        producer.produce(topic, value)
+        assert producer.flush(30) == 0
+
+    other = Operator(binary, start_cluster(brokers=1))
+    other.run("topic create orders -p 1")
+    send(first_producer(other.cluster), "orders", b"old")
+    other.stop_all()
+    site.run("topic create own --replicas 1")
+    producer = first_producer(site.cluster)
+    send(producer, "own", b"takes producer id 0")
+    shutil.copytree(other.cluster.data_dir(1) / "orders-0", site.cluster.data_dir(1) / f"orders-0.{'1' * 32}-stray")
+    site.run("stray import orders -r 2 --execute")
+    site.move("orders:0=2")
+    send(producer, "orders", b"new")
+    assert site.read("orders") == {(0, 0): b"old", (0, 1): b"new"}

@@ -240,6 +240,9 @@ impl Partition {
             let unset = leader.default_flush_mode;
             image.flush_mode(&self.handle.topic, leader.broker_id, unset) == FlushMode::Ack
         });
+        if let Some(log) = &mut self.log {
+            log.set_imported_epoch(record.imported_epoch);
+        }
         self.metadata.elr.clone_from(&record.elr);
         self.metadata.last_unclean_epoch = record.last_unclean_epoch;
         self.metadata.is_electable = record.isr.contains(&env.config.broker_id)

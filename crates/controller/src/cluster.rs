@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use ottla_metadata::{ClusterState, Command, Image, Outcome, Record};
+use ottla_metadata::{ClusterState, Command, Image, Outcome, Position, Record};
 use ottla_types::BrokerId;
 
 use crate::{changes::Changes, counts::PartitionCounts};
@@ -154,6 +154,16 @@ impl Cluster {
                 Update::Image(Box::new(image))
             }
         }
+    }
+
+    /// Returns whether the applied metadata includes everything up to a broker's position (C-18).
+    pub(crate) fn has_passed(&self, position: Position) -> bool {
+        let applied = self.applied.read();
+        applied
+            .state
+            .image()
+            .history
+            .contains(position, applied.index)
     }
 
     /// Runs a short closure on the image and the partition counts under the read lock.

@@ -57,6 +57,7 @@ impl PartitionCounts {
             | Record::Acl(_)
             | Record::RemoveAcl(_)
             | Record::Quotas(_)
+            | Record::History(_)
             | Record::ProducerIds { .. }
             | Record::Feature { .. } => {}
         }

@@ -107,6 +107,8 @@ impl Leadership {
         let steps = async {
             self.quorum.barrier().await?;
             self.bootstrap().await?;
+            let activation = Command::Activate { id: Uuid::new_v4() };
+            self.quorum.propose(activation, BTreeSet::new()).await?;
             self.declare_file_configs().await
         };
         tokio::select! {

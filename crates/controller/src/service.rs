@@ -178,6 +178,7 @@ impl controller_server::Controller for ControllerService {
             return Err(Status::failed_precondition(text));
         };
         self.check_formation(&request.formation_id)?;
+        self.check_history(&active, &request).await?;
         Ok(Response::new(
             self.open_subscription(active, request.from_index),
         ))

@@ -9,6 +9,7 @@ mod alter_partition;
 mod brokers;
 mod cluster;
 mod configs;
+mod counters;
 mod damage;
 mod disks;
 mod election_requests;
@@ -28,7 +29,7 @@ use std::{
 use ottla_types::{BrokerId, PartitionId};
 use serde::{Deserialize, Serialize};
 
-pub use cluster::PRODUCER_ID_BLOCK;
+pub use counters::PRODUCER_ID_BLOCK;
 pub use imports::{ImportTarget, StraySource};
 pub use partitions::PARTITIONS_PER_REQUEST_MAX;
 
@@ -67,7 +68,7 @@ impl ClusterState {
         };
         let outcome = draft.decide(index, command, live);
         let records = draft.records;
-        self.image.index = index;
+        self.image.advance(index, &records);
         Applied { outcome, records }
     }
 
@@ -108,8 +109,14 @@ impl Draft<'_> {
                 features,
                 formation_id,
             } => self.bootstrap(cluster_id, features, *formation_id),
+            Command::Activate { id } => self.activate(index, *id),
             Command::RegisterBroker(registration) => {
-                self.register_broker(index, registration, live)
+                let is_ahead = self.is_ahead(registration);
+                let outcome = self.register_broker(index, registration, live);
+                if is_ahead && !self.records.is_empty() {
+                    self.skip_leader_epochs(registration.incarnation);
+                }
+                outcome
             }
             Command::FenceBroker {
                 broker_id,

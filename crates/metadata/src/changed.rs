@@ -31,6 +31,7 @@ impl Changed {
                 Record::Broker(_) | Record::RemoveBroker { .. } => changed.brokers = true,
                 Record::Config { .. } => changed.configs = true,
                 Record::Cluster { .. }
+                | Record::History(_)
                 | Record::Topic { .. }
                 | Record::ScramUser(..)
                 | Record::ScramDecoyKey(_)

@@ -43,6 +43,12 @@ pub enum Command {
         #[serde(default)]
         formation_id: Uuid,
     },
+    /// Records that a controller became active (C-18), and skips the producer ids that a forgotten
+    /// predecessor may have issued (C-19).
+    Activate {
+        /// A random id for this activation.
+        id: Uuid,
+    },
     /// Registers a broker, replacing its previous incarnation if there is one (C-8).
     RegisterBroker(Registration),
     /// Fences a broker whose heartbeat stream broke or timed out, and elects new leaders.
@@ -208,6 +214,7 @@ impl Command {
             self,
             Command::Barrier
                 | Command::Bootstrap { .. }
+                | Command::Activate { .. }
                 | Command::UnregisterBroker { .. }
                 | Command::CreateAcls(_)
                 | Command::DeleteAcls(_)

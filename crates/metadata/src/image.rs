@@ -8,7 +8,7 @@ use ottla_access::{Acls, Quotas};
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, ScramUsers, TopicId};
 use uuid::Uuid;
 
-use crate::{BrokerRecord, ConfigResource, PartitionRecord, Record, Tombstones};
+use crate::{BrokerRecord, ConfigResource, History, PartitionRecord, Record, Tombstones};
 
 /// The metadata of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,9 @@ pub struct Image {
     /// that predate this field.
     #[serde(default)]
     pub formation_id: Uuid,
+    /// The recent controller activations, which identify how this image came about.
+    #[serde(default)]
+    pub history: History,
     /// All topics by id.
     pub topics: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Topic ids by name.
@@ -73,6 +76,7 @@ impl Image {
                 self.cluster_id = Some(cluster_id.clone());
                 self.formation_id = *formation_id;
             }
+            Record::History(history) => self.history = history.clone(),
             Record::Topic { topic_id, name } => {
                 self.topic_ids.insert(name.clone(), *topic_id);
                 self.topics.entry(*topic_id).or_insert_with(|| {

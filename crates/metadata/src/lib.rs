@@ -18,6 +18,7 @@ mod codec;
 mod command;
 mod elections;
 mod error;
+mod history;
 mod image;
 mod invariants;
 mod placement;
@@ -43,6 +44,7 @@ pub use command::{
     Registration, TopicRef,
 };
 pub use error::{AlterPartitionError, CommandError};
+pub use history::{History, Position};
 pub use image::{Image, TopicImage};
 pub use invariants::violations_between;
 pub use record::{

@@ -11,7 +11,16 @@ impl Image {
         for record in records {
             self.apply(record);
         }
+        self.advance(index, records);
+    }
+
+    /// Advances the image to `index`, whose `records` are already applied.
+    pub(crate) fn advance(&mut self, index: u64, records: &[Record]) {
         self.index = index;
+        // Records that rebuild an image bring their own history.
+        if !matches!(records.last(), None | Some(Record::History(_))) {
+            self.history.on_change(index);
+        }
     }
 
     /// Returns the id of the controller quorum that wrote this metadata, or `None` before
@@ -80,6 +89,9 @@ impl Image {
             records.push(Record::ProducerIds {
                 next: self.next_producer_id,
             });
+        }
+        if !self.history.is_empty() {
+            records.push(Record::History(self.history.clone()));
         }
         records
     }

@@ -22,6 +22,8 @@ pub enum Record {
         #[serde(default)]
         formation_id: Uuid,
     },
+    /// A controller became active.
+    History(crate::History),
     /// A topic was created.
     Topic {
         /// The topic id.
@@ -125,6 +127,9 @@ pub struct PartitionRecord {
     /// The stray directory that the first leader takes as its log, if the partition was imported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported_from: Option<Uuid>,
+    /// The last leader epoch of the imported log. Its producers may be another cluster's (C-19).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported_epoch: Option<LeaderEpoch>,
     /// The topic id of the imported stray log. Group offsets committed under that id stay valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_topic_id: Option<TopicId>,

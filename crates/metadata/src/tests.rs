@@ -8,6 +8,7 @@ mod disks;
 mod histories;
 mod reassignments;
 mod replicas;
+mod restores;
 mod stale;
 mod steps;
 mod strays;

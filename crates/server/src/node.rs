@@ -345,6 +345,7 @@ impl Node {
     pub(crate) async fn stop_broker(&mut self, hand_over: bool) {
         if let Some(broker) = &self.broker
             && hand_over
+            && broker.handle().refused().is_none()
             && self.config.cluster.controlled_shutdown_enable
         {
             broker.controlled_shutdown().await;

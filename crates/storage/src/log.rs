@@ -92,6 +92,8 @@ pub struct Log {
     detached: bool,
     /// Set while `producers` does not match the log, because a truncation could not rebuild it.
     producers_stale: bool,
+    /// The last leader epoch of the records that were imported, if any were.
+    imported_epoch: Option<LeaderEpoch>,
     /// Time when the cleaner first saw each dirty segment, by base offset. Tracked only if
     /// `max.compaction.lag.ms` is set.
     dirty_since: BTreeMap<Offset, WallClockMs>,
@@ -206,14 +208,16 @@ impl Log {
     /// [`Log::ensure_producer_state`] first.
     #[must_use]
     pub fn check_sequence(&self, header: &BatchHeader) -> SequenceVerdict {
-        self.producers.check(header)
+        self.producers.check(header, self.imported_end())
     }
 
     /// Returns whether the log has state for this producer. Unknown producers skip the sequence
     /// check.
     #[must_use]
     pub fn knows_producer(&self, producer_id: i64) -> bool {
-        self.producers.contains(producer_id)
+        self.producers
+            .own(producer_id, self.imported_end())
+            .is_some()
     }
 
     /// Returns the state of the partition's idempotent producers, sorted by id.

@@ -130,11 +130,13 @@ impl Producer {
     }
 
     /// Checks a batch in Kafka's order: duplicate, then producer epoch, then sequence number.
-    fn check(&self, header: &BatchHeader) -> SequenceVerdict {
+    /// Ignores the batches below `imported_end`.
+    fn check(&self, header: &BatchHeader, imported_end: i64) -> SequenceVerdict {
+        let is_own = |batch: &WrittenBatch| batch.last_offset >= imported_end;
         if header.producer_epoch == self.epoch {
             let (first, last) = (header.base_sequence, header.last_sequence());
             let same = |batch: &&WrittenBatch| {
-                batch.first_sequence() == first && batch.last_sequence == last
+                batch.first_sequence() == first && batch.last_sequence == last && is_own(batch)
             };
             if let Some(batch) = self.batches().iter().find(same) {
                 return SequenceVerdict::Duplicate {
@@ -158,6 +160,7 @@ impl Producer {
         } else {
             // After a transaction marker bumps the producer epoch, sequences restart at 0.
             self.last()
+                .filter(is_own)
                 .map_or(0, |batch| next_sequence(batch.last_sequence))
         };
         if header.base_sequence != expected {
@@ -244,12 +247,21 @@ impl Producers {
         self.producers.insert(id, producer);
     }
 
-    pub(crate) fn check(&self, header: &BatchHeader) -> SequenceVerdict {
+    /// Returns a producer, unless all that is known of it was imported and is complete (C-19).
+    pub(crate) fn own(&self, id: i64, imported_end: i64) -> Option<&Producer> {
+        self.producers.get(&id).filter(|producer| {
+            imported_end == 0
+                || producer.last_offset() >= Some(imported_end)
+                || producer.open_transaction.is_some()
+        })
+    }
+
+    pub(crate) fn check(&self, header: &BatchHeader, imported_end: i64) -> SequenceVerdict {
         if header.producer_id < 0 || header.attributes.is_control() {
             return SequenceVerdict::New;
         }
-        match self.producers.get(&header.producer_id) {
-            Some(producer) => producer.check(header),
+        match self.own(header.producer_id, imported_end) {
+            Some(producer) => producer.check(header, imported_end),
             // An unknown producer (new, expired or removed by retention) may start at any sequence.
             None => SequenceVerdict::New,
         }

@@ -248,6 +248,8 @@ fn rpc_messages() -> Vec<Seed> {
                 broker_id: 1,
                 from_index: 4,
                 formation_id: vec![3; 16].into(),
+                activation: vec![4; 16].into(),
+                changed_index: 3,
             }
             .encode_to_vec(),
         ),

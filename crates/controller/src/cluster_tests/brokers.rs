@@ -140,7 +140,7 @@ async fn subscribe(net: &TestQuorum, active: i32, from_index: u64) -> Streaming<
         cluster_id: String::new(),
         broker_id: 9,
         from_index,
-        formation_id: bytes::Bytes::new(),
+        ..SubscribeRequest::default()
     };
     net.client(active)
         .subscribe(request)
@@ -479,7 +479,7 @@ async fn another_cluster_id_is_rejected_and_so_is_another_formation() {
         cluster_id: "other".to_owned(),
         broker_id: 9,
         from_index: 0,
-        formation_id: bytes::Bytes::new(),
+        ..SubscribeRequest::default()
     };
     let forgotten = SubscribeRequest {
         cluster_id: String::new(),

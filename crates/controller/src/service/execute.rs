@@ -93,11 +93,11 @@ fn unavailable(reason: &str) -> execute_reply::Result {
     execute_reply::Result::Unavailable(reason.to_owned())
 }
 
-/// Returns whether only a controller may propose the command: bootstrap and static controller
-/// configs.
+/// Returns whether only a controller may propose the command: bootstrap, activation and static
+/// controller configs.
 fn only_for_controllers(command: &Command) -> bool {
     match command {
-        Command::Bootstrap { .. } => true,
+        Command::Bootstrap { .. } | Command::Activate { .. } => true,
         Command::AlterConfigs { alterations, .. } => alterations
             .iter()
             .any(|alteration| alteration.resource == ConfigResource::ControllerFile),

@@ -11,7 +11,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use ottla_rpc::controller::MetadataUpdate;
+use ottla_metadata::Position;
+use ottla_rpc::{
+    controller::{MetadataUpdate, SubscribeRequest},
+    convert,
+};
 
 use super::{ControllerService, ResponseStream};
 use crate::{
@@ -26,6 +30,41 @@ const UPDATES_MAX: usize = 64;
 type Sender = mpsc::Sender<Result<MetadataUpdate, Status>>;
 
 impl ControllerService {
+    /// Rejects a broker that has seen metadata which this quorum lacks, with `DATA_LOSS` (C-18).
+    pub(super) async fn check_history(
+        &self,
+        active: &Active,
+        request: &SubscribeRequest,
+    ) -> Result<(), Status> {
+        let Ok(activation) = convert::uuid(&request.activation, "activation") else {
+            return Ok(());
+        };
+        let (changed_index, index) = (request.changed_index, request.from_index);
+        let position = Position {
+            activation,
+            changed_index,
+            index,
+        };
+        if self.cluster.has_passed(position) {
+            return Ok(());
+        }
+        // A deposed controller lacks metadata too. Only a commit in its term shows that it is not.
+        if self.quorum.barrier().await.is_err() || self.quorum.state().term != active.term {
+            return Err(Status::unavailable("the leadership ended"));
+        }
+        let broker_id = request.broker_id;
+        tracing::error!(
+            broker_id,
+            index,
+            "a broker has seen metadata that this quorum lacks"
+        );
+        Err(Status::data_loss(format!(
+            "the metadata went back in time: the controllers lack the entry at index {index}, \
+             which this broker has seen. If they run on the wrong disk or an old copy, correct \
+             that first. Starting this broker again accepts their metadata"
+        )))
+    }
+
     pub(super) fn open_subscription(
         &self,
         active: Arc<Active>,

@@ -31,13 +31,19 @@ async fn subscribe(link: &Link) -> bool {
     let Some((id, address)) = controllers.target() else {
         return false;
     };
-    let formation = link.inner.registration.formation(&link.metadata().load());
-    let from_index = link.metadata().load().index;
+    let image = link.metadata().load_full();
+    let formation = link.inner.registration.formation(&image);
+    let (from_index, position) = (image.index, image.history.position(image.index));
+    drop(image);
     let request = SubscribeRequest {
         cluster_id: controllers.cluster_id(),
         broker_id: link.inner.config.broker_id.get(),
         from_index,
         formation_id: formation.map(convert::uuid_bytes).unwrap_or_default(),
+        activation: position
+            .map(|at| convert::uuid_bytes(at.activation))
+            .unwrap_or_default(),
+        changed_index: position.map_or(0, |at| at.changed_index),
     };
     let opening = controllers.call(&address, OPEN_TIMEOUT, |mut client| async move {
         client.subscribe(request).await
@@ -49,6 +55,10 @@ async fn subscribe(link: &Link) -> bool {
             // not stop running brokers.
             if status.code() == Code::Unimplemented && from_index == 0 {
                 let reason = ottla_rpc::version_mismatch(&format!("the controller at {address}"));
+                link.inner.rejection.send_replace(Some(reason));
+            }
+            if status.code() == Code::DataLoss {
+                let reason = status.message().to_owned();
                 link.inner.rejection.send_replace(Some(reason));
             }
             return false;

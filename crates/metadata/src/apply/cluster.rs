@@ -1,15 +1,11 @@
-//! Cluster bootstrap, producer id allocation, and advancing counters after a restore.
+//! Cluster bootstrap and controller activation.
 
 use std::collections::BTreeMap;
 
-use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
 use uuid::Uuid;
 
-use super::{Draft, imports::LAST_EPOCH_MAX};
+use super::Draft;
 use crate::{CommandError, Outcome, Record};
-
-/// The number of producer ids in one allocated block (C-11).
-pub const PRODUCER_ID_BLOCK: i32 = 1000;
 
 impl Draft<'_> {
     pub(super) fn bootstrap(
@@ -51,54 +47,13 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    pub(super) fn advance_counters(
-        &mut self,
-        producer_id: Option<ProducerId>,
-        leader_epochs: &[(PartitionId, LeaderEpoch)],
-    ) -> Outcome {
-        if let Some(used) = producer_id.filter(|used| *used >= self.image.next_producer_id) {
-            // Skip a whole block: later ids may belong to producers that have not written to this
-            // broker.
-            let next = ProducerId(used.get().saturating_add(i64::from(PRODUCER_ID_BLOCK)));
-            self.emit(Record::ProducerIds { next });
+    pub(super) fn activate(&mut self, index: u64, activation: Uuid) -> Outcome {
+        // A new cluster's producer ids start at zero, as in Kafka.
+        if !self.image.history.is_empty() || self.image.next_producer_id.get() > 0 {
+            self.skip_producer_ids(activation);
         }
-        for &(id, used) in leader_epochs {
-            if let Some(record) = self.image.partition(id)
-                && record.leader_epoch < used
-                && used.get() <= LAST_EPOCH_MAX
-            {
-                let mut state = record.clone();
-                state.leader_epoch = used.next();
-                state.partition_epoch = state.partition_epoch.next();
-                self.emit(Record::Partition { id, state });
-            }
-        }
+        let history = self.image.history.with(activation, index);
+        self.emit(Record::History(history));
         Outcome::Done
-    }
-
-    pub(super) fn allocate_producer_ids(
-        &mut self,
-        broker_id: BrokerId,
-        broker_epoch: BrokerEpoch,
-    ) -> Outcome {
-        if self
-            .image
-            .broker(broker_id)
-            .is_none_or(|broker| broker.epoch != broker_epoch)
-        {
-            return Outcome::Refused(CommandError::StaleBrokerEpoch);
-        }
-        let first = self.image.next_producer_id;
-        let Some(next) = first.get().checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
-            let reason = "producer ids are exhausted".to_owned();
-            return Outcome::Refused(CommandError::PolicyViolation(reason));
-        };
-        self.emit(Record::ProducerIds {
-            next: ProducerId(next),
-        });
-        Outcome::ProducerIds {
-            first,
-            count: PRODUCER_ID_BLOCK,
-        }
     }
 }

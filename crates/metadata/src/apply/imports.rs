@@ -75,6 +75,10 @@ impl Draft<'_> {
         for record in records {
             self.emit(record);
         }
+        // The logs may come from another cluster, which issued the same producer ids (C-19).
+        if let Some(source) = sources.values().next() {
+            self.skip_producer_ids(source.stray_id);
+        }
         outcome
     }
 
@@ -147,6 +151,7 @@ impl Draft<'_> {
         state.leader = Some(leader);
         state.leader_epoch = source.last_epoch.next();
         state.imported_from = Some(source.stray_id);
+        state.imported_epoch = Some(source.last_epoch);
         state.former_topic_id = source.topic_id;
     }
 }

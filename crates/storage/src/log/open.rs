@@ -286,6 +286,7 @@ impl OpenLog {
             floor: None,
             detached: false,
             producers_stale: false,
+            imported_epoch: None,
             dirty_since: BTreeMap::new(),
             closed_since: BTreeMap::new(),
         };

@@ -1,6 +1,6 @@
 //! Queries of a log's transaction state (KIP-98).
 
-use ottla_types::{Offset, ProducerEpoch, ProducerId};
+use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use super::Log;
 use crate::producers::ActiveProducer;
@@ -30,10 +30,36 @@ impl Log {
         self.producers.open_transactions()
     }
 
-    /// Returns the state of one producer.
+    /// Returns the state of one producer, without what was imported.
     #[must_use]
     pub fn producer(&self, producer_id: i64) -> Option<ActiveProducer> {
-        self.producers.describe_one(producer_id)
+        let end = self.imported_end();
+        self.producers.own(producer_id, end)?;
+        let mut producer = self.producers.describe_one(producer_id)?;
+        if producer
+            .last_marker_offset
+            .is_some_and(|marker| marker.get() < end)
+        {
+            producer.coordinator_epoch = None;
+        }
+        Some(producer)
+    }
+
+    /// Declares the batches up to this leader epoch as imported. Their producer ids may be another
+    /// cluster's, so they make no new batch a duplicate and fence no producer (C-19).
+    pub fn set_imported_epoch(&mut self, epoch: Option<LeaderEpoch>) {
+        self.imported_epoch = epoch;
+    }
+
+    /// Returns the offset after the last imported batch; zero for a log that was not imported.
+    pub(super) fn imported_end(&self) -> i64 {
+        self.imported_epoch.map_or(0, |epoch| {
+            let end = self.log_end_offset();
+            self.epochs
+                .end_offset(epoch, end)
+                .map_or(end, |(_, end)| end)
+                .get()
+        })
     }
 
     /// Returns the same value as [`crate::LogReader::aborted_version`].

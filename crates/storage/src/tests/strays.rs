@@ -7,10 +7,10 @@ use ottla_types::{BrokerId, PartitionId, TopicId};
 use uuid::Uuid;
 
 use super::support::{
-    NOW, TOPIC, TestLog, config, epoch, fill, id, offset, read_all, root, segment_path,
+    NOW, TOPIC, TestLog, config, epoch, fill, id, idempotent, offset, read_all, root, segment_path,
 };
 use crate::testing::{Faults, MemFiles};
-use crate::{Disposal, LogDir, Stray};
+use crate::{Disposal, LogDir, SequenceVerdict, Stray};
 
 fn open(files: &MemFiles) -> LogDir {
     LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
@@ -138,4 +138,27 @@ fn a_transient_read_error_does_not_make_a_partition_a_stray() {
     files.set_faults(Faults::default());
     let (log, _) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
     assert_eq!(log.log_end_offset(), offset(1));
+}
+
+#[test]
+fn c19_imported_batches_neither_duplicate_nor_fence_a_new_producer() {
+    let mut log = TestLog::new(config()).log;
+    let append = |log: &mut crate::Log, (id, producer_epoch, sequence), leader_epoch| {
+        let batch = idempotent(id, producer_epoch, sequence, 1);
+        let verdict = log.check_sequence(&ottla_records::BatchHeader::parse(&batch).unwrap());
+        if verdict == SequenceVerdict::New {
+            log.append_as_leader(batch, epoch(leader_epoch), NOW)
+                .unwrap();
+        }
+        verdict == SequenceVerdict::New
+    };
+    for imported in [(0, 0, 0), (0, 0, 1), (1, 9, 0)] {
+        assert!(append(&mut log, imported, 3));
+    }
+    log.set_imported_epoch(Some(epoch(3)));
+    assert!(log.producer(1).is_none() && !log.knows_producer(1));
+    for new in [(0, 0, 0), (0, 0, 1), (1, 0, 0)] {
+        assert!(append(&mut log, new, 4), "{new:?}");
+        assert!(!append(&mut log, new, 4), "a retry of {new:?}");
+    }
 }
