@@ -33,6 +33,8 @@ const EROFS: i32 = 30;
 pub(crate) struct LiveOffsets {
     flushed: AtomicI64,
     log_start: AtomicI64,
+    /// Whether the partition directory must be synced to make its log start file durable.
+    start_file_unsynced: AtomicBool,
     /// Whether the log fsyncs before acknowledging. If so, its checkpointed high watermark is
     /// capped at the flushed offset.
     counts_flushed_only: AtomicBool,
@@ -47,6 +49,10 @@ impl LiveOffsets {
 
     pub(crate) fn set_log_start(&self, log_start: Offset) {
         self.log_start.store(log_start.get(), Ordering::SeqCst);
+    }
+
+    pub(crate) fn set_start_file_unsynced(&self, unsynced: bool) {
+        self.start_file_unsynced.store(unsynced, Ordering::SeqCst);
     }
 
     pub(crate) fn set_counts_flushed_only(&self, only: bool) {
@@ -78,6 +84,8 @@ pub(crate) struct DirState {
     generations: AtomicU64,
     checkpoints_begun: AtomicU64,
     checkpoints_done: AtomicU64,
+    /// Held while log start files are synced, so that no caller returns before an earlier one.
+    syncing_start_files: Mutex<()>,
     marks: Mutex<HashMap<(String, PartitionIndex), Arc<LiveOffsets>>>,
 }
 
@@ -91,6 +99,7 @@ impl DirState {
             generations: AtomicU64::new(0),
             checkpoints_begun: AtomicU64::new(0),
             checkpoints_done: AtomicU64::new(0),
+            syncing_start_files: Mutex::new(()),
             marks: Mutex::new(HashMap::new()),
         }
     }
@@ -244,6 +253,7 @@ impl DirState {
         let mark = Arc::new(LiveOffsets {
             flushed: AtomicI64::new(flushed.get()),
             log_start: AtomicI64::new(log_start.get()),
+            start_file_unsynced: AtomicBool::new(false),
             counts_flushed_only: AtomicBool::new(counts_flushed_only),
             closed: AtomicBool::new(false),
         });
@@ -282,6 +292,29 @@ impl DirState {
                 (key.clone(), start)
             })
             .collect()
+    }
+
+    /// Syncs each partition directory whose log start file has changed since the last call.
+    pub(crate) fn sync_start_files(&self) -> Result<(), DiskError> {
+        let _syncing = self.syncing_start_files.lock();
+        let mut changed: Vec<(String, Arc<LiveOffsets>)> = (self.marks.lock().iter())
+            .filter(|(_, mark)| mark.start_file_unsynced.load(Ordering::SeqCst))
+            .map(|((topic, index), mark)| (names::partition_dir(topic, *index), Arc::clone(mark)))
+            .collect();
+        // The simulator needs the same order in every run.
+        changed.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        for (name, mark) in changed {
+            let dir = self.path.join(name);
+            mark.set_start_file_unsynced(false);
+            match self.files.sync_dir(&dir) {
+                // The partition was deleted meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                result => self
+                    .check_sync("sync", &dir, result)
+                    .inspect_err(|_| mark.set_start_file_unsynced(true))?,
+            }
+        }
+        Ok(())
     }
 
     /// Reconciles offsets collected earlier with the live log before they are checkpointed. Caps

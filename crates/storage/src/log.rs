@@ -3,7 +3,8 @@
 //! # Invariants
 //! * `log_start_offset <= flushed_offset <= log_end_offset`, except that the log start offset may
 //!   advance past unflushed data.
-//! * Segments are contiguous, and only the newest is written.
+//! * Only the newest segment is written. The segments cover every offset from the log start offset
+//!   on, unless the log reports damage (S-24).
 //! * Opening or truncating a log starts a new log generation. Flush completions from another
 //!   generation are ignored.
 
@@ -36,6 +37,7 @@ mod open;
 mod rebuild;
 mod recover;
 mod retention;
+mod start_file;
 mod transactions;
 mod truncate;
 
@@ -64,6 +66,8 @@ pub struct Log {
     sealed: Vec<Arc<Segment>>,
     active: ActiveSegment,
     log_start_offset: Offset,
+    /// The offset in the name of the log start file, if that exists.
+    recorded_start: Option<Offset>,
     flushed_offset: Offset,
     generation: u64,
     epochs: EpochCache,
@@ -348,10 +352,8 @@ impl Log {
     fn publish_segments(&self) {
         let active = Arc::clone(&self.active.segment);
         let segments = self.sealed.iter().cloned().chain([active]).collect();
-        self.shared.snapshot.store(Arc::new(Snapshot {
-            generation: self.generation,
-            segments,
-        }));
+        let snapshot = Snapshot::new(self.generation, segments, self.log_start_offset);
+        self.shared.snapshot.store(Arc::new(snapshot));
     }
 
     fn publish_log_start_offset(&self) {

@@ -29,6 +29,8 @@ pub(crate) const RECOVERY_FLOOR: &str = "recovery-floor";
 /// Ottla-specific file that records how far the log is compacted.
 pub(crate) const CLEANER_MARKS: &str = "cleaner-marks";
 
+/// Prefix of the Ottla-specific empty file whose name records the log start offset.
+const LOG_START_PREFIX: &str = "log-start-";
 const JOURNAL_PREFIX: &str = "ottla-journal.";
 const LINK_INFIX: &str = "journal.";
 
@@ -65,6 +67,17 @@ pub(crate) fn parse_segment_file(name: &str) -> Option<(Offset, &str)> {
         return None;
     }
     Some((Offset::new(digits.parse().ok()?)?, suffix))
+}
+
+/// Formats the name of the log start file: `log-start-<offset>`.
+pub(crate) fn log_start_file(offset: Offset) -> String {
+    format!("{LOG_START_PREFIX}{offset}")
+}
+
+/// Parses `log-start-<offset>`, accepting only the canonical form of the number.
+pub(crate) fn parse_log_start_file(name: &str) -> Option<Offset> {
+    let offset = Offset::new(name.strip_prefix(LOG_START_PREFIX)?.parse().ok()?)?;
+    (log_start_file(offset) == name).then_some(offset)
 }
 
 /// Whether `name` may name a topic: the charset and length of Kafka.

@@ -8,6 +8,7 @@
 //! * A read that overlaps a truncation is retried.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -46,6 +47,8 @@ pub(crate) struct Snapshot {
     /// The log generation, which increases with every truncation.
     pub(crate) generation: u64,
     pub(crate) segments: Box<[Arc<Segment>]>,
+    /// The offsets from the log start offset on that no segment covers, in order (S-24).
+    pub(crate) missing: Box<[Range<Offset>]>,
 }
 
 impl Snapshot {
@@ -316,6 +319,9 @@ impl LogReader {
                 log_end_offset,
             };
             return Err(AttemptError::Done(error));
+        }
+        if snapshot.missing.iter().any(|range| range.contains(&offset)) {
+            return Err(AttemptError::Done(ReadError::Corrupt { offset }));
         }
         let upper = upper.min(log_end_offset);
         let mut last = None;

@@ -4,6 +4,7 @@ mod support;
 
 mod append;
 mod compaction;
+mod continuity;
 mod damage;
 mod directory;
 mod faults;

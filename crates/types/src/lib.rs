@@ -17,5 +17,5 @@ pub use flush::FlushMode;
 pub use id::{BrokerId, ParseTopicIdError, PartitionId, PartitionIndex, ProducerId, TopicId};
 pub use offset::Offset;
 pub use scram::{ScramCredential, ScramMechanism, ScramUser, ScramUsers, SecretBytes};
-pub use time::{MonotonicMs, WallClockMs};
+pub use time::{ClockReading, ClusterTime, MonotonicMs, TimeBounds, WallClockMs};
 pub use topic_name::validate_topic_name;

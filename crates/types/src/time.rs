@@ -38,3 +38,49 @@ impl fmt::Display for WallClockMs {
         self.0.fmt(f)
     }
 }
+
+/// The range in which the true time lies, according to the clocks of the cluster (P-35).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TimeBounds {
+    /// The time that has certainly been reached, or zero if none is known. Data expires by it.
+    pub earliest: WallClockMs,
+    /// The time that has not been passed. A period for which data must be kept starts at it.
+    pub latest: WallClockMs,
+}
+
+impl From<WallClockMs> for TimeBounds {
+    fn from(time: WallClockMs) -> TimeBounds {
+        TimeBounds {
+            earliest: time,
+            latest: time,
+        }
+    }
+}
+
+/// The time on one node, corrected by the clocks of the other nodes (P-35).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterTime {
+    /// The time for timestamps: the node's wall clock, unless the cluster contradicts it.
+    pub timestamp: WallClockMs,
+    /// The times for deleting data.
+    pub bounds: TimeBounds,
+    /// How far the node's wall clock is ahead of the cluster's; negative if it is behind.
+    pub skew_ms: i64,
+}
+
+impl ClusterTime {
+    /// Returns how far the time by which data expires trails the time for timestamps.
+    #[must_use]
+    pub fn expiry_lag_ms(&self) -> u64 {
+        u64::try_from(self.timestamp.0.saturating_sub(self.bounds.earliest.0)).unwrap_or(0)
+    }
+}
+
+/// A node's clocks at one instant, as reported in a heartbeat.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockReading {
+    /// The wall clock.
+    pub wall: WallClockMs,
+    /// The wall clock without the forward jumps that no other node has confirmed (P-22).
+    pub steady: WallClockMs,
+}

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_types::{Offset, WallClockMs};
+use ottla_types::{Offset, TimeBounds, WallClockMs};
 
 use super::Log;
 use crate::cleaner::{CleanLimits, CleanPass, CleanPlan, CleanTarget};
@@ -26,10 +26,15 @@ impl Log {
     /// The log cannot be read or rolled.
     pub fn plan_cleaning(
         &mut self,
-        now: WallClockMs,
+        now: impl Into<TimeBounds>,
         high_watermark: Offset,
         keep_tombstones: bool,
     ) -> Result<Option<CleanPlan>, LogError> {
+        // A period that protects records starts at the latest bound and ends at the earliest.
+        let TimeBounds {
+            earliest,
+            latest: now,
+        } = now.into();
         let CleanerCheckpoint {
             marks,
             next_horizon,
@@ -78,7 +83,7 @@ impl Log {
             if segment.end().offset <= start {
                 clean_bytes += segment.size_bytes();
             } else if config.min_lag_ms > 0
-                && age_ms(now, self.newest_timestamp(at)?.min(closed.0)) < config.min_lag_ms
+                && age_ms(earliest, self.newest_timestamp(at)?.min(closed.0)) < config.min_lag_ms
             {
                 break;
             } else {
@@ -92,7 +97,7 @@ impl Log {
             || overdue_ms > 0
             // An interrupted pass, or the leader, has already cleaned beyond the clean offset.
             || start < end.min(marks.touched);
-        let expire_until = (!keep_tombstones).then_some(now);
+        let expire_until = (!keep_tombstones).then_some(earliest);
         Ok(Some(CleanPlan {
             is_due: is_dirty || (next_horizon.is_some() && next_horizon <= expire_until),
             dirty_percent: dirty_bytes * 100 / total_bytes.max(1),

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use ottla_types::Offset;
 
 use super::Log;
+use super::recover::BadHeader;
 use crate::active::ActiveSegment;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::error::{DiskError, LogError};
@@ -20,10 +21,23 @@ use crate::names;
 use crate::reader::Damage;
 
 impl Log {
-    /// Returns the corruption that reads or scrubs have found in the log, if any.
+    /// Returns the first records that are known to be corrupt or missing, if any.
     #[must_use]
     pub fn damage(&self) -> Option<Damage> {
         self.reader().damage()
+    }
+
+    /// Records an invalid header that recovery has met, and logs the offsets that no segment covers.
+    pub(super) fn report_damage_at_open(&self, bad_header: Option<BadHeader>) {
+        if let Some(bad) = bad_header {
+            let offset = bad.offset.max(self.log_start_offset);
+            self.reader()
+                .report_damage(bad.segment, offset, bad.position, &bad.error);
+        }
+        for range in &self.shared.snapshot.load().missing {
+            tracing::error!(dir = %self.dir.display(), from = %range.start, to = %range.end,
+                "log is damaged: a segment file is missing or too short");
+        }
     }
 
     /// Quarantines the corrupt segment and all later ones, truncating the log, so that a follower

@@ -5,6 +5,8 @@
 //!   log is truncated at the first invalid one (P-27).
 //! * Data that was durable is never truncated silently. It is quarantined and reported at every
 //!   startup until the controller has been notified (S-2, P-28).
+//! * The log start offset is the recorded one, whichever segments exist. Records that are missing
+//!   above it are damage (S-24).
 //! * Recovered data is synced before it becomes readable.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,6 +106,8 @@ pub(super) struct Listing {
     pub(super) indexed: BTreeSet<Offset>,
     snapshots: BTreeSet<Offset>,
     txn_indexes: BTreeSet<Offset>,
+    /// The offset in the name of the log start file.
+    log_start: Option<Offset>,
     /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
     /// controller.
     pub(super) damaged: bool,
@@ -132,6 +136,8 @@ impl OpenLog {
         self.remove_leftovers()?;
         let links = self.replay_journal()?;
         let listing = self.list()?;
+        // The checkpoint has no checksum and is keyed by topic name, so it is only the fallback.
+        self.marks.log_start_offset = listing.log_start.or(self.marks.log_start_offset);
         let floor_path = self.dir.join(names::RECOVERY_FLOOR);
         let floor = read_small_file(&*self.state.files, &floor_path, 64);
         let floor =
@@ -141,7 +147,8 @@ impl OpenLog {
         if let (Some(floor), Some(point)) = (floor, &mut self.marks.recovery_point) {
             *point = floor.min(*point);
         }
-        let recovered = recover_segments(&self, &listing)?;
+        let mut recovered = recover_segments(&self, &listing)?;
+        self.check_end(&mut recovered, &listing)?;
         links.iter().try_for_each(|link| link.remove(&self.state))?;
         let recovery = Recovery {
             created: self.created,
@@ -152,6 +159,28 @@ impl OpenLog {
             ..Recovery::default()
         };
         self.assemble(recovered, listing, floor.is_some(), recovery)
+    }
+
+    /// Marks the log as damaged if it ends below an offset that was durable, as after the removal of
+    /// its last segment.
+    fn check_end(&self, recovered: &mut Recovered, listing: &Listing) -> Result<(), LogError> {
+        // A clean shutdown leaves a snapshot at the log end offset, which needs no checkpoint.
+        let closed_at = listing.snapshots.last().filter(|_| self.clean);
+        let durable = self.durable_offset();
+        let durable = closed_at.map_or(durable, |closed_at| durable.max(*closed_at));
+        let start = self.marks.log_start_offset.unwrap_or(Offset::ZERO);
+        let end = recovered.active.end().offset.max(start);
+        if end >= durable || recovered.damaged || listing.damaged {
+            return Ok(());
+        }
+        tracing::error!(dir = %self.dir.display(), from = %end, to = %durable,
+            "log is damaged: its last records are missing");
+        recovered.damaged = true;
+        // The marker outlives the snapshot and the checkpoint, which are about to be corrected.
+        match write_damage_marker(&self.state, &self.dir, end) {
+            Err(error) if !error.is_transient() => Err(error.into()),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     /// Restores the batches that were durable only in the journal, and returns the log's links.
@@ -228,6 +257,14 @@ impl OpenLog {
                     .remove_file(&self.dir.join(names::segment_file(*base, suffix)))?;
             }
         }
+        let starts = entries.iter().map(|entry| entry.name.as_str());
+        let mut starts: BTreeSet<_> = starts.filter_map(names::parse_log_start_file).collect();
+        listing.log_start = starts.pop_last();
+        // There are several if a backup was copied over the directory.
+        for outdated in starts {
+            self.state
+                .remove_file(&self.dir.join(names::log_start_file(outdated)))?;
+        }
         listing.indexed = offsets.intersection(&times).copied().collect();
         Ok(listing)
     }
@@ -268,6 +305,7 @@ impl OpenLog {
             sealed: recovered.sealed,
             active: recovered.active,
             log_start_offset,
+            recorded_start: listing.log_start,
             flushed_offset: log_end_offset,
             generation,
             epochs: EpochCache::default(),
@@ -293,10 +331,14 @@ impl OpenLog {
         // The next checkpoint that this process starts supersedes an existing `recovery-floor`
         // file.
         log.floor = floor.then(|| log.state.checkpoints_begun());
+        log.record_log_start(log_start_offset)?;
+        log.report_damage_at_open(recovered.bad_header);
         log.restore_derived(self.clean)?;
         recovery.replayed_bytes = log.unsnapshotted_bytes;
-        if !self.clean || !later.is_empty() || recovered.changed {
+        let changed = recovered.changed || log.recorded_start != listing.log_start;
+        if !self.clean || !later.is_empty() || changed {
             log.state.sync_dir(&log.dir)?;
+            log.mark.set_start_file_unsynced(false);
         }
         Ok((log, recovery))
     }
@@ -319,7 +361,8 @@ impl OpenLog {
             .sealed
             .first()
             .map_or(recovered.active.base_offset(), |s| s.base_offset);
-        let log_start_offset = mark.max(first);
+        // Only a log that was copied from elsewhere, such as from Kafka, has no recorded start.
+        let log_start_offset = self.marks.log_start_offset.unwrap_or(first);
         let high_watermark = self.marks.high_watermark.unwrap_or(log_start_offset);
         recovery.checkpoint_ahead |= high_watermark > log_end_offset
             || self
@@ -354,10 +397,7 @@ impl OpenLog {
                 .cleaner
                 .map_or(cleaner.marks.touched, |_| Offset::ZERO),
             cleaner: ArcSwap::from_pointee(cleaner),
-            snapshot: ArcSwap::from_pointee(Snapshot {
-                generation,
-                segments,
-            }),
+            snapshot: ArcSwap::from_pointee(Snapshot::new(generation, segments, log_start_offset)),
             log_start_offset: AtomicI64::new(log_start_offset.get()),
             state: Arc::clone(&self.state),
             dir: self.dir.clone(),
@@ -372,15 +412,7 @@ impl OpenLog {
         let bases = sealed.iter().map(|segment| segment.base_offset);
         let bases: Vec<Offset> = bases.chain([recovered.active.base_offset()]).collect();
         for base in bases.iter().rev() {
-            for suffix in [
-                names::LOG,
-                names::OFFSET_INDEX,
-                names::TIME_INDEX,
-                names::TXN_INDEX,
-            ] {
-                self.state
-                    .remove_file(&self.dir.join(names::segment_file(*base, suffix)))?;
-            }
+            self.remove_segment(*base)?;
         }
         recovered.active = ActiveSegment::create(&self.state, &self.dir, start, self.now)?;
         recovered.changed = true;

@@ -1,6 +1,7 @@
 //! Segment recovery: verifies batches, truncates invalid data and rebuilds indexes.
 
 mod check;
+mod continuity;
 mod quarantine;
 mod swap;
 
@@ -19,6 +20,7 @@ use crate::names;
 use crate::scan::{SCAN_CHUNK, ScanError};
 use crate::segment::{Segment, SegmentEnd};
 
+pub(super) use continuity::BadHeader;
 pub(super) use swap::finish_swap;
 
 /// The segments as they are after recovery.
@@ -30,6 +32,8 @@ pub(super) struct Recovered {
     pub(super) scanned_bytes: u64,
     pub(super) indexes_rebuilt: usize,
     pub(super) damaged: bool,
+    /// The first invalid header that the check of the sealed segments has met.
+    pub(super) bad_header: Option<BadHeader>,
     /// Whether directory entries changed, so that the directory needs an fsync.
     pub(super) changed: bool,
 }
@@ -46,6 +50,17 @@ struct Candidate {
 impl OpenLog {
     fn path(&self, base_offset: Offset, suffix: &str) -> PathBuf {
         self.dir.join(names::segment_file(base_offset, suffix))
+    }
+
+    pub(super) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
+        let suffixes = [
+            names::LOG,
+            names::OFFSET_INDEX,
+            names::TIME_INDEX,
+            names::TXN_INDEX,
+        ];
+        let remove = |suffix| self.state.remove_file(&self.path(base_offset, suffix));
+        suffixes.into_iter().try_for_each(remove)
     }
 
     fn candidates(&self, listing: &Listing) -> Result<Vec<Candidate>, LogError> {
@@ -65,7 +80,7 @@ impl OpenLog {
         Ok(all)
     }
 
-    fn durable_offset(&self) -> Offset {
+    pub(super) fn durable_offset(&self) -> Offset {
         let point = self.marks.recovery_point.unwrap_or(Offset::ZERO);
         let high_watermark = self.marks.high_watermark.unwrap_or(Offset::ZERO);
         let mark = if self.marks.high_watermark_is_durable {
@@ -104,6 +119,7 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
         was_damaged: listing.damaged,
         unreadable: false,
         damaged: false,
+        bad_header: None,
     };
     if !open.clean {
         recovery.check_from_recovery_point(&mut candidates)?;
@@ -137,7 +153,13 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
     for (candidate, next_base) in candidates.iter().zip(next_bases) {
         let sane = listing.indexed.contains(&candidate.base_offset)
             && recovery.indexes_are_sane(candidate)?;
-        if candidate.checked || !sane {
+        let end_offset = recovery.sealed_end(candidate, next_base)?;
+        if end_offset == candidate.base_offset {
+            // An emptied segment counts as missing, and would otherwise block retention.
+            open.remove_segment(candidate.base_offset)?;
+            continue;
+        }
+        if candidate.checked || !sane || end_offset < next_base {
             indexes_rebuilt += 1;
             if let Some(in_memory) = recovery.rebuild_indexes(candidate)? {
                 sealed.push(in_memory);
@@ -148,7 +170,7 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
         let files = IndexFiles::new(files, open.dir.clone(), candidate.base_offset);
         let end = SegmentEnd {
             position: candidate.size,
-            offset: next_base,
+            offset: end_offset,
         };
         let (file, indexes) = (Arc::clone(&candidate.file), Indexes::in_files(files));
         sealed.push(Arc::new(Segment::new(
@@ -177,6 +199,7 @@ struct SegmentRecovery<'a> {
     /// Whether a read hit a media error, which is corruption rather than a torn write.
     unreadable: bool,
     damaged: bool,
+    bad_header: Option<BadHeader>,
 }
 
 impl SegmentRecovery<'_> {
@@ -191,6 +214,7 @@ impl SegmentRecovery<'_> {
             truncated_bytes,
             scanned_bytes,
             damaged,
+            bad_header,
             ..
         } = self;
         Recovered {
@@ -200,6 +224,7 @@ impl SegmentRecovery<'_> {
             scanned_bytes,
             indexes_rebuilt,
             damaged,
+            bad_header,
             changed,
         }
     }
@@ -218,21 +243,7 @@ impl SegmentRecovery<'_> {
             return Ok(());
         };
         let position = self.scan_start(first, point)?;
-        self.check(all, from, position)?;
-        let mark = self.open.durable_offset();
-        if let Some(last) = all.last()
-            && last.base_offset < mark
-        {
-            // The log has lost data if it now ends below the offset that was known to be durable.
-            let reopened = self.reopen(last);
-            let end = self
-                .open
-                .check_scan(last.base_offset, reopened)?
-                .end()
-                .offset;
-            self.damaged |= end < mark;
-        }
-        Ok(())
+        self.check(all, from, position)
     }
 
     /// Returns the file position at which to start verifying a segment: the last indexed batch
@@ -263,7 +274,13 @@ impl SegmentRecovery<'_> {
         let mut expected = None;
         for at in from..all.len() {
             let candidate = &all[at];
-            if expected.is_some_and(|expected| candidate.base_offset != expected) {
+            // A crash leaves no gap below the durable offset. Such a gap is reported as damage, and
+            // the segments after it are kept.
+            let follows = |end: Offset| {
+                let base = candidate.base_offset;
+                base == end || (end < base && base <= self.open.durable_offset())
+            };
+            if expected.is_some_and(|expected| !follows(expected)) {
                 // The previous segment lost its tail, so this segment is not contiguous with it.
                 let end = expected.unwrap_or(candidate.base_offset);
                 return self.truncate(all, at - 1, all[at - 1].size, end, true);
@@ -354,15 +371,7 @@ impl SegmentRecovery<'_> {
             tracing::info!(dir = %open.dir.display(), offset = %end, bytes = lost, "truncated torn tail");
         }
         for candidate in later.iter().rev() {
-            for suffix in [
-                names::LOG,
-                names::OFFSET_INDEX,
-                names::TIME_INDEX,
-                names::TXN_INDEX,
-            ] {
-                open.state
-                    .remove_file(&open.path(candidate.base_offset, suffix))?;
-            }
+            open.remove_segment(candidate.base_offset)?;
         }
         let path = open.path(candidate.base_offset, names::LOG);
         open.state

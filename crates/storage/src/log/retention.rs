@@ -9,7 +9,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_types::{Offset, WallClockMs};
+use ottla_types::{Offset, TimeBounds};
 
 use super::Log;
 use crate::dir_state::DirState;
@@ -79,6 +79,7 @@ impl Log {
             });
         }
         if offset > self.log_start_offset {
+            self.record_log_start(offset)?;
             self.log_start_offset = offset;
             self.mark.set_log_start(offset);
             self.publish_log_start_offset();
@@ -86,20 +87,25 @@ impl Log {
                 self.epochs_version += 1;
             }
         }
-        self.delete_below_start()
+        let deleted = self.delete_below_start()?;
+        // The deletion may have freed the space that the log start file lacked.
+        self.record_log_start(self.log_start_offset)?;
+        Ok(deleted)
     }
 
     /// Deletes segments below `high_watermark` that exceed `retention.ms` or `retention.bytes`, and
-    /// segments below the log start offset.
+    /// segments below the log start offset. Ages are measured at the earliest bound of `now`.
     ///
     /// # Errors
     /// The directory cannot be modified.
     pub fn apply_retention(
         &mut self,
-        now: WallClockMs,
+        now: impl Into<TimeBounds>,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
+        let TimeBounds { earliest, latest } = now.into();
         self.ensure_writable()?;
+        self.record_log_start(self.log_start_offset)?;
         if !self.config.cleanup_delete {
             return self.delete_below_start();
         }
@@ -107,7 +113,7 @@ impl Log {
         if let Some(retention_ms) = self.config.retention_ms {
             let limit = i64::try_from(retention_ms).unwrap_or(i64::MAX);
             while self.may_delete(expired, high_watermark)
-                && now.0.saturating_sub(self.newest_timestamp(expired)?) > limit
+                && earliest.0.saturating_sub(self.newest_timestamp(expired)?) > limit
             {
                 expired += 1;
             }
@@ -126,7 +132,7 @@ impl Log {
         }
         if expired > self.sealed.len() {
             // The active segment has expired too, so roll before deleting it.
-            match self.roll(now) {
+            match self.roll(latest) {
                 // If the roll fails, as on a full disk, still delete the sealed segments.
                 Err(error) if error.is_transient() => expired = self.sealed.len(),
                 rolled => rolled?,

@@ -87,7 +87,8 @@ impl Log {
             return Ok(false);
         }
         if offset < self.first_base_offset() {
-            self.truncate_fully_and_start_at(offset)?;
+            // If the first segment is missing, the offset may lie above the log start offset.
+            self.truncate_fully_and_start_at(offset.min(self.log_start_offset))?;
             return Ok(false);
         }
         let at = self
@@ -121,7 +122,8 @@ impl Log {
         self.prepare_truncation(offset.min(truncated.end().offset))?;
         let later: Vec<Arc<Segment>> = self.sealed.drain(at..).skip(1).collect();
         let old_active = std::mem::replace(&mut self.active, truncated);
-        let damage = self.damage().filter(|damage| damage.offset < offset);
+        let damage = self.reader().corruption();
+        let damage = damage.filter(|damage| damage.offset < offset);
         self.enter_new_generation();
         self.publish_segments();
         if let Some(damage) = damage {
@@ -161,6 +163,7 @@ impl Log {
         for segment in std::mem::take(&mut self.sealed).iter().rev() {
             self.remove_segment(segment.base_offset)?;
         }
+        self.record_log_start(offset)?;
         let created = self.active.created();
         self.active = ActiveSegment::create(&self.state, &self.dir, offset, created)?;
         self.detached = false;

@@ -176,12 +176,14 @@ impl LogDir {
         Ok(())
     }
 
-    /// Durably checkpoints the current log start offset of every open log.
+    /// Makes the current log start offset of every open log durable, in its log start file and in
+    /// the checkpoint.
     ///
     /// # Errors
     /// The directory cannot be written. The previous checkpoint remains valid.
     pub fn write_log_starts(&self) -> Result<(), DiskError> {
         self.state.ensure_online()?;
+        self.state.sync_start_files()?;
         let mut checkpoints = self.checkpoints.lock();
         for (key, start) in self.state.log_starts() {
             if checkpoints.owners.contains_key(&key) {

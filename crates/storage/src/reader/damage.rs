@@ -1,5 +1,5 @@
-//! Records corruption found in an open log. From then on, only CRC-checked reads may be served
-//! (P-28).
+//! Tracks the corrupt and the missing records of an open log. While there are any, only CRC-checked
+//! reads may be served (P-28).
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,13 +8,14 @@ use ottla_types::Offset;
 
 use super::{LogReader, Snapshot};
 use crate::scan::Corruption;
+use crate::segment::Segment;
 
 /// The location of corruption in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The first offset known to be lost.
     pub offset: Offset,
-    /// Base offset of the oldest segment known to be corrupt.
+    /// Base offset of the oldest segment known to be corrupt or missing.
     pub segment: Offset,
     /// The log generation in which the corruption was found. It does not apply to other
     /// generations.
@@ -30,6 +31,23 @@ pub(super) struct CorruptBatch {
     pub(super) error: Corruption,
 }
 
+impl Snapshot {
+    pub(crate) fn new(generation: u64, segments: Box<[Arc<Segment>]>, start: Offset) -> Snapshot {
+        let (mut missing, mut covered) = (Vec::new(), start);
+        for segment in &segments {
+            if segment.base_offset > covered {
+                missing.push(covered..segment.base_offset);
+            }
+            covered = covered.max(segment.end().offset);
+        }
+        Snapshot {
+            generation,
+            segments,
+            missing: missing.into(),
+        }
+    }
+}
+
 impl LogReader {
     /// Returns the base offset of each segment.
     #[cfg(test)]
@@ -39,10 +57,23 @@ impl LogReader {
         bases.collect()
     }
 
-    /// Returns the log's known corruption. While there is any, only CRC-checked reads may be
-    /// served.
+    /// Returns the first records that are known to be corrupt or missing. While there are any, only
+    /// CRC-checked reads may be served.
     #[must_use]
     pub fn damage(&self) -> Option<Damage> {
+        let (snapshot, start) = (self.shared.snapshot.load(), self.log_start_offset());
+        let missing = snapshot.missing.iter().find(|range| range.end > start);
+        let missing = missing.map(|range| Damage {
+            offset: range.start.max(start),
+            segment: range.start,
+            generation: snapshot.generation,
+        });
+        let known = missing.into_iter().chain(self.corruption());
+        known.min_by_key(|damage| damage.segment)
+    }
+
+    /// Returns the corruption that a read or the scrub has found.
+    pub(crate) fn corruption(&self) -> Option<Damage> {
         let damage = self.shared.damage.load();
         let damage = damage.as_ref()?;
         let applies = damage.generation == self.generation()
@@ -86,7 +117,10 @@ impl LogReader {
         position: u64,
         error: &dyn fmt::Display,
     ) {
-        if self.damage().is_some_and(|known| known.segment <= segment) {
+        if self
+            .corruption()
+            .is_some_and(|known| known.segment <= segment)
+        {
             return;
         }
         tracing::error!(

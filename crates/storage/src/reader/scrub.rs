@@ -10,7 +10,7 @@ use ottla_types::Offset;
 
 use super::{AttemptError, CorruptBatch, Damage, LogReader, LogSlice, Snapshot};
 use crate::error::ReadError;
-use crate::files::{File, is_unreadable, read_full_at};
+use crate::files::{File, is_removed, is_unreadable, read_full_at};
 use crate::scan::{HeaderScan, LOOKUP_CHUNK};
 use crate::segment::Segment;
 
@@ -209,7 +209,18 @@ impl LogScrub {
             let file = match segment.file.reopen_uncached() {
                 Ok(file) => file,
                 // The segment was deleted during the scrub.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) if is_removed(&error) => continue,
+                // Another process has removed the file. Its records would be gone after a restart.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    let (reader, base) = (&self.reader, segment.base_offset);
+                    let offset = base.max(reader.log_start_offset());
+                    if offset >= segment.end().offset {
+                        continue;
+                    }
+                    reader.record_damage(&self.snapshot, base, offset, 0, &error);
+                    self.damage = reader.damage();
+                    return Ok(false);
+                }
                 Err(error) => return Err(error),
             };
             self.open = Some(OpenSegment {

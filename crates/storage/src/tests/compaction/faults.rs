@@ -170,3 +170,46 @@ fn corruption_in_a_merged_segment_is_quarantined_at_a_segment_boundary() {
     rig.log.quarantine_damage().unwrap();
     assert!(after.contains(&rig.log.log_end_offset().get()));
 }
+
+#[test]
+fn s24_a_missing_segment_is_told_from_the_gaps_of_compaction() {
+    let mut rig = compacted(EAGER);
+    for key in 0..120 {
+        rig.put(&format!("k{key}=kept"));
+        rig.put("again=overwritten");
+    }
+    rig.clean(10).unwrap();
+    let (config, dir) = (rig.log.config().clone(), rig.partition_dir());
+    let rig = rig.restart();
+    assert_eq!(rig.log.damage(), None);
+    rig.checkpoint();
+    let base = rig.log.reader().segment_bases()[2];
+    assert!(base < rig.log.cleaner_marks().clean.get());
+    let files = rig.files.after_kill();
+    files.lose(&segment_path(&dir, base, "log"));
+    let damage = TestLog::open(files, config).log.damage();
+    assert_eq!(damage.unwrap().offset.get(), base);
+}
+
+#[test]
+fn p35_a_tombstone_is_kept_from_the_latest_time_until_the_earliest() {
+    let mut rig = compacted(EAGER);
+    rig.put("a=1 a b=1");
+    for (earliest, latest, is_kept) in [
+        (-5_000, 10, true),
+        (500, 9_000, true),
+        (2_000, 9_000, false),
+    ] {
+        let (earliest, latest) = (after(earliest), after(latest));
+        let (time, end) = (
+            ottla_types::TimeBounds { earliest, latest },
+            rig.log.log_end_offset(),
+        );
+        rig.log.plan_cleaning(time, end, false).unwrap();
+        rig.flush();
+        let plan = rig.log.plan_cleaning(time, end, false).unwrap().unwrap();
+        let pass = rig.log.begin_cleaning(plan, LIMITS);
+        rig.run_pass(pass).unwrap();
+        assert_eq!(rig.records().len(), 1 + usize::from(is_kept));
+    }
+}
