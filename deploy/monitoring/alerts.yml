@@ -86,6 +86,14 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt replicas."
           runbook: docs/operations/runbook.md#ottladamagedreplicas
 
+      - alert: OttlaClockSkew
+        expr: abs(ottla_broker_clock_skew_seconds) > 30 or ottla_broker_clock_expiry_lag_seconds > 600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster does not confirm the clock of {{ $labels.instance }}."
+          runbook: docs/operations/runbook.md#ottlaclockskew
+
       - alert: OttlaConsumerGroupStopped
         expr: >-
           max by (kafka_cluster, consumergroup) (ottla_consumergroup_lag_seconds) > 60

@@ -19,6 +19,8 @@ tests:
         values: 100+0x120
       - series: ottla_broker_damaged_replicas{kafka_cluster="a"}
         values: 0+0x60 1+0x60
+      - series: ottla_broker_clock_skew_seconds{kafka_cluster="a"}
+        values: -30+0x60 -31+0x60
       - series: ottla_transactions_oldest_open_seconds{kafka_cluster="a"}
         values: 60+0x60 601+0x60
       - series: kafka_log_logcleanermanager_uncleanable_partitions_count{kafka_cluster="a"}
@@ -48,6 +50,7 @@ tests:
           - {labels: '{alertname="OttlaLogDirectoryOffline"}', value: 1}
           - {labels: '{alertname="OttlaDiskFilling"}', value: 1}
           - {labels: '{alertname="OttlaDamagedReplicas"}', value: 1}
+          - {labels: '{alertname="OttlaClockSkew"}', value: 1}
           - {labels: '{alertname="OttlaSlowProduce"}', value: 1}
           - {labels: '{alertname="OttlaLongTransaction"}', value: 1}
           - {labels: '{alertname="OttlaCompactionFailing"}', value: 1}

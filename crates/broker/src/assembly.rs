@@ -90,7 +90,13 @@ impl Parts {
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
         let router = Arc::new(Router::new(mailboxes.collect()));
-        let link = new_link(&config, &router, &log_dir, &platform.io_pool);
+        let link = new_link(
+            &config,
+            &platform.clock,
+            &router,
+            &log_dir,
+            &platform.io_pool,
+        );
         let fetchers = Fetchers::new(
             config.broker_id,
             link.clone(),

@@ -65,7 +65,8 @@ impl Clock {
         Duration::from_millis(deadline.ms_since(self.now()))
     }
 
-    /// Returns the wall clock time. It may jump, so no timeout may depend on it (P-22).
+    /// Returns the wall clock time. It may jump, so no timeout may depend on it (P-22). Stored
+    /// timestamps and deletions use [`crate::BrokerHandle::time`] instead (P-35).
     #[allow(clippy::disallowed_methods, reason = "this is the broker's clock")]
     pub fn wall(&self) -> WallClockMs {
         if let Clock::Driven(clock) = self {

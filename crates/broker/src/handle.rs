@@ -441,6 +441,7 @@ impl BrokerHandle {
         let shared = &self.shared;
         let image = shared.image.load();
         let mut snapshot = MetricsSnapshot {
+            time: self.time(),
             counters: shared.metrics.values(),
             link: shared.link.stats(),
             offline_partitions: image.offline_partitions(),

@@ -8,9 +8,10 @@ use ottla_link::{Host, Link, LinkConfig};
 use ottla_metadata::{Changed, Image};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_storage::LogDir;
-use ottla_types::{BrokerEpoch, PartitionId};
+use ottla_types::{BrokerEpoch, MonotonicMs, PartitionId, WallClockMs};
 
 use crate::{
+    clock::Clock,
     config::BrokerConfig,
     mailbox::{Input, Router},
     worker_pool::WorkerPool,
@@ -19,6 +20,7 @@ use crate::{
 /// Creates the broker's controller link without starting it.
 pub(crate) fn new_link(
     config: &BrokerConfig,
+    clock: &Clock,
     router: &Arc<Router>,
     log_dir: &Arc<LogDir>,
     io_pool: &Arc<WorkerPool>,
@@ -32,6 +34,7 @@ pub(crate) fn new_link(
         connectors: config.connectors.clone(),
     };
     let host = LinkHost {
+        clock: clock.clone(),
         router: Arc::clone(router),
         log_dir: Arc::downgrade(log_dir),
         io_pool: Arc::downgrade(io_pool),
@@ -42,6 +45,7 @@ pub(crate) fn new_link(
 /// The link's view of the broker. Disk references are weak, so that a link that outlives the broker
 /// does not keep the log directory locked.
 struct LinkHost {
+    clock: Clock,
     router: Arc<Router>,
     log_dir: Weak<LogDir>,
     io_pool: Weak<WorkerPool>,
@@ -62,6 +66,10 @@ impl Host for LinkHost {
             proposal,
             response,
         });
+    }
+
+    fn clocks(&self) -> (MonotonicMs, WallClockMs) {
+        (self.clock.now(), self.clock.wall())
     }
 
     fn persist_epoch(&self, epoch: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>> {

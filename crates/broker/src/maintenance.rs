@@ -9,7 +9,10 @@ use uuid::Uuid;
 use ottla_storage::PartitionMarks;
 use ottla_types::MonotonicMs;
 
-use crate::{disk::Disk, handle::Shared, mailbox::Input, view::PartitionRegistry};
+use crate::{
+    clock_monitor::ClockMonitor, disk::Disk, handle::Shared, mailbox::Input,
+    view::PartitionRegistry,
+};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before retrying writes on a disk that returned ENOSPC although it reports free space.
@@ -22,7 +25,9 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let mut next_checkpoint = clock.now().plus_ms(interval_ms);
     let mut written = Vec::new();
     let mut limits = SpaceLimits::default();
+    let mut clock_monitor = ClockMonitor::default();
     while !disk.log_dir.failed() {
+        clock_monitor.check(&shared);
         check_space(&shared, &disk, &mut limits).await;
         let (trash, now) = (Arc::clone(&disk.trash), clock.now());
         disk.io_pool.submit(move || trash.empty(now));

@@ -149,6 +149,8 @@ counters! {
 /// A snapshot of the broker's counters and gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetricsSnapshot {
+    /// The state of the wall clock relative to the cluster's (P-35).
+    pub time: ottla_types::ClusterTime,
     /// The values of all counters.
     pub counters: CounterValues,
     /// The counters of the controller link.

@@ -62,6 +62,7 @@ use transactions::Transactions;
 #[derive(Clone, Copy)]
 pub(crate) struct Now {
     pub(crate) at: MonotonicMs,
+    /// The time for timestamps. Nothing may be deleted by it: see [`ottla_link::Link::time`].
     pub(crate) wall: WallClockMs,
 }
 

@@ -5,6 +5,7 @@
 //! fenced.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -35,6 +36,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub(crate) struct Recovered {
     /// Replicas that lost flushed records, or whose log cannot be opened.
     pub(crate) damaged: Vec<PartitionId>,
+    /// Every partition with a directory, whether or not its log could be opened.
+    pub(crate) found: BTreeSet<PartitionId>,
     pub(crate) counters: UsedCounters,
 }
 
@@ -98,6 +101,7 @@ fn hand_to_shards(opened: Vec<OpenedLog>, log_dir: &LogDir, router: &Router) -> 
     let (mut recovered, mut ahead) = (Recovered::default(), Vec::new());
     let mut by_shard: Vec<Vec<RecoveredLog>> = router.all().iter().map(|_| Vec::new()).collect();
     for (topic, id, result) in opened {
+        recovered.found.insert(id);
         let (log, recovery) = match result {
             Ok(opened) => opened,
             // The replica stays offline. Its shard retries or removes the log once metadata arrives.

@@ -18,7 +18,6 @@ use std::{
 
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
-use tracing::warn;
 
 use crate::{
     api::{NotServed, ProduceError},
@@ -28,7 +27,6 @@ use crate::{
     mailbox::{Batch, FrameInput, Input, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
-    retention_clock::RetentionClock,
     view::{PartitionHandle, PartitionRegistry},
 };
 
@@ -82,7 +80,6 @@ pub(crate) struct Shard {
     /// Number of timer ticks so far.
     ticks: u64,
     next_maintenance: MonotonicMs,
-    retention_clock: RetentionClock,
     cleaning: cleaning::Cleaning,
 }
 
@@ -104,7 +101,6 @@ impl Shard {
             next_tick: now,
             ticks: 0,
             next_maintenance: now.plus_ms(env.config.retention_check_interval_ms),
-            retention_clock: RetentionClock::new(now, env.clock.wall()),
             env,
             partitions: BTreeMap::new(),
             touched: BTreeSet::new(),
@@ -172,7 +168,7 @@ impl Shard {
     fn now(&self) -> Now {
         Now {
             at: self.env.clock.now(),
-            wall: self.env.clock.wall(),
+            wall: self.env.link.time().timestamp,
         }
     }
 
@@ -379,8 +375,7 @@ impl Shard {
             self.next_maintenance = now
                 .at
                 .plus_ms(self.env.config.retention_check_interval_ms.max(1_000));
-            self.check_clock_jump(now);
-            let time = self.retention_clock.time(now.at, now.wall);
+            let time = self.env.link.time();
             self.with_all(|partition, env| partition.maintain(env, now, time));
         }
         self.tick_cleaner(now);
@@ -401,17 +396,6 @@ impl Shard {
         self.publish_registry();
         if self.parked.iter().any(|(_, until)| now.at >= *until) {
             self.retry_parked(now);
-        }
-    }
-
-    fn check_clock_jump(&mut self, now: Now) {
-        // Only shard 0 reports a clock jump, so that it is counted once.
-        if self.retention_clock.has_jumped(now.at, now.wall) && self.number == 0 {
-            self.env.metrics.clock_jumps.inc();
-            warn!(
-                wall_ms = now.wall.0,
-                "the wall clock jumped: retention will not expire records early"
-            );
         }
     }
 

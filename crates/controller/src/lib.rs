@@ -11,6 +11,7 @@
 
 mod balance;
 mod changes;
+mod clock;
 mod cluster;
 mod config;
 mod contact;

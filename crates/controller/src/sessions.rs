@@ -24,7 +24,7 @@ use ottla_metadata::{
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
-use crate::{cluster::Cluster, leadership::Active, peers::Peers, raft::Quorum};
+use crate::{clock::Clocks, cluster::Cluster, leadership::Active, peers::Peers, raft::Quorum};
 
 /// Pause between connection attempts to one broker.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
@@ -45,6 +45,7 @@ pub(crate) struct SessionHub {
     cluster: Arc<Cluster>,
     peers: Arc<Peers>,
     limits: Limits,
+    pub(crate) clocks: Clocks,
     sessions: Mutex<Option<Sessions>>,
     wake: Notify,
     /// Notified when a heartbeat stream closes, to start probing that broker.
@@ -73,6 +74,7 @@ impl SessionHub {
         limits: Limits,
     ) -> SessionHub {
         SessionHub {
+            clocks: Clocks::new(quorum.me().node_id, limits.session),
             quorum,
             cluster,
             peers,

@@ -10,12 +10,15 @@ use ottla_broker::{
     Produced, ReplicaStatus,
 };
 use ottla_metadata::{Command, Image, Outcome};
-use ottla_types::{BrokerId, LeaderEpoch, PartitionId};
+use ottla_types::{BrokerId, ClusterTime, LeaderEpoch, PartitionId};
 
 /// Access to a broker's local replicas and to the cluster metadata.
 pub trait BrokerAccess: Send + Sync + 'static {
     /// Returns the broker's `node.id`.
     fn broker_id(&self) -> BrokerId;
+
+    /// Returns the time according to the cluster's clock (P-35).
+    fn time(&self) -> ClusterTime;
 
     /// Returns the broker's current metadata image.
     fn image(&self) -> Arc<Image>;
@@ -64,6 +67,10 @@ pub trait BrokerAccess: Send + Sync + 'static {
 impl BrokerAccess for BrokerHandle {
     fn broker_id(&self) -> BrokerId {
         BrokerHandle::broker_id(self)
+    }
+
+    fn time(&self) -> ClusterTime {
+        BrokerHandle::time(self)
     }
 
     fn image(&self) -> Arc<Image> {

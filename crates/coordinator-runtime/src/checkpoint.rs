@@ -293,6 +293,7 @@ mod tests {
     const NOW: Now = Now {
         monotonic: MonotonicMs(5),
         wall: WallClockMs(7),
+        uncertainty_ms: 0,
     };
 
     fn id(topic: u128) -> PartitionId {

@@ -1,10 +1,6 @@
 //! The tokio driver: one task that feeds events to the runtime and performs its work.
 
-use std::{
-    convert::Infallible,
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt, StreamExt,
@@ -22,7 +18,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use ottla_broker::vital;
 use ottla_coordinator::Now;
 use ottla_storage::OsFiles;
-use ottla_types::{MonotonicMs, WallClockMs};
+use ottla_types::{ClusterTime, MonotonicMs};
 
 use crate::{
     broker::BrokerAccess,
@@ -74,7 +70,12 @@ impl<S: StateMachine> Service<S> {
         let clock = Clock(Instant::now());
         let replicas = Arc::clone(&broker);
         let replica_status = move |id| replicas.replica_status(id);
-        let runtime = Runtime::new(broker.broker_id(), replica_status, config, clock.now());
+        let runtime = Runtime::new(
+            broker.broker_id(),
+            replica_status,
+            config,
+            clock.now(broker.time()),
+        );
         let (inbox, requests) = mpsc::channel(INBOX_REQUESTS_MAX);
         let topic = InternalTopic::new(Arc::clone(&broker), runtime.topic().clone());
         let handle = Handle {
@@ -137,7 +138,7 @@ impl<S: StateMachine> Driver<S> {
     async fn run(mut self, mut runtime: Runtime<S>, stop: CancellationToken) {
         self.image_changes.mark_changed(); // Deliver the current image as the first event.
         while let Some(event) = self.next_event(runtime.next_wake(), &stop).await {
-            for work in runtime.step(self.clock.now(), event) {
+            for work in runtime.step(self.clock.now(self.broker.time()), event) {
                 self.start(work);
             }
         }
@@ -224,10 +225,11 @@ async fn tail<S: StateMachine>(broker: Arc<dyn BrokerAccess>, read: TailRead) ->
 struct Clock(Instant);
 
 impl Clock {
-    fn now(&self) -> Now {
+    fn now(&self, time: ClusterTime) -> Now {
         Now {
             monotonic: MonotonicMs(u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)),
-            wall: wall_clock(),
+            wall: time.timestamp,
+            uncertainty_ms: time.expiry_lag_ms(),
         }
     }
 
@@ -235,15 +237,4 @@ impl Clock {
         let instant = self.0.checked_add(Duration::from_millis(time.0));
         instant.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400))
     }
-}
-
-#[allow(
-    clippy::disallowed_methods,
-    reason = "the driver reads the clocks for the runtime"
-)]
-pub(crate) fn wall_clock() -> WallClockMs {
-    let elapsed = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    WallClockMs(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }

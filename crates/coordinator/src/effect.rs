@@ -11,6 +11,9 @@ pub struct Now {
     pub monotonic: MonotonicMs,
     /// Wall-clock time, used only for timestamps in records (P-22).
     pub wall: WallClockMs,
+    /// How far `wall` may be ahead of the true time. Expiry by timestamp waits that much longer
+    /// (P-35).
+    pub uncertainty_ms: u64,
 }
 
 /// The id of a request that waits for its response. The runtime assigns it.

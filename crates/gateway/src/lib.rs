@@ -13,7 +13,6 @@
 mod access;
 mod audit;
 mod auto_create;
-mod clock;
 mod config;
 mod config_layers;
 mod connection;

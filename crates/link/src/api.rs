@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use ottla_metadata::{BrokerRecord, Changed, Image};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_rpc::Connector;
-use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
+use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
 /// The broker settings that the controller link needs.
 #[derive(Clone, Debug)]
@@ -63,6 +63,9 @@ pub trait Host: Send + Sync + 'static {
 
     /// Delivers the result of an ISR proposal, after the image that includes the result.
     fn on_isr_result(&self, id: PartitionId, proposal: IsrProposal, result: IsrResponse);
+
+    /// Reads the node's monotonic clock and its wall clock.
+    fn clocks(&self) -> (MonotonicMs, WallClockMs);
 
     /// Persists a new broker epoch in the log directory. Resolves to `None` if the broker
     /// is shutting down.

@@ -2,6 +2,7 @@
 //!
 //! In production the tasks in the submodules drive this state; the simulator calls the same methods.
 
+mod clock;
 mod session;
 mod subscription;
 mod thread;
@@ -14,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -21,7 +23,9 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use ottla_metadata::{Changed, Command, Image, Outcome, Record, Registration, sessions::Beat};
+use ottla_metadata::{
+    Changed, Command, Image, Outcome, Record, Registration, clock::NodeClock, sessions::Beat,
+};
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId};
 
 use crate::{
@@ -52,6 +56,7 @@ struct Inner {
     metadata: MetadataCache,
     /// The controller's applied index as of its latest metadata update.
     applied_index: AtomicU64,
+    clock: ArcSwap<NodeClock>,
     feed: Mutex<Feed>,
     status: Mutex<Status>,
     /// Triggers an immediate heartbeat or registration.
@@ -87,7 +92,9 @@ impl Link {
     /// Creates an unregistered link with an empty image. It does no I/O before [`Link::start`].
     pub fn new(config: LinkConfig, host: impl Host) -> Link {
         let metadata = MetadataCache::default();
+        let (now, wall) = host.clocks();
         let inner = Arc::new(Inner {
+            clock: ArcSwap::from_pointee(NodeClock::new(now, wall, config.session_timeout_ms)),
             controllers: Controllers::new(config.clone(), metadata.clone()),
             config,
             host: Box::new(host),
@@ -136,6 +143,15 @@ impl Link {
     pub fn reregister_with_damage(&self, damaged: &[PartitionId]) {
         if !damaged.is_empty() {
             self.inner.registration.report_damage(damaged);
+            self.inner.heartbeat_due.notify_one();
+        }
+    }
+
+    /// Registers again, naming replicas whose directory does not exist, so that the controller
+    /// prefers any other eligible replica (P-34). Does nothing if `missing` is empty.
+    pub fn reregister_without(&self, missing: &[PartitionId]) {
+        if !missing.is_empty() {
+            self.inner.registration.report_missing(missing);
             self.inner.heartbeat_due.notify_one();
         }
     }

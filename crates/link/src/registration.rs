@@ -70,6 +70,15 @@ impl OwnRegistration {
         }
     }
 
+    /// Ends the current registration and adds replicas without a directory to the next request.
+    pub(crate) fn report_missing(&self, missing: &[PartitionId]) {
+        if let Some(registration) = self.registration.lock().as_mut() {
+            registration.missing.extend(missing);
+            registration.incarnation = Uuid::new_v4();
+            self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
+        }
+    }
+
     /// Adopts the epoch that the controller granted. Returns false if the broker must register
     /// again.
     ///
@@ -98,6 +107,7 @@ impl OwnRegistration {
         registration.replaces = Some(broker_epoch);
         registration.unclean = false;
         registration.damaged.clear();
+        registration.missing.clear();
         registration.power_cut = None;
         let directory = &mut registration.directory_epoch;
         match recorded {
@@ -162,6 +172,7 @@ pub(crate) mod tests {
             rack: None,
             unclean,
             damaged: BTreeSet::new(),
+            missing: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),

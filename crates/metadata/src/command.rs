@@ -258,6 +258,9 @@ pub struct Registration {
     /// Replicas that lost durable records or whose log cannot be opened.
     #[serde(default)]
     pub damaged: BTreeSet<PartitionId>,
+    /// Replicas in the ISR or ELR whose directory does not exist (P-34).
+    #[serde(default)]
+    pub missing: BTreeSet<PartitionId>,
     /// Set if the machine may have lost power since the broker last ran; holds the broker's default
     /// flush mode. Only topics in flush mode `page` can have lost acknowledged records.
     #[serde(default)]

@@ -221,6 +221,40 @@ pub(crate) fn leave_unclean(
     }
 }
 
+/// Removes a replica that is known to have lost durable records. If no ISR or ELR member remains,
+/// even a replica that fell out of sync may have more, so all of them become candidates: for
+/// the longest-log election in flush mode `page`, and for an operator's otherwise (P-34).
+pub(crate) fn leave_damaged(
+    record: &mut PartitionRecord,
+    broker: BrokerId,
+    min_isr: usize,
+    mode: FlushMode,
+    live: &BTreeSet<BrokerId>,
+) {
+    leave_unclean(record, broker, min_isr, live);
+    if record.isr.is_empty() && record.elr.is_empty() && record.last_known_elr.contains(&broker) {
+        record.last_known_elr = match mode {
+            FlushMode::Page => record.replicas.clone(),
+            FlushMode::Ack => Vec::new(),
+        };
+    }
+}
+
+/// Removes a replica that has no log, unless it is the only ISR or ELR member. The log may never
+/// have been created, and such a partition must come online without an operator (P-11).
+pub(crate) fn leave_missing(
+    record: &mut PartitionRecord,
+    broker: BrokerId,
+    min_isr: usize,
+    live: &BTreeSet<BrokerId>,
+) {
+    if record.isr.iter().chain(&record.elr).any(|id| *id != broker) {
+        leave_blank(record, broker, min_isr, live);
+    } else {
+        leave(record, broker, min_isr, live);
+    }
+}
+
 /// Removes a replica whose disk was replaced by an empty one or an older copy. It also leaves the
 /// last known ELR, because any other replica may have more data.
 pub(crate) fn leave_blank(

@@ -14,6 +14,7 @@
 mod apply;
 mod catch_up;
 mod changed;
+pub mod clock;
 mod codec;
 mod command;
 mod elections;

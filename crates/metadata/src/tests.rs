@@ -2,10 +2,12 @@
 
 mod admin;
 mod brokers;
+mod clock;
 mod configs;
 mod directories;
 mod disks;
 mod histories;
+mod missing_logs;
 mod reassignments;
 mod replicas;
 mod restores;

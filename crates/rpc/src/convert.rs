@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use ottla_types::{PartitionId, PartitionIndex, TopicId};
+use ottla_types::{ClockReading, PartitionId, PartitionIndex, TopicId, WallClockMs};
+
+use crate::controller;
 
 /// The error for an invalid protobuf field, with the field's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +31,24 @@ pub fn partition_id(topic_id: &[u8], partition: i32) -> Result<PartitionId, Malf
         topic_id,
         partition,
     })
+}
+
+impl From<ClockReading> for controller::ClockReading {
+    fn from(reading: ClockReading) -> Self {
+        controller::ClockReading {
+            wall_ms: reading.wall.0,
+            steady_ms: reading.steady.0,
+        }
+    }
+}
+
+impl From<controller::ClockReading> for ClockReading {
+    fn from(reading: controller::ClockReading) -> Self {
+        ClockReading {
+            wall: WallClockMs(reading.wall_ms),
+            steady: WallClockMs(reading.steady_ms),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -286,6 +286,7 @@ fn metadata() -> Vec<Seed> {
             rack: Some("r".to_owned()),
             unclean: false,
             damaged: [id].into(),
+            missing: [id].into(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),

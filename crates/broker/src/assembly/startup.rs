@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use ottla_metadata::{DirectoryEpoch, Image, Registration};
 use ottla_storage::LogDirError;
+use ottla_types::PartitionId;
 
 use super::Parts;
 use crate::{
@@ -36,6 +37,7 @@ impl Parts {
             rack: config.rack.clone(),
             unclean: opened.new_directory,
             damaged: BTreeSet::new(),
+            missing: BTreeSet::new(),
             power_cut: power_cut.then_some(default_mode),
             default_flush_mode: default_mode,
             directory_epoch: DirectoryEpoch {
@@ -66,6 +68,7 @@ impl Parts {
             return;
         };
         link.reregister_with_damage(&recovered.damaged);
+        self.report_missing_logs(&recovered.found).await;
         link.open_feed();
         link.fed().await;
         self.report_stale_directory();
@@ -85,6 +88,39 @@ impl Parts {
     /// Moves the broker to a later lifecycle state. Returns `false` if it had already reached it.
     pub(crate) fn advance_state(&self, state: BrokerState) -> bool {
         self.shared.state.fetch_max(state as u8, SeqCst) < state as u8
+    }
+
+    /// Reports each replica that is in the ISR or ELR but has no directory (P-34). This
+    /// must precede the first image, for which the shards would create an empty log in its place.
+    async fn report_missing_logs(&self, found: &BTreeSet<PartitionId>) {
+        let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
+        let is_current = |image: &Image| {
+            let epoch = link.broker_epoch();
+            epoch.is_some_and(|epoch| image.index >= epoch.get().unsigned_abs())
+        };
+        link.metadata().until(is_current).await;
+        let image = link.metadata().load_full();
+        let has_strays = self.disk.log_dir.stray_count() > 0;
+        let mut missing = Vec::new();
+        for (id, record) in image.partitions_of(broker_id) {
+            let is_electable = record.isr.contains(&broker_id)
+                || record.elr.contains(&broker_id)
+                || record
+                    .absent_logs
+                    .iter()
+                    .any(|log| log.broker_id == broker_id);
+            // The log of an imported partition may still have its name as a stray.
+            let awaits_import = has_strays && record.imported_from.is_some();
+            if is_electable && !found.contains(&id) && !awaits_import {
+                let topic = image.topic_name(id.topic_id).unwrap_or_default();
+                error!(%topic, partition = %id.partition,
+                    "partition directory is missing: its records are lost unless another replica has them");
+                missing.push(id);
+            }
+        }
+        let metrics = &self.shared.metrics;
+        metrics.damaged_replicas_found.add_len(missing.len());
+        link.reregister_without(&missing);
     }
 
     /// Alerts the operator if the controller found the log directory to be an older copy.

@@ -38,7 +38,8 @@ impl Partition {
             session.next < clean
                 && now.at.ms_since(session.progressed_at) <= env.config.replica_lag_time_ms_max
         });
-        let plan = log.plan_cleaning(now.wall, self.replica.high_watermark(), keep_tombstones);
+        let time = env.link.time().bounds;
+        let plan = log.plan_cleaning(time, self.replica.high_watermark(), keep_tombstones);
         if log.has_unflushed_segment() {
             self.start_flush(env);
         }

@@ -6,9 +6,10 @@
 //! * The checkpoint never exceeds the log start offset. If a new leader forces the offset down, the
 //!   checkpoint is rewritten before the next append.
 
+use ottla_metadata::clock::TOLERANCE_MS;
 use ottla_replication::{FrameHeader, FrameKind};
 use ottla_storage::{ActiveProducer, DeletedSegment, Log, LogError};
-use ottla_types::{Offset, WallClockMs};
+use ottla_types::{ClusterTime, MonotonicMs, Offset};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -25,6 +26,15 @@ struct Deletion {
     reply: oneshot::Sender<Result<Offset, DeleteRecordsError>>,
 }
 
+/// The committed records that a log already had at some time.
+#[derive(Clone, Copy)]
+struct Held {
+    since: MonotonicMs,
+    below: Offset,
+    /// The log generation, because records below the offset may be replaced after a truncation.
+    generation: u64,
+}
+
 /// The checkpoint state of the log start offset, and the DeleteRecords requests that wait for it.
 pub(super) struct LogStart {
     /// The persisted log start offset.
@@ -37,6 +47,8 @@ pub(super) struct LogStart {
     /// ignored.
     generation: u64,
     deletions: Vec<Deletion>,
+    /// Set while the cluster does not confirm this node's time.
+    held: Option<Held>,
 }
 
 impl LogStart {
@@ -48,6 +60,7 @@ impl LogStart {
             failed: false,
             generation: log.generation(),
             deletions: Vec::new(),
+            held: None,
         }
     }
 
@@ -137,7 +150,7 @@ impl Partition {
     /// Expires producers, rolls the active segment and applies retention as of `time`. Does nothing
     /// before the first metadata arrives, because the topic's retention settings are unknown until
     /// then (P-22).
-    pub(crate) fn maintain(&mut self, env: &Env, now: Now, time: WallClockMs) {
+    pub(crate) fn maintain(&mut self, env: &Env, now: Now, time: ClusterTime) {
         if self.replica.leader_epoch().is_none() {
             return;
         }
@@ -149,11 +162,37 @@ impl Partition {
             .retain(|id, _| log.knows_producer(*id));
         let rolled = log.maybe_roll(now.wall);
         // Apply retention even if the roll failed on a full disk, because retention frees space.
-        let outcome = log.apply_retention(time, high_watermark);
+        let outcome = log.apply_retention(time.bounds, high_watermark);
         if let Err(error) = rolled {
             self.on_log_error(env, &error);
         }
         self.on_segments_deleted(env, now, outcome);
+        self.expire_by_uptime(env, now, time);
+    }
+
+    /// Applies retention while the cluster does not confirm this node's time, to the records that
+    /// this process has held for `retention.ms` by the monotonic clock. A wrong clock then delays
+    /// retention by at most two periods instead of filling the disk (P-35).
+    fn expire_by_uptime(&mut self, env: &Env, now: Now, time: ClusterTime) {
+        let Some(log) = self.log.as_mut() else { return };
+        let is_lagging = time.expiry_lag_ms() > TOLERANCE_MS;
+        let Some(retention_ms) = log.config().retention_ms.filter(|_| is_lagging) else {
+            self.log_start.held = None;
+            return;
+        };
+        let current = Held {
+            since: now.at,
+            below: self.replica.high_watermark(),
+            generation: log.generation(),
+        };
+        let held = self.log_start.held.get_or_insert(current);
+        if held.generation != current.generation {
+            *held = current;
+        } else if now.at.ms_since(held.since) > retention_ms {
+            let below = std::mem::replace(held, current).below.min(current.below);
+            let outcome = log.apply_retention(time.timestamp, below);
+            self.on_segments_deleted(env, now, outcome);
+        }
     }
 
     /// Handles the result of deleting old segments. The log start offset may have advanced even on
@@ -219,8 +258,8 @@ impl Partition {
     }
 
     /// Checkpoints the log start offset before an empty log appends a batch that begins below it.
-    /// That append replaces the first segment, whose file name may be the only durable record of an
-    /// acknowledged DeleteRecords.
+    /// That append replaces the first segment, whose file name is the only durable record of an
+    /// acknowledged DeleteRecords if the disk was too full for a log start file.
     pub(super) fn persist_start_inside_batch(
         &self,
         env: &Env,

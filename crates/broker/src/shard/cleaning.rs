@@ -37,7 +37,6 @@ impl Shard {
             return;
         }
         self.cleaning.last_scan = now.at;
-        let now = self.with_retention_time(now);
         let (mut due, mut gauges) = (Vec::new(), CleanerGauges::default());
         for (id, partition) in &mut self.partitions {
             let plan = partition.plan_cleaning(&self.env, now);
@@ -57,7 +56,6 @@ impl Shard {
 
     /// Starts a compaction pass, unless the partition was removed or no longer needs one.
     pub(super) fn on_clean_admitted(&mut self, now: Now, id: PartitionId) {
-        let now = self.with_retention_time(now);
         match self
             .partitions
             .get_mut(&id)
@@ -129,13 +127,5 @@ impl Shard {
             running.resume_micros = running.resume_micros.max(floor_micros) + pause_micros;
             mailbox.post(Input::CleanStep(running, step));
         });
-    }
-
-    /// A wall clock that jumps ahead must not expire tombstones early (P-22).
-    fn with_retention_time(&self, now: Now) -> Now {
-        Now {
-            wall: self.retention_clock.time(now.at, now.wall),
-            ..now
-        }
     }
 }

@@ -42,6 +42,7 @@ fn registration(broker_id: BrokerId, address: &str) -> Registration {
         rack: None,
         unclean: false,
         damaged: BTreeSet::new(),
+        missing: BTreeSet::new(),
         power_cut: None,
         default_flush_mode: ottla_types::FlushMode::Ack,
         directory_epoch: Default::default(),
@@ -76,8 +77,7 @@ impl Broker {
             metadata_index,
             ready,
             want_shutdown,
-            offline_directories: Vec::new(),
-            no_space: false,
+            ..Heartbeat::default()
         }
     }
 

@@ -130,6 +130,9 @@ impl ControllerService {
                     }
                 };
                 self.sessions.beat(active, own.id, own.epoch, beat);
+                if let Some(reading) = heartbeat.clock {
+                    self.sessions.clocks.vote(own.id, reading.into());
+                }
             }
             changes.mark_unchanged();
             let broker_status =
@@ -168,11 +171,18 @@ impl ControllerService {
             BrokerStatus::Current {
                 fenced,
                 may_shut_down,
-            } => heartbeat_reply::Result::Accepted(HeartbeatAccepted {
-                fenced,
-                may_shut_down,
-                controller_term,
-            }),
+            } => {
+                let clocks = &self.sessions.clocks;
+                let medians = self.cluster.read(|image, _| clocks.medians(image));
+                heartbeat_reply::Result::Accepted(HeartbeatAccepted {
+                    fenced,
+                    may_shut_down,
+                    controller_term,
+                    clock_low: medians.map(|medians| medians.low.into()),
+                    clock_high: medians.map(|medians| medians.high.into()),
+                    clock_complete: medians.is_some_and(|medians| medians.is_complete),
+                })
+            }
         }
     }
 }

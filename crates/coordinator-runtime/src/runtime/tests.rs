@@ -18,6 +18,7 @@ fn at(ms: u64) -> Now {
     Now {
         monotonic: MonotonicMs(ms),
         wall: WallClockMs(1),
+        uncertainty_ms: 0,
     }
 }
 

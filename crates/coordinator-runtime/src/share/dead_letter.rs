@@ -96,7 +96,7 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
             partition: id.partition.to_string(),
             group_id: group.id.clone(),
             letters: letters.clone(),
-            timestamp: broker.clock().wall().0,
+            timestamp: broker.time().timestamp.0,
         };
         let permit = env.decoding.acquire().await;
         let read = broker.on_io_pool(move || source.read()).await.flatten();

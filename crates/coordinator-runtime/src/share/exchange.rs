@@ -235,7 +235,7 @@ impl Exchange<'_> {
             OffsetReset::Latest => Some(log.readable.end),
             OffsetReset::ByDuration(age_ms) => {
                 let query =
-                    OffsetQuery::Timestamp(broker.clock().wall().0.saturating_sub(age_ms).max(0));
+                    OffsetQuery::Timestamp(broker.time().timestamp.0.saturating_sub(age_ms).max(0));
                 let found = broker
                     .list_offset(id, None, query, self.config.isolation, deadline)
                     .await;

@@ -33,6 +33,7 @@ impl Steps {
         let now = Now {
             monotonic: MonotonicMs(1_000),
             wall: WallClockMs(1_000),
+            uncertainty_ms: 0,
         };
         let runtime = Runtime::new(BROKERS[0], status_of, config, now);
         let image = Event::Image(log.image());

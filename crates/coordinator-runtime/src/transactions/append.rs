@@ -9,8 +9,6 @@ use ottla_coordinator::transaction::{Marker, MarkerResult};
 use ottla_records::EndTransaction;
 use ottla_types::WallClockMs;
 
-use crate::service::wall_clock;
-
 use super::config::WRITE_TIMEOUT_MS;
 
 /// Builds the control batch of a marker, to be produced with acks=all.
@@ -47,7 +45,7 @@ pub fn marker_result(result: &Result<Produced, ProduceError>) -> MarkerResult {
 }
 
 pub(super) async fn append_markers(broker: &BrokerHandle, markers: &[Marker]) -> Vec<MarkerResult> {
-    let now = wall_clock();
+    let now = broker.time().timestamp;
     let entries = markers
         .iter()
         .map(|marker| marker_entry(marker, now))

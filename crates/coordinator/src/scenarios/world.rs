@@ -105,6 +105,7 @@ impl World {
             now: Now {
                 monotonic: MonotonicMs(1_000),
                 wall: WallClockMs(1_700_000_000_000),
+                uncertainty_ms: 0,
             },
             topics: TestTopics::with(&["t", "u"]),
             log: Vec::new(),

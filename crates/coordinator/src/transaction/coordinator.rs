@@ -193,6 +193,7 @@ impl TxnCoordinator {
         let cutoff = now
             .wall
             .0
+            .saturating_sub_unsigned(now.uncertainty_ms)
             .saturating_sub_unsigned(self.rules.id_expiration_ms);
         for id in
             self.ids_where(|id, txn| txn.updated_at.0 <= cutoff && !self.live.contains_key(id))

@@ -319,6 +319,20 @@ fn only_idle_transactional_ids_expire() {
 }
 
 #[test]
+fn p35_a_time_that_the_cluster_does_not_confirm_expires_no_transactional_id() {
+    let mut world = ongoing(0);
+    assert_eq!(world.call(end(1, 0, COMMIT)), granted(0));
+    world.settle();
+    world.wait(20_000);
+    for (uncertainty_ms, count) in [(15_001, 1), (15_000, 0)] {
+        world.now.uncertainty_ms = uncertainty_ms;
+        world.input(TxnCoordinator::expire);
+        world.settle();
+        assert_eq!(world.coordinator.id_count(), count);
+    }
+}
+
+#[test]
 fn records_have_kafkas_layout_and_truncation_is_detected() {
     let record = TxnRecord {
         transactional_id: ID.to_owned(),

@@ -12,7 +12,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{clock::wall_clock, context::RequestContext, error_code, topic_names::METADATA_TOPIC};
+use crate::{context::RequestContext, error_code, topic_names::METADATA_TOPIC};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -25,7 +25,7 @@ pub(super) async fn handle(
             return DescribeQuorumResponse::default().with_error_code(code.code());
         }
     };
-    let (version, now) = (cx.version(), wall_clock());
+    let (version, now) = (cx.version(), cx.broker().time().timestamp);
     let topics = request
         .topics
         .iter()

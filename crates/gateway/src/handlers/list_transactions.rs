@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::transactions::{TxnMetadata, TxnState};
+use ottla_types::WallClockMs;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -14,7 +15,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{clock::wall_clock, context::RequestContext, error_code, pattern::matching};
+use crate::{context::RequestContext, error_code, pattern::matching};
 
 /// Transient states of Kafka's coordinator. They are valid filters and match nothing.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -41,7 +42,7 @@ async fn list(
     cx: &RequestContext,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
-    let matches = filter(request);
+    let matches = filter(request, cx.broker().time().timestamp);
     let rows = cx.transactions().coordinator().scan(move |coordinator| {
         let matching = coordinator.committed(None).filter(|(_, txn)| matches(txn));
         matching.map(|(id, txn)| row(id, txn)).collect()
@@ -59,13 +60,16 @@ async fn list(
 }
 
 /// Returns the predicate for the request's state, producer id and duration filters.
-fn filter(request: &ListTransactionsRequest) -> impl Fn(&TxnMetadata) -> bool + use<> {
+fn filter(
+    request: &ListTransactionsRequest,
+    now: WallClockMs,
+) -> impl Fn(&TxnMetadata) -> bool + use<> {
     let (mut states, names) = (TxnState::ALL.to_vec(), &request.state_filters);
     states.retain(|state| {
         names.is_empty() || names.iter().any(|name| name.as_str() == state.as_str())
     });
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
-    let (now, duration_ms) = (wall_clock(), request.duration_filter);
+    let duration_ms = request.duration_filter;
     move |txn| {
         // As in Kafka, an id without a start time counts as started at time -1.
         let started_at = txn.started_at.map_or(-1, |time| time.0);

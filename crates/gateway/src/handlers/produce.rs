@@ -58,12 +58,14 @@ pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, De
         return Ok(Call::Admitting(Box::new(|permit| {
             Box::pin(async move {
                 let topics = wait_for_metadata(&cx, &request, topics).await;
-                let validation = Validation::begin(ResolvedRequest::new(&cx, request, topics));
+                let plan = ResolvedRequest::new(&cx, request, topics);
+                let validation = Validation::begin(plan, cx.broker().time().timestamp);
                 validate_and_enqueue(cx, validation, permit).await
             })
         })));
     }
-    let validation = Validation::begin(ResolvedRequest::new(&cx, request, topics));
+    let plan = ResolvedRequest::new(&cx, request, topics);
+    let validation = Validation::begin(plan, cx.broker().time().timestamp);
     if validation.is_done() {
         let valid = validation.finish(|| false);
         return Ok(

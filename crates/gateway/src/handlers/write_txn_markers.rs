@@ -20,7 +20,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{clock::wall_clock, context::RequestContext, error_code, lookup};
+use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -74,7 +74,7 @@ async fn abort(
         producer.id,
         producer.epoch,
         end,
-        wall_clock(),
+        cx.broker().time().timestamp,
         TxnCheck::None,
     );
     let audit = cx.audit(format!(

@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use ottla_metadata::{Command, CommandError, Outcome};
+use ottla_metadata::{Command, CommandError, Outcome, clock::Medians};
 use ottla_rpc::{
     controller::{Heartbeat, HeartbeatReply, heartbeat_reply},
     convert,
@@ -151,6 +151,12 @@ async fn send_heartbeats(link: &Link, stale_since: &mut Option<Instant>) -> bool
             reply = replies.message() => {
                 let reply = reply.inspect_err(|error| debug!(%address, %error, "session broke"));
                 let Ok(reply) = reply else { break };
+                // After a pause of this process, the times in a queued reply are outdated.
+                if replied_at.elapsed() <= Duration::from_millis(config.session_timeout_ms)
+                    && let Some(medians) = reply.as_ref().and_then(clock_medians)
+                {
+                    link.on_clock_medians(medians);
+                }
                 if !on_reply(link, &address, epoch, reply, stale_since) {
                     return accepted;
                 }
@@ -183,7 +189,19 @@ fn heartbeat(link: &Link, epoch: BrokerEpoch, incarnation: Uuid) -> Heartbeat {
         want_shutdown: status.want_shutdown,
         offline_directories: offline.map(convert::uuid_bytes).collect(),
         no_space: status.no_space,
+        clock: Some(link.clock_reading().into()),
     }
+}
+
+fn clock_medians(reply: &HeartbeatReply) -> Option<Medians> {
+    let Some(heartbeat_reply::Result::Accepted(accepted)) = &reply.result else {
+        return None;
+    };
+    Some(Medians {
+        low: accepted.clock_low?.into(),
+        high: accepted.clock_high?.into(),
+        is_complete: accepted.clock_complete,
+    })
 }
 
 /// Handles a heartbeat reply or the end of the stream. Returns whether the heartbeat was accepted.

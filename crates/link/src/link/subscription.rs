@@ -161,6 +161,10 @@ mod tests {
 
         fn on_isr_result(&self, _: PartitionId, _: IsrProposal, _: IsrResponse) {}
 
+        fn clocks(&self) -> (ottla_types::MonotonicMs, ottla_types::WallClockMs) {
+            Default::default()
+        }
+
         fn persist_epoch(&self, _: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>> {
             Box::pin(async { None })
         }

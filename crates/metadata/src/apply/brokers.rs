@@ -13,8 +13,8 @@ use uuid::Uuid;
 
 use super::Draft;
 use crate::elections::{
-    absent, elect, electable, forget_report, leave, leave_blank, leave_failed, leave_unclean,
-    update_partitions, update_partitions_with_id,
+    absent, elect, electable, forget_report, leave, leave_blank, leave_damaged, leave_failed,
+    leave_missing, leave_unclean, update_partitions, update_partitions_with_id,
 };
 use crate::reassignment::complete;
 use crate::{BrokerRecord, CommandError, DirectoryEpoch, Outcome, Record, Registration};
@@ -147,17 +147,31 @@ impl Draft<'_> {
                 let lost_records = registration.unclean
                     || registration.damaged.contains(&id)
                     || lost_its_tail(&topic.name);
-                absent::recognize(record, registration, broker_epoch, lost_records);
+                let is_missing = registration.missing.contains(&id);
+                absent::recognize(
+                    record,
+                    registration,
+                    broker_epoch,
+                    lost_records || is_missing,
+                );
                 let unclean = end != DataState::Clean || lost_records;
                 if end == DataState::Replaced && !active(Mutant::UncleanStaysEligible) {
                     absent::remember(record, former);
                     leave_blank(record, broker_id, min_isr, live);
+                } else if registration.damaged.contains(&id)
+                    && !active(Mutant::UncleanStaysEligible)
+                {
+                    let unset = registration.default_flush_mode;
+                    let mode = self.image.flush_mode(&topic.name, broker_id, unset);
+                    leave_damaged(record, broker_id, min_isr, mode, live);
                 } else if unclean && !active(Mutant::UncleanStaysEligible) {
                     leave_unclean(record, broker_id, min_isr, live);
                 } else if !registration.offline_directories.is_empty() {
                     let unset = registration.default_flush_mode;
                     let mode = self.image.flush_mode(&topic.name, broker_id, unset);
                     leave_failed(record, broker_id, min_isr, mode, live);
+                } else if is_missing {
+                    leave_missing(record, broker_id, min_isr, live);
                 } else {
                     leave(record, broker_id, min_isr, live);
                 }

@@ -96,6 +96,7 @@ impl World {
             rack: None,
             unclean: false,
             damaged: BTreeSet::new(),
+            missing: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),

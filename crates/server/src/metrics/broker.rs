@@ -12,6 +12,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -
     replication(encoder, stats)?;
     traffic(encoder, stats)?;
     storage(encoder, stats)?;
+    clock(encoder, stats)?;
     gauge_family(
         encoder,
         "kafka_server_delayedoperationpurgatory_purgatorysize",
@@ -192,6 +193,16 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
             "Log bytes read by the scrubber.";
         counter "ottla_broker_scrubs_total" = counters.scrubs,
             "Completed scrub passes over all logs on this broker.";
+    }
+}
+
+fn clock(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
+    let counters = &stats.counters;
+    metrics! { encoder;
+        gauge "ottla_broker_clock_skew_seconds" = stats.time.skew_ms / 1_000,
+            "How far the wall clock is ahead of the cluster's; negative if it is behind (P-35).";
+        gauge "ottla_broker_clock_expiry_lag_seconds" = stats.time.expiry_lag_ms() / 1_000,
+            "How far the agreed time, by which data expires, trails the current time (P-35).";
         counter "ottla_broker_clock_jumps_total" = counters.clock_jumps,
             "Wall clock jumps of more than ten minutes (M-14).";
     }

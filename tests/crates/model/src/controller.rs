@@ -154,6 +154,7 @@ impl Controller {
             rack: None,
             unclean: loss == Loss::Disk && reports_loss,
             damaged: BTreeSet::new(),
+            missing: BTreeSet::new(),
             power_cut: power_cut.then_some(mode),
             default_flush_mode: mode,
             directory_epoch: Default::default(),

@@ -37,7 +37,8 @@ impl World {
             return;
         };
         let incarnation = self.nodes[node].incarnation;
-        let replicas = broker.replicas();
+        let mut replicas = broker.replicas();
+        replicas.retain(|replica| !self.nodes[node].is_missing_records(replica));
         // Stop tracking replicas that were reassigned away from this node.
         let recovered = self.nodes[node].recovered;
         let (broker, watch) = (self.nodes[node].id, &mut self.watch);

@@ -12,14 +12,16 @@ use std::{
 use ottla_link::SessionState;
 use ottla_metadata::{
     ClusterState, Command, Image, Outcome, Record,
+    clock::{ClockPoll, NodeClock},
     sessions::{Action, Beat, Dial, FenceReason, Limits, Probe, Sessions},
     violations_between,
 };
-use ottla_types::{BrokerEpoch, BrokerId};
+use ottla_types::{BrokerEpoch, BrokerId, ClockReading, MonotonicMs};
 
 use crate::{
     event::{Event, NodeEvent, Request, Response},
     net::Place,
+    node::true_time,
     params::{MS, Micros},
     standby::Standby,
     world::World,
@@ -40,6 +42,8 @@ pub(crate) struct Controllers {
     pub(crate) active: Option<Micros>,
     /// The active controller's broker sessions.
     sessions: Option<Sessions>,
+    /// The brokers' clocks and that of the controller, which is a separate node with the true time.
+    clocks: ClockPoll,
 }
 
 impl Default for Controllers {
@@ -51,6 +55,10 @@ impl Default for Controllers {
             term: 1,
             active: Some(0),
             sessions: None,
+            clocks: ClockPoll::new(
+                BrokerId(100),
+                NodeClock::new(MonotonicMs(0), true_time(0), 2_000),
+            ),
         }
     }
 }
@@ -238,7 +246,9 @@ impl World {
                 let decided = None;
                 self.respond(from, incarnation, Response::Executed { token, decided });
             }
-            Request::Beat { epoch, beat } if active => self.beat(from, incarnation, epoch, beat),
+            Request::Beat { epoch, beat, clock } if active => {
+                self.beat(from, incarnation, epoch, beat, clock)
+            }
             Request::Beat { .. } => self.respond(from, incarnation, Response::NotActive),
         }
     }
@@ -296,7 +306,14 @@ impl World {
         self.base + Duration::from_micros(self.now)
     }
 
-    fn beat(&mut self, from: usize, incarnation: u32, epoch: BrokerEpoch, beat: Beat) {
+    fn beat(
+        &mut self,
+        from: usize,
+        incarnation: u32,
+        epoch: BrokerEpoch,
+        beat: Beat,
+        clock: ClockReading,
+    ) {
         let (id, now) = (self.nodes[from].id, self.instant());
         self.controllers.sync(now);
         let image = self.controllers.state.image();
@@ -316,12 +333,16 @@ impl World {
         }
         sessions.beat(id, epoch, beat, now);
         let may_shut_down = sessions.may_shut_down(id, epoch, leads, index);
-        let accepted = Response::HeartbeatAccepted(SessionState {
+        let (at, wall) = (MonotonicMs(self.now / MS), true_time(self.now));
+        self.controllers.clocks.vote(at, id, clock);
+        let medians = self.controllers.clocks.medians(at, wall, image);
+        let state = SessionState {
             connected: true,
             unfenced: image.broker(id).is_some_and(|broker| !broker.fenced),
             may_shut_down,
             term,
-        });
+        };
+        let accepted = Response::HeartbeatAccepted(state, medians);
         self.respond(from, incarnation, accepted);
         self.check_sessions();
     }

@@ -46,7 +46,12 @@ impl<S: StateMachine> DrivenCoordinator<S> {
         let replicas = Arc::clone(&broker);
         let replica_status = move |id| replicas.replica_status(id);
         DrivenCoordinator {
-            runtime: Runtime::new(broker.broker_id(), replica_status, config, now(&clock)),
+            runtime: Runtime::new(
+                broker.broker_id(),
+                replica_status,
+                config,
+                now(&clock, &*broker),
+            ),
             outbound: Vec::new(),
             events: VecDeque::new(),
             jobs: VecDeque::new(),
@@ -93,7 +98,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     pub(crate) fn step(&mut self) {
         self.poll();
         let event = self.events.pop_front().unwrap_or(Event::Time);
-        for work in self.runtime.step(now(&self.clock), event) {
+        for work in self.runtime.step(now(&self.clock, &*self.broker), event) {
             self.start(work);
         }
     }
@@ -167,9 +172,11 @@ fn run_disk_job<S: StateMachine>(
     Event::Disk(job.run::<S>(files, dir))
 }
 
-fn now(clock: &DrivenClock) -> Now {
+fn now(clock: &DrivenClock, broker: &dyn BrokerAccess) -> Now {
+    let time = broker.time();
     Now {
         monotonic: clock.now(),
-        wall: clock.wall(),
+        wall: time.timestamp,
+        uncertainty_ms: time.expiry_lag_ms(),
     }
 }

@@ -143,6 +143,9 @@ impl World {
     /// Stops tracking repaired batches. Returns whether corruption remains above a log start
     /// offset.
     pub(crate) fn has_corruption(&mut self, node: usize) -> bool {
+        if self.nodes[node].has_missing_records() {
+            return true;
+        }
         let at = &mut self.nodes[node];
         let files = &at.files;
         at.corrupt.retain(|bad| bad.is_present(files));
@@ -154,7 +157,7 @@ impl World {
 }
 
 /// Reads a partition's recovery point from the checkpoint file.
-fn recovery_point(files: &MemFiles, topic: &str, id: PartitionId) -> Option<i64> {
+pub(crate) fn recovery_point(files: &MemFiles, topic: &str, id: PartitionId) -> Option<i64> {
     let checkpoint = files.content(Path::new("/data/recovery-point-offset-checkpoint"))?;
     let text = String::from_utf8(checkpoint).ok()?;
     let entry = format!("{topic} {} ", id.partition);

@@ -92,6 +92,7 @@ pub(crate) enum Request {
     Beat {
         epoch: BrokerEpoch,
         beat: Beat,
+        clock: ottla_types::ClockReading,
     },
 }
 
@@ -103,7 +104,7 @@ pub(crate) enum Response {
         decided: Option<(u64, Outcome)>,
     },
     /// The heartbeat was accepted.
-    HeartbeatAccepted(SessionState),
+    HeartbeatAccepted(SessionState, Option<ottla_metadata::clock::Medians>),
     /// The heartbeat's broker epoch is stale.
     Stale { epoch: BrokerEpoch },
     /// The heartbeat reached a controller that is not active.

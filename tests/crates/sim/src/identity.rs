@@ -91,6 +91,7 @@ impl World {
             rack: None,
             unclean: false,
             damaged: BTreeSet::new(),
+            missing: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: original.default_flush_mode,
             directory_epoch: DirectoryEpoch {

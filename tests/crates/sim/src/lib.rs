@@ -22,6 +22,7 @@ mod identity;
 mod late;
 mod link;
 mod loss;
+mod mistakes;
 mod nemesis;
 mod net;
 mod node;

@@ -66,6 +66,7 @@ impl World {
             return;
         };
         let beat = broker.link().heartbeat();
+        let clock = broker.link().clock_reading();
         let due = self.now >= at.link.last_beat + HEARTBEAT;
         let changed = at.link.last_status.as_ref() != Some(&beat);
         let controller_changed = at.link.term != self.controllers.term
@@ -79,7 +80,7 @@ impl World {
         let link = &mut self.nodes[node].link;
         link.last_beat = self.now;
         link.last_status = Some(beat.clone());
-        self.send_to_controller(node, Request::Beat { epoch, beat });
+        self.send_to_controller(node, Request::Beat { epoch, beat, clock });
     }
 
     /// Sends the commands in a broker's outbox to the controller, and times out earlier ones.
@@ -112,7 +113,10 @@ impl World {
         };
         match response {
             Response::Executed { token, decided } => self.on_command_response(node, token, decided),
-            Response::HeartbeatAccepted(state) => {
+            Response::HeartbeatAccepted(state, medians) => {
+                if let Some(medians) = medians {
+                    link.on_clock_medians(medians);
+                }
                 self.nodes[node].link.term = state.term;
                 link.on_heartbeat_accepted(state);
             }

@@ -118,6 +118,8 @@ impl World {
                 let hours = i64::try_from(rng.below(96)).unwrap_or(0) - 48;
                 self.nodes[node].wall_offset_ms += hours * 3_600_000;
             }
+            FaultKind::RemoveFiles => self.remove_files(node, lasts, &mut rng),
+            FaultKind::WrongClockAtStart => self.restart_with_wrong_clock(node, lasts, &mut rng),
             FaultKind::Reassign => self.reassign(&mut rng),
             FaultKind::DeleteRecords => {
                 // There may be no topic yet.
@@ -314,6 +316,7 @@ impl World {
                 .and_then(|broker| broker.link().broker_epoch());
             if full && node.degraded && own.is_some() && own == registered {
                 node.degraded = degraded;
+                node.lost_files.take_if(|_| !degraded);
             }
         }
         self.net.hidden.take_if(|node| !self.nodes[*node].degraded);

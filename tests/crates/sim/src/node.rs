@@ -65,6 +65,8 @@ pub(crate) struct Node {
     /// Drift of the node's monotonic clock, in parts per million.
     drift: i64,
     pub(crate) wall_offset_ms: i64,
+    /// Whether the wall clock stays wrong across restarts. At most one node has such a clock.
+    pub(crate) keeps_wrong_clock: bool,
     /// Events queued while the process is paused (as by SIGSTOP); `None` while it runs.
     pub(crate) paused: Option<Vec<Event>>,
     /// Scheduled steps of each shard: one for its timers, one for new input.
@@ -95,12 +97,19 @@ pub(crate) struct Node {
     /// Partitions with injected corruption at or since the last clean recovery. A power failure
     /// during quarantine can bring the corrupt segments back.
     pub(crate) had_corruption: BTreeSet<PartitionId>,
+    /// The partition whose files were removed, until the node is repaired.
+    pub(crate) lost_files: Option<PartitionId>,
     pub(crate) recovered: bool,
     /// Faults currently injected into the node's disk.
     pub(crate) faults: Faults,
     /// Whether the last crash fell between two steps, so the checker knows the exact earlier state
     /// of the logs.
     pub(crate) exact_recovery: bool,
+}
+
+/// Returns the correct wall clock time at a simulation time.
+pub(crate) fn true_time(now: Micros) -> WallClockMs {
+    WallClockMs(1_700_000_000_000 + i64::try_from(now / 1_000).unwrap_or(0))
 }
 
 impl Node {
@@ -117,6 +126,7 @@ impl Node {
             started: 0,
             drift,
             wall_offset_ms: 0,
+            keeps_wrong_clock: false,
             paused: None,
             step_at: Vec::new(),
             pump_at: None,
@@ -134,6 +144,7 @@ impl Node {
             calls_before_detection: None,
             corrupt: Vec::new(),
             had_corruption: BTreeSet::new(),
+            lost_files: None,
             recovered: false,
             faults: Faults::default(),
             exact_recovery: true,
@@ -151,9 +162,8 @@ impl Node {
         let ran_ms =
             (ran + ran / 1_000_000 * self.drift + ran % 1_000_000 * self.drift / 1_000_000) / 1_000;
         let monotonic = MonotonicMs(1_000 + ran_ms.unsigned_abs());
-        let wall_ms = i64::try_from(now / 1_000).unwrap_or(0) + self.wall_offset_ms;
-        self.clock
-            .set(monotonic, WallClockMs(1_700_000_000_000 + wall_ms));
+        let wall = WallClockMs(true_time(now).0 + self.wall_offset_ms);
+        self.clock.set(monotonic, wall);
     }
 
     /// Converts a time on the node's monotonic clock to simulation time.
@@ -169,9 +179,8 @@ impl Node {
         self.incarnation += 1;
         self.started = now;
         self.powered_off = false;
-        if params.expiring {
-            // Reset the wall clock: a broker cannot detect a clock that is already wrong at
-            // startup.
+        if params.expiring && !self.keeps_wrong_clock {
+            // Only a minority of the nodes may start with a wrong clock (P-35).
             self.wall_offset_ms = 0;
         }
         self.set_clock(now);

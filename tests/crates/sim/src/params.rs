@@ -79,7 +79,11 @@ pub(crate) enum FaultKind {
     /// Flips a bit in a record batch below the recovery point.
     CorruptRecords,
     Wipe,
+    /// Removes or shortens a segment file of a stopped broker, or removes its partition directory.
+    RemoveFiles,
     ClockJump,
+    /// Restarts a broker with its wall clock a month ahead or behind.
+    WrongClockAtStart,
     Reassign,
     DeleteRecords,
     /// Deletes the topic and creates another with the same name.
@@ -127,7 +131,9 @@ pub(crate) const KINDS: [(FaultKind, &str); 25] = [
 ];
 
 /// The fault kinds that are added to some plans after the random draw.
-const ADDED: [(FaultKind, &str); 7] = [
+const ADDED: [(FaultKind, &str); 9] = [
+    (FaultKind::RemoveFiles, "remove-files"),
+    (FaultKind::WrongClockAtStart, "wrong-clock-at-start"),
     (FaultKind::PowerCutAfterTruncation, "power-cut-truncated"),
     (FaultKind::Backup, "backup"),
     (FaultKind::RestoreBackup, "restore-backup"),
@@ -151,6 +157,7 @@ impl FaultKind {
             FaultKind::CorruptIndex
                 | FaultKind::CorruptRecords
                 | FaultKind::Wipe
+                | FaultKind::RemoveFiles
                 | FaultKind::SyncError
                 | FaultKind::RestoreBackup
         )
@@ -269,6 +276,7 @@ impl Params {
             if at >= self.faults_until {
                 self.add_power_cuts_after_truncations(&mut plan);
                 crate::restore::add_to_plan(self, &mut plan);
+                crate::mistakes::add_to_plan(self, &mut plan);
                 crate::identity::add_to_plan(self, &mut plan);
                 plan.sort_by_key(|fault| fault.at);
                 return plan;

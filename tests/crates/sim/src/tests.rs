@@ -65,6 +65,19 @@ fn r25_a_copy_of_a_running_broker_is_rejected() {
 }
 
 #[test]
+fn p34_a_replica_whose_files_were_removed_is_refilled() {
+    let [removed] = reached(FaultKind::RemoveFiles, false, ["log files were removed"]);
+    assert!(removed > 5, "{removed}");
+}
+
+#[test]
+fn p35_a_clock_that_is_wrong_at_startup_expires_nothing() {
+    let kind = FaultKind::WrongClockAtStart;
+    let [restarts] = reached(kind, false, [kind.name()]);
+    assert!(restarts > 5, "{restarts}");
+}
+
+#[test]
 fn s6_a_failed_disk_is_never_written_again() {
     let [failed] = reached(FaultKind::SyncError, true, ["sync-error"]);
     assert!(failed > 5, "{failed}");

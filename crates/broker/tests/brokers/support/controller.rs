@@ -146,6 +146,9 @@ impl FakeController {
             fenced,
             may_shut_down,
             controller_term: 1,
+            clock_low: beat.clock,
+            clock_high: beat.clock,
+            clock_complete: true,
         };
         HeartbeatReply {
             result: Some(heartbeat_reply::Result::Accepted(accepted)),

@@ -108,6 +108,15 @@ impl BrokerAccess for FakeBroker {
         self.broker_id
     }
 
+    fn time(&self) -> ottla_types::ClusterTime {
+        let timestamp = ottla_types::WallClockMs(1_700_000_000_000);
+        ottla_types::ClusterTime {
+            timestamp,
+            bounds: timestamp.into(),
+            skew_ms: 0,
+        }
+    }
+
     fn image(&self) -> Arc<Image> {
         self.cluster.lock().image_of(self.broker_id)
     }

@@ -64,6 +64,7 @@ impl World {
             now: Now {
                 monotonic: MonotonicMs(1),
                 wall: WallClockMs(1),
+                uncertainty_ms: 0,
             },
             writes: VecDeque::new(),
             in_flight: VecDeque::new(),

@@ -19,7 +19,7 @@ use ottla_wire::ErrorCode;
 use super::{
     PartitionEntry, Rejection, ResolvedRequest, Target, ValidatedRequest, schemas::Pending,
 };
-use crate::{clock::wall_clock, connection::MemoryPermit};
+use crate::connection::MemoryPermit;
 
 /// Maximum number of per-record errors in one Produce response, which bounds the response size.
 const RECORD_ERRORS_MAX: usize = 10_000;
@@ -56,9 +56,9 @@ pub(super) struct Validation {
 
 impl Validation {
     /// Validates batches on the connection's task until the inline decompression budget is used up.
-    pub(super) fn begin(plan: ResolvedRequest) -> Validation {
+    pub(super) fn begin(plan: ResolvedRequest, now: WallClockMs) -> Validation {
         let mut validation = Validation {
-            now: wall_clock(),
+            now,
             version: plan.version,
             condition: plan
                 .expected_offset
@@ -221,7 +221,7 @@ mod tests {
             slots: slots.collect(),
             expected_offset: None,
         };
-        Validation::begin(plan)
+        Validation::begin(plan, WallClockMs(1_700_000_000_000))
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub(super) fn heartbeat() -> Result<Iteration> {
     let now = Now {
         monotonic: MonotonicMs(1_000),
         wall: NOW,
+        uncertainty_ms: 0,
     };
     let members = (0..MEMBERS).map(|number| MemberMetadata {
         member_id: format!("member-{number:03}"),

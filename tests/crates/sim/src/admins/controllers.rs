@@ -46,6 +46,7 @@ impl Controllers {
             rack: None,
             unclean: false,
             damaged: BTreeSet::new(),
+            missing: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),

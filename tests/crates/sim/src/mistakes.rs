@@ -1,0 +1,120 @@
+//! Injects an operator's mistakes on one node: removed log files (P-34), and a wall clock that is
+//! wrong at startup (P-35).
+
+use std::path::{Path, PathBuf};
+
+use ottla_broker::driven::ReplicaSnapshot;
+use ottla_storage::{Files as _, testing::MemFiles};
+
+use crate::{
+    corruption::recovery_point,
+    nemesis::End,
+    node::Node,
+    params::{Fault, FaultKind, MS, Micros, Params, SECOND},
+    rng::Rng,
+    topics::TOPIC,
+    world::World,
+};
+
+const MONTH_MS: i64 = 30 * 86_400_000;
+
+/// Adds each kind of mistake to a tenth of the plans, except those that restore a disk.
+pub(crate) fn add_to_plan(params: &Params, plan: &mut Vec<Fault>) {
+    let mut rng = Rng::new(params.seed ^ 0x6d69_7374_616b);
+    let copies_disk = |fault: &Fault| matches!(fault.kind, FaultKind::Backup | FaultKind::Snapshot);
+    if plan.iter().any(copies_disk) {
+        return;
+    }
+    for kind in [FaultKind::RemoveFiles, FaultKind::WrongClockAtStart] {
+        if !rng.chance(100) || !params.allows(kind) {
+            continue;
+        }
+        for at in (3 * SECOND..params.faults_until).step_by(4_000_000) {
+            plan.push(Fault {
+                at,
+                kind,
+                lasts: rng.between(100, 2_000) * MS,
+                choice: rng.draw(),
+            });
+        }
+    }
+}
+
+impl World {
+    /// Kills a broker and removes records below the recovery point of one of its partitions.
+    pub(crate) fn remove_files(&mut self, node: usize, lasts: Micros, rng: &mut Rng) {
+        let Some(id) = rng.pick(&self.partitions) else {
+            return;
+        };
+        if !self.may_damage_disk(node) {
+            return;
+        }
+        self.end(node, End::Kill, lasts);
+        let files = self.nodes[node].files.after_kill();
+        let dir = PathBuf::from(format!("/data/{TOPIC}-{}", id.partition));
+        // After a truncation, the checkpointed recovery point is stale until the next checkpoint.
+        let is_truncated = files.content(&dir.join("recovery-floor")).is_some();
+        let point = recovery_point(&files, TOPIC, id).filter(|_| !is_truncated);
+        let mut segments = files.paths(&dir);
+        segments.retain(|path| {
+            let base = path.to_str().and_then(|path| path.strip_suffix(".log"));
+            let base = base.and_then(|base| base.rsplit('/').next()?.parse::<i64>().ok());
+            base.is_some() && base < point
+        });
+        if segments.is_empty() {
+            return;
+        }
+        let segment = &segments[rng.index(segments.len())];
+        let what = match rng.below(6) {
+            0 => remove(&files, &[dir]),
+            1 => remove(&files, &segments),
+            2 => {
+                files.corrupt(segment, Vec::clear);
+                format!("the content of {}", segment.display())
+            }
+            _ => remove(&files, std::slice::from_ref(segment)),
+        };
+        self.trace.line(self.now, || format!("removed {what}"));
+        self.trace.reach("log files were removed");
+        self.mark_degraded(node);
+        self.nodes[node].files = files;
+        self.nodes[node].lost_files = Some(id);
+    }
+
+    /// Restarts a broker with a wrong wall clock. It is the same broker throughout a run.
+    pub(crate) fn restart_with_wrong_clock(&mut self, node: usize, lasts: Micros, rng: &mut Rng) {
+        let earlier = self.nodes.iter().position(|node| node.keeps_wrong_clock);
+        let node = earlier.unwrap_or(node);
+        self.end(node, End::Kill, lasts);
+        self.nodes[node].keeps_wrong_clock = true;
+        self.nodes[node].wall_offset_ms = if rng.chance(700) { MONTH_MS } else { -MONTH_MS };
+    }
+}
+
+impl Node {
+    /// Returns whether a replica knows that it lacks removed records. Its log cannot be checked.
+    pub(crate) fn is_missing_records(&self, replica: &ReplicaSnapshot) -> bool {
+        let damage = || replica.reader.as_ref()?.damage();
+        self.lost_files == Some(replica.id) && damage().is_some()
+    }
+
+    /// Returns whether removed records have not been replicated again.
+    pub(crate) fn has_missing_records(&self) -> bool {
+        let Some(broker) = self.broker.as_ref().filter(|_| self.lost_files.is_some()) else {
+            return false;
+        };
+        let replicas = broker.replicas();
+        replicas.iter().any(|it| self.is_missing_records(it))
+    }
+}
+
+/// Durably removes files or directories of one directory, and describes them.
+fn remove(files: &MemFiles, paths: &[PathBuf]) -> String {
+    for path in paths {
+        let removed = files.remove_dir_all(path);
+        let parent = path.parent().unwrap_or(Path::new("/"));
+        let synced = removed.and_then(|()| files.sync_dir(parent));
+        synced.expect("a disk has no faults while its broker is down");
+    }
+    format!("{paths:?}")
+}
