@@ -31,6 +31,7 @@ use crate::{
     recovery::Recovered,
     replica_fetcher::Fetchers,
     replica_stream::FollowerStreams,
+    retained,
     scrub_status::Scrubbing,
     scrubber,
     shard::Shard,
@@ -205,6 +206,7 @@ impl Parts {
             ("disk failure watch", failure_watch.boxed()),
             ("journal maintenance", journal.boxed()),
             ("stall watch", stall::run(shared(), disk()).boxed()),
+            ("deleted topics", retained::run(shared(), disk()).boxed()),
             ("scrubber", scrubber::run(shared()).boxed()),
         ]
     }

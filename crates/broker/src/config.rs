@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use ottla_metadata::{Endpoint, Image};
+use ottla_metadata::{Endpoint, Image, InternalTopicSpec};
 use ottla_storage::{Files, JournalConfig, LogConfig, OsFiles};
 use ottla_types::{BrokerId, FlushMode};
 
@@ -85,6 +85,8 @@ pub struct BrokerConfig {
     pub rack: Option<String>,
     /// Settings of a topic, dynamic configs included.
     pub topic_settings: TopicSettingsOf,
+    /// The topics that hold the state of coordinators and of the schema registry (P-38).
+    pub internal_topics: Vec<InternalTopicSpec>,
     /// Settings of the log cleaner, dynamic configs included.
     pub cleaner_settings: CleanerSettingsOf,
     /// Settings of the log directory's write-ahead journal.
@@ -152,6 +154,7 @@ impl BrokerConfig {
             replication_address,
             rack: None,
             topic_settings: Arc::new(|_, _| TopicSettings::default()),
+            internal_topics: Vec::new(),
             cleaner_settings: Arc::new(|_| CleanerSettings::default()),
             journal: JournalConfig::with_size(256 << 20),
             shards: 0,

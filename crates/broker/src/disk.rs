@@ -5,7 +5,7 @@ mod log_starts;
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use parking_lot::Mutex;
@@ -58,21 +58,32 @@ impl Disk {
     }
 }
 
-/// Flags for a full or stalled disk (P-24). As space runs out, produce requests are blocked first
-/// and replication second. Metadata writes are never blocked (P-23).
+/// The kinds of appends, in the order in which a shrinking disk blocks them (P-23, G-11).
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Writer {
+    Producer,
+    Follower,
+    /// A coordinator, or a follower of an internal topic.
+    Internal,
+}
+
+/// The state of a full or stalled disk (P-24). Metadata writes are never blocked (P-23).
 #[derive(Debug, Default)]
 pub(crate) struct Space {
-    produce_blocked: AtomicBool,
-    replication_blocked: AtomicBool,
+    /// For each [`Writer`], the value of `appended_bytes` at which it is blocked. The bits are
+    /// inverted, so that the default is no limit.
+    inverted_limits: [AtomicU64; 3],
+    /// All bytes appended so far, so that fast writers cannot use up the reserve between two checks.
+    appended_bytes: AtomicU64,
     stalled: AtomicBool,
     became_full: Notify,
 }
 
 impl Space {
-    /// Blocks produce requests and replication after a write failed with a disk-full error, until a
-    /// space check unblocks them.
+    /// Blocks all appends after a write failed with a disk-full error, until a space check unblocks
+    /// them.
     pub(crate) fn mark_full(&self) {
-        self.set(true, true);
+        self.set([0; 3]);
         self.became_full.notify_one();
     }
 
@@ -91,20 +102,28 @@ impl Space {
         self.stalled.store(stalled, Ordering::Relaxed);
     }
 
-    pub(crate) fn produce_blocked(&self) -> bool {
-        self.produce_blocked.load(Ordering::Relaxed)
+    pub(crate) fn is_blocked(&self, writer: Writer) -> bool {
+        let limit = !self.inverted_limits[writer as usize].load(Ordering::Relaxed);
+        self.appended_bytes.load(Ordering::Relaxed) >= limit
     }
 
-    pub(crate) fn replication_blocked(&self) -> bool {
-        self.replication_blocked.load(Ordering::Relaxed)
+    pub(crate) fn on_appended(&self, bytes: usize) {
+        self.appended_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn set(&self, produce_blocked: bool, replication_blocked: bool) {
-        self.produce_blocked
-            .store(produce_blocked, Ordering::Relaxed);
-        self.replication_blocked
-            .store(replication_blocked, Ordering::Relaxed);
+    /// Sets how many more bytes may be appended before each [`Writer`] is blocked.
+    pub(crate) fn set(&self, allowed_bytes: [u64; 3]) {
+        let appended = self.appended_bytes.load(Ordering::Relaxed);
+        for (limit, allowed) in self.inverted_limits.iter().zip(allowed_bytes) {
+            limit.store(!appended.saturating_add(allowed), Ordering::Relaxed);
+        }
     }
+}
+
+/// Returns the free space that ends a block which began below `bytes`.
+pub(crate) fn with_slack(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / 4)
 }
 
 /// Deleted segments whose files are kept for `file.delete.delay.ms`, because fetches may still be

@@ -453,6 +453,9 @@ impl BrokerHandle {
             fenced: !shared.link.session().borrow().unfenced,
             offline_log_directories: usize::from(shared.log_dir_failed()),
             stray_partitions: shared.log_dir.upgrade().map_or(0, |dir| dir.stray_count()),
+            retained_bytes: shared.log_dir.upgrade().map_or(0, |dir| {
+                dir.with_retained(|logs| logs.values().map(|log| log.size_bytes).sum())
+            }),
             journal: shared
                 .log_dir
                 .upgrade()

@@ -39,6 +39,7 @@ mod recovery;
 mod rejected;
 mod replica_fetcher;
 mod replica_stream;
+mod retained;
 mod scrub_status;
 mod scrubber;
 mod shard;

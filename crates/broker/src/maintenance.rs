@@ -10,7 +10,10 @@ use ottla_storage::PartitionMarks;
 use ottla_types::MonotonicMs;
 
 use crate::{
-    clock_monitor::ClockMonitor, disk::Disk, handle::Shared, mailbox::Input,
+    clock_monitor::ClockMonitor,
+    disk::{Disk, Writer, with_slack},
+    handle::Shared,
+    mailbox::Input,
     view::PartitionRegistry,
 };
 
@@ -30,7 +33,10 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         clock_monitor.check(&shared);
         check_space(&shared, &disk, &mut limits).await;
         let (trash, now) = (Arc::clone(&disk.trash), clock.now());
-        disk.io_pool.submit(move || trash.empty(now));
+        // On a full disk, deleted segments do not wait for `file.delete.delay.ms`.
+        let is_full = disk.space.is_blocked(Writer::Producer);
+        let until = if is_full { MonotonicMs(u64::MAX) } else { now };
+        disk.io_pool.submit(move || trash.empty(until));
         if now >= next_checkpoint {
             next_checkpoint = now.plus_ms(interval_ms);
             checkpoint(&shared, &disk, &mut written).await;
@@ -86,19 +92,24 @@ async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
     };
     let (config, usable_bytes) = (&shared.config, space.usable_bytes);
     *shared.space_bytes.lock() = Some((space.total_bytes, usable_bytes));
-    let minima = (
-        config.produce_free_bytes_min,
-        config.replication_free_bytes_min,
-    );
+    let replication_min = config.replication_free_bytes_min;
+    // Internal topics stop above the half that the cleaner needs to compact them.
+    let internal_min = replication_min.min(config.produce_free_bytes_min) / 4 * 3;
+    let minima = [config.produce_free_bytes_min, replication_min, internal_min];
     let before = limits.blocked;
-    let (produce_blocked, replication_blocked) =
-        limits.update(usable_bytes, minima, shared.clock.now());
-    disk.space.set(produce_blocked, replication_blocked);
+    let blocked = limits.update(usable_bytes, minima, shared.clock.now());
+    disk.space
+        .set(std::array::from_fn(|at| match (blocked[at], minima[at]) {
+            (true, _) => 0,
+            (false, 0) => u64::MAX,
+            (false, minimum) => usable_bytes.saturating_sub(minimum).saturating_add(1),
+        }));
+    let [produce_blocked, replication_blocked, internal_blocked] = blocked;
     shared.link.set_no_space(produce_blocked);
-    if before != limits.blocked {
+    if before != blocked {
         info!(
             usable_bytes,
-            produce_blocked, replication_blocked, "free space"
+            produce_blocked, replication_blocked, internal_blocked, "free space"
         );
         shared.router.post_all(|| Input::SpaceChanged);
     }
@@ -108,19 +119,19 @@ async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
 /// nearly full disk does not make leaderships flap.
 #[derive(Debug, Default)]
 struct SpaceLimits {
-    /// Whether produce and replication writes are blocked, in that order.
-    blocked: (bool, bool),
+    /// Whether each [`Writer`] is blocked.
+    blocked: [bool; 3],
     /// When a write last failed with ENOSPC, and the free bytes at the first check afterwards.
     denied: Option<(MonotonicMs, Option<u64>)>,
 }
 
 impl SpaceLimits {
     fn on_write_rejected(&mut self, now: MonotonicMs) {
-        self.blocked = (true, true);
+        self.blocked = [true; 3];
         self.denied = Some((now, None));
     }
 
-    fn update(&mut self, usable_bytes: u64, minima: (u64, u64), now: MonotonicMs) -> (bool, bool) {
+    fn update(&mut self, usable_bytes: u64, minima: [u64; 3], now: MonotonicMs) -> [bool; 3] {
         if let Some((since, seen)) = &mut self.denied {
             let seen = *seen.get_or_insert(usable_bytes);
             if usable_bytes <= with_slack(seen) && now.ms_since(*since) < ENOSPC_RETRY_MS {
@@ -128,24 +139,16 @@ impl SpaceLimits {
             }
             self.denied = None;
         }
-        let lacks = |blocked: bool, minimum: u64| {
-            usable_bytes
-                < if blocked {
+        for (blocked, minimum) in self.blocked.iter_mut().zip(minima) {
+            *blocked = usable_bytes
+                < if *blocked {
                     with_slack(minimum)
                 } else {
                     minimum
-                }
-        };
-        self.blocked = (
-            lacks(self.blocked.0, minima.0),
-            lacks(self.blocked.1, minima.1),
-        );
+                };
+        }
         self.blocked
     }
-}
-
-fn with_slack(bytes: u64) -> u64 {
-    bytes.saturating_add(bytes / 4)
 }
 
 /// Returns the offsets to checkpoint for every open log, from the published partition views.
@@ -173,20 +176,34 @@ fn published_marks(registry: &PartitionRegistry) -> Vec<PartitionMarks> {
 mod tests {
     use super::*;
 
-    const MINIMA: (u64, u64) = (1_000, 400);
+    const MINIMA: [u64; 3] = [1_000, 400, 300];
 
     #[test]
     fn produce_is_blocked_before_replication_and_both_resume_with_hysteresis() {
         let mut limits = SpaceLimits::default();
         let mut update = |usable| limits.update(usable, MINIMA, MonotonicMs(0));
-        assert_eq!(update(1_000), (false, false));
-        assert_eq!(update(999), (true, false));
-        assert_eq!(update(399), (true, true));
-        assert_eq!(update(499), (true, true));
-        assert_eq!(update(500), (true, false));
-        assert_eq!(update(1_249), (true, false));
-        assert_eq!(update(1_250), (false, false));
-        assert_eq!(update(1_000), (false, false));
+        assert_eq!(update(1_000), [false; 3]);
+        assert_eq!(update(999), [true, false, false]);
+        assert_eq!(update(399), [true, true, false]);
+        assert_eq!(update(299), [true, true, true]);
+        assert_eq!(update(499), [true, true, false]);
+        assert_eq!(update(500), [true, false, false]);
+        assert_eq!(update(1_249), [true, false, false]);
+        assert_eq!(update(1_250), [false; 3]);
+        assert_eq!(update(1_000), [false; 3]);
+    }
+
+    #[test]
+    fn g11_appends_between_two_checks_cannot_use_the_reserve() {
+        let space = crate::disk::Space::default();
+        assert!(!space.is_blocked(Writer::Producer));
+        space.set([100, 700, 800]);
+        space.on_appended(100);
+        assert!(space.is_blocked(Writer::Producer) && !space.is_blocked(Writer::Follower));
+        space.on_appended(600);
+        assert!(space.is_blocked(Writer::Follower) && !space.is_blocked(Writer::Internal));
+        space.on_appended(100);
+        assert!(space.is_blocked(Writer::Internal));
     }
 
     #[test]
@@ -195,13 +212,13 @@ mod tests {
         limits.on_write_rejected(MonotonicMs(0));
         let mut update = |usable, at| limits.update(usable, MINIMA, MonotonicMs(at));
         // As with a disk quota, the file system still reports free space.
-        assert_eq!(update(4_000, 10), (true, true));
-        assert_eq!(update(5_000, 500), (true, true));
-        assert_eq!(update(5_001, 1_000), (false, false));
+        assert_eq!(update(4_000, 10), [true; 3]);
+        assert_eq!(update(5_000, 500), [true; 3]);
+        assert_eq!(update(5_001, 1_000), [false; 3]);
         limits.on_write_rejected(MonotonicMs(2_000));
         let mut update = |usable, at| limits.update(usable, MINIMA, MonotonicMs(at));
-        assert_eq!(update(4_000, 2_010), (true, true));
-        assert_eq!(update(4_000, 11_999), (true, true));
-        assert_eq!(update(4_000, 12_000), (false, false));
+        assert_eq!(update(4_000, 2_010), [true; 3]);
+        assert_eq!(update(4_000, 11_999), [true; 3]);
+        assert_eq!(update(4_000, 12_000), [false; 3]);
     }
 }

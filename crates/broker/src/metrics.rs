@@ -190,6 +190,8 @@ pub struct MetricsSnapshot {
     pub offline_log_directories: usize,
     /// Local partition directories that the metadata does not account for (S-20).
     pub stray_partitions: usize,
+    /// Size of the local logs of deleted topics that can be undeleted (P-39).
+    pub retained_bytes: u64,
     /// Sizes and counters of the write-ahead journal.
     pub journal: ottla_storage::JournalStats,
     /// Total size of all local logs, in bytes.

@@ -111,6 +111,8 @@ struct Metadata {
     last_unclean_epoch: Option<LeaderEpoch>,
     /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
     is_electable: bool,
+    /// Whether the topic is internal, and so replicates on a nearly full disk (G-11).
+    is_internal: bool,
 }
 
 /// Changes in the current shard round that [`Partition::finish_round`] must announce.
@@ -244,6 +246,8 @@ impl Partition {
         if let Some(log) = &mut self.log {
             log.set_imported_epoch(record.imported_epoch);
         }
+        self.metadata.is_internal = image.internal_topics.contains_key(&*self.handle.topic);
+        self.transactions.missed.clone_from(&record.missed_markers);
         self.metadata.elr.clone_from(&record.elr);
         self.metadata.last_unclean_epoch = record.last_unclean_epoch;
         self.metadata.is_electable = record.isr.contains(&env.config.broker_id)
@@ -258,6 +262,7 @@ impl Partition {
         }
         self.changes.view = true;
         self.perform(env, now);
+        self.append_missed_markers(env, now);
         self.report_log(env, image, record);
     }
 
@@ -306,7 +311,8 @@ impl Partition {
         self.log_start.on_tick();
         self.flush.failed = false;
         self.check_damage(env, now);
-        if self.follower.no_space && !env.disk.space.replication_blocked() {
+        self.append_missed_markers(env, now);
+        if self.follower.no_space && !self.is_replication_blocked(env) {
             self.follower.no_space = false;
             self.follower.ack_due = true;
         }

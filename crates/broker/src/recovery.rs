@@ -36,7 +36,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub(crate) struct Recovered {
     /// Replicas that lost flushed records, or whose log cannot be opened.
     pub(crate) damaged: Vec<PartitionId>,
-    /// Every partition with a directory, whether or not its log could be opened.
+    /// Every partition with a directory, also a retained one, whether or not its log could be opened.
     pub(crate) found: BTreeSet<PartitionId>,
     pub(crate) counters: UsedCounters,
 }
@@ -99,6 +99,7 @@ type OpenedLog = (Arc<str>, PartitionId, Result<(Log, Recovery), LogError>);
 /// Corrects the checkpoints of the opened logs and posts each log to its shard.
 fn hand_to_shards(opened: Vec<OpenedLog>, log_dir: &LogDir, router: &Router) -> Recovered {
     let (mut recovered, mut ahead) = (Recovered::default(), Vec::new());
+    log_dir.with_retained(|logs| recovered.found.extend(logs.keys()));
     let mut by_shard: Vec<Vec<RecoveredLog>> = router.all().iter().map(|_| Vec::new()).collect();
     for (topic, id, result) in opened {
         recovered.found.insert(id);
@@ -160,7 +161,9 @@ fn list_with_retries(
 ) -> Result<Vec<(String, PartitionId)>, LogDirError> {
     loop {
         let found = log_dir
-            .delete_half_created()
+            .load_retained()
+            .map_err(LogDirError::from)
+            .and_then(|()| log_dir.delete_half_created())
             .and_then(|_| log_dir.list_partitions());
         match found {
             Err(error) if error.is_transient() && !stop.is_cancelled() => {

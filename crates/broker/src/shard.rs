@@ -17,6 +17,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
+use ottla_storage::FinalState;
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 
 use crate::{
@@ -69,6 +70,10 @@ pub(crate) struct Shard {
     retry_open_at: BTreeMap<PartitionId, MonotonicMs>,
     /// Removed partitions whose directory could not be deleted yet, with their topic names.
     pending_deletions: BTreeMap<PartitionId, Arc<str>>,
+    /// The final state of those among them whose topic may be undeleted.
+    final_states: BTreeMap<PartitionId, FinalState>,
+    /// Undeleted partitions whose log is missing or damaged, although the metadata relies on it.
+    incomplete: BTreeSet<PartitionId>,
     /// Partitions that were reassigned away and back, with the leader epoch of the removal as
     /// recorded on disk.
     readded: BTreeMap<PartitionId, LeaderEpoch>,
@@ -112,6 +117,8 @@ impl Shard {
             missing: BTreeMap::new(),
             retry_open_at: BTreeMap::new(),
             pending_deletions: BTreeMap::new(),
+            final_states: BTreeMap::new(),
+            incomplete: BTreeSet::new(),
             readded: BTreeMap::new(),
             purge_due: false,
             cleaning: cleaning::Cleaning::default(),

@@ -11,6 +11,7 @@ mod plan;
 mod reassign;
 mod records;
 mod select;
+mod undelete;
 
 use clap::{Args, Subcommand};
 
@@ -34,7 +35,8 @@ Examples:
   ottla topic list --under-replicated
   ottla topic describe-partition orders 0
   ottla topic alter orders --partitions 12
-  ottla topic delete orders";
+  ottla topic delete orders
+  ottla topic undelete orders";
 
 /// Arguments of `ottla topic`.
 #[derive(Debug, Args)]
@@ -56,6 +58,12 @@ enum TopicCommand {
     Create(create::CreateArguments),
     /// Delete topics and all their records
     Delete(create::DeleteArguments),
+    /// Bring back a deleted topic that has not been purged
+    #[command(after_help = undelete::UNDELETE_EXAMPLES)]
+    Undelete(undelete::DeletedArguments),
+    /// Remove a deleted topic's files now, so that it cannot be undeleted
+    #[command(after_help = undelete::PURGE_EXAMPLES)]
+    Purge(undelete::DeletedArguments),
     /// Increase the partition count of topics
     Alter(alter::AlterArguments),
     /// Show one partition's leader, ISR, offsets and replica logs
@@ -78,6 +86,8 @@ pub(crate) async fn run(arguments: TopicArguments) -> Outcome {
         TopicCommand::Describe(arguments) => describe::run(&session, &arguments).await,
         TopicCommand::Create(arguments) => create::run(&session, arguments).await,
         TopicCommand::Delete(arguments) => create::delete(&session, &arguments).await,
+        TopicCommand::Undelete(arguments) => undelete::undelete(&session, &arguments).await,
+        TopicCommand::Purge(arguments) => undelete::purge(&session, &arguments).await,
         TopicCommand::Alter(arguments) => alter::run(&session, &arguments).await,
         TopicCommand::DescribePartition(arguments) => partition::run(&session, &arguments).await,
         TopicCommand::DeleteRecords(arguments) => records::run(&session, &arguments).await,

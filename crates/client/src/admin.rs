@@ -22,6 +22,7 @@ mod strays;
 mod streams_groups;
 mod topics;
 mod transactions;
+mod undelete;
 mod users;
 
 use std::{sync::Arc, time::Duration};

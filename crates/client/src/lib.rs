@@ -60,7 +60,12 @@ pub use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 pub use ottla_records::Codec;
 pub use ottla_security::{ClientSecurity, Properties};
 pub use ottla_types::{BrokerId, ScramMechanism, TopicId};
-pub use ottla_wire::{ErrorCode, forwarding::Identity, strays::StrayPartition};
+pub use ottla_wire::{
+    ErrorCode,
+    forwarding::Identity,
+    strays::StrayPartition,
+    undelete::{DeletedTopic, DeletionId},
+};
 pub use producer::{
     Acks, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig, ProducerRecord,
     RecordMetadata, SendError, TransactionCause, TransactionConfig, TransactionError,

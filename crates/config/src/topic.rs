@@ -203,6 +203,17 @@ impl TopicConfig {
         }
     }
 
+    /// Returns how long the logs stay after the topic's deletion, in milliseconds:
+    /// `file.delete.delay.ms`, but no longer than the topic may keep an obsolete record.
+    #[must_use]
+    pub fn undelete_window_ms(&self) -> u64 {
+        let policy = self.cleanup_policy;
+        let retention_ms = self.retention_ms.filter(|_| policy.delete);
+        let lag_ms = self.max_compaction_lag_ms.filter(|_| policy.compact);
+        let deadlines = retention_ms.into_iter().chain(lag_ms);
+        deadlines.fold(self.file_delete_delay_ms, u64::min)
+    }
+
     /// Returns whether replicas acknowledge records after fsync or after writing to the page cache.
     #[must_use]
     pub fn flush_mode(&self) -> FlushMode {

@@ -5,6 +5,7 @@
 //! checked against the user's ACLs here.
 
 mod chart;
+mod deleted_topics;
 mod groups;
 mod health;
 mod overview;
@@ -34,6 +35,10 @@ pub(crate) fn routes() -> Router<Console> {
         .route(
             "/topics/+new",
             get(topic_settings::new).post(topic_settings::create),
+        )
+        .route(
+            "/topics/+deleted",
+            get(deleted_topics::list).post(deleted_topics::undelete),
         )
         .route("/topics/{topic}", get(topics::show))
         .route(

@@ -91,7 +91,7 @@ impl InternalTopic {
     }
 
     /// Returns whether creation should wait for more brokers. Clients often connect before all
-    /// brokers of a new cluster have registered, and the topic keeps its initial replicas.
+    /// brokers of a new cluster have registered, and the first writes should be replicated too.
     fn awaits_brokers(&self) -> bool {
         let waited = self.first_requested.get_or_init(Instant::now).elapsed();
         self.spec.replication_factor.is_none()

@@ -10,7 +10,7 @@ mod messages;
 mod service;
 
 pub use self::{
-    append::{marker_entry, marker_result},
+    append::{marker_entry, marker_result, missed_markers_command},
     calls::DescribeTransaction,
     config::{TRANSACTIONS_TOPIC, TransactionsConfig},
     handle::TransactionsHandle,

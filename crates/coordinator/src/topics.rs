@@ -19,6 +19,10 @@ pub trait Topics {
     fn is_deleted(&self, name: &str, topic_id: TopicId) -> bool {
         self.topic_id(name) != Some(topic_id)
     }
+    /// Returns whether the topic is deleted but may be undeleted. Its offsets are kept, but hidden.
+    fn is_retained(&self, _topic_id: TopicId) -> bool {
+        false
+    }
     /// Returns the partition's previous topic id if its log was imported from a stray directory.
     fn former_topic_id(&self, _name: &str, _partition: PartitionIndex) -> Option<TopicId> {
         None

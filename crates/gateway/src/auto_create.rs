@@ -76,13 +76,13 @@ async fn create(shared: &Shared, name: &str, deadline: Instant) {
         );
         return;
     }
-    let topics = &shared.config.server.topics;
+    let (partitions, replication_factor) = default_size(shared, name);
     let command = Command::CreateTopics {
         topics: vec![CreateTopic {
             name: name.to_owned(),
             topic_id: fresh_topic_id(),
-            partitions: Some(topics.num_partitions),
-            replication_factor: topics.default_replication_factor,
+            partitions: Some(partitions),
+            replication_factor,
             assignments: BTreeMap::new(),
             configs: BTreeMap::new(),
             seed: rand::random(),
@@ -95,6 +95,26 @@ async fn create(shared: &Shared, name: &str, deadline: Instant) {
             shared.broker.wait_for_image(index, deadline).await;
         }
         Err(error) => tracing::warn!(topic = name, %error, "create topic automatically"),
+    }
+}
+
+/// Returns a new topic's default partition count and replication factor. The controller chooses the
+/// factor if it is `None`, as it is for an internal topic.
+pub(crate) fn default_size(shared: &Shared, name: &str) -> (i32, Option<i16>) {
+    let server = &shared.config.server;
+    match (
+        name,
+        shared.broker.image().internal_topics.contains_key(name),
+    ) {
+        (topic_names::OFFSETS_TOPIC, _) => (server.groups.offsets_topic_num_partitions, None),
+        (topic_names::TRANSACTIONS_TOPIC, _) => {
+            (server.transactions.state_log_num_partitions, None)
+        }
+        (_, true) => (1, None),
+        (_, false) => (
+            server.topics.num_partitions,
+            server.topics.default_replication_factor,
+        ),
     }
 }
 

@@ -22,14 +22,6 @@ impl<'a> DynamicLayers<'a> {
     }
 }
 
-/// Returns the config overrides set on a topic.
-pub(crate) fn topic_overrides<'a>(
-    image: &'a Image,
-    topic: &str,
-) -> Option<&'a BTreeMap<String, String>> {
-    image.configs_of(&ConfigResource::Topic(topic.to_owned()))
-}
-
 /// Returns a topic's effective configuration after applying all overrides and defaults.
 pub(crate) fn topic_config(
     image: &Image,
@@ -39,7 +31,7 @@ pub(crate) fn topic_config(
 ) -> TopicConfig {
     let layers = DynamicLayers::new(image, broker_id);
     TopicConfig::resolve(
-        topic_overrides(image, topic),
+        image.topic_configs(topic).as_deref(),
         layers.broker,
         layers.cluster,
         server,

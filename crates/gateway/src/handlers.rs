@@ -96,6 +96,7 @@ mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
+mod undelete;
 mod unregister_broker;
 mod update_features;
 mod write_txn_markers;

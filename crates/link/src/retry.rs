@@ -217,6 +217,7 @@ mod tests {
     fn c10_a_retried_deletion_names_the_original_topic_id() {
         let topics = vec![DeleteTopic {
             topic: TopicRef::Name("t".to_owned()),
+            delay: None,
         }];
         let before = Arc::new(image(topic_id(1), 1));
         let mut retried = RetriedCommand::new(Command::DeleteTopics { topics }, before);
@@ -236,6 +237,7 @@ mod tests {
     fn c10_a_deletion_of_an_unknown_topic_is_not_retried() {
         let topics = vec![DeleteTopic {
             topic: TopicRef::Name("u".to_owned()),
+            delay: None,
         }];
         let before = Arc::new(image(topic_id(1), 1));
         let mut retried = RetriedCommand::new(Command::DeleteTopics { topics }, before);

@@ -14,8 +14,10 @@ mod damage;
 mod disks;
 mod election_requests;
 mod imports;
+mod internal_topics;
 mod partitions;
 mod reassignments;
+mod retained_topics;
 mod scram;
 mod stale_leaders;
 mod topic_names;
@@ -67,6 +69,16 @@ impl ClusterState {
             records: Vec::new(),
         };
         let outcome = draft.decide(index, command, live);
+        if matches!(
+            command,
+            Command::UnfenceBroker { .. }
+                | Command::AlterPartition { .. }
+                | Command::ReportSpace { .. }
+        ) && !matches!(outcome, Outcome::Refused(_))
+        {
+            // A broker may have become available, or an earlier reassignment may have completed.
+            draft.grow_internal_topics(live);
+        }
         let records = draft.records;
         self.image.advance(index, &records);
         Applied { outcome, records }
@@ -161,7 +173,13 @@ impl Draft<'_> {
                 validate_only,
             } => self.tentative(*validate_only, |draft| draft.create_topics(topics, live)),
             Command::AlterScram { changes, decoy_key } => self.alter_scram(changes, decoy_key),
-            Command::DeleteTopics { topics } => self.delete_topics(topics),
+            Command::DeleteTopics { topics } => self.delete_topics(index, topics),
+            Command::UndeleteTopic(deletion, logs) => self.undelete_topic(*deletion, logs, live),
+            Command::PurgeTopics(deletions) => self.purge_topics(deletions),
+            Command::RecordMissedMarkers(markers) => self.record_missed_markers(markers),
+            Command::DeclareInternalTopics(broker_id, specs) => {
+                self.declare_internal_topics(*broker_id, specs)
+            }
             Command::CreatePartitions {
                 topics,
                 validate_only,

@@ -28,11 +28,13 @@ impl Changed {
             match record {
                 Record::Partition { id, .. } => changed.partitions.push(*id),
                 Record::RemoveTopic { topic_id } => changed.removed_topics.push(*topic_id),
+                Record::RetainTopic(topic) => changed.removed_topics.push(topic.deletion.topic_id),
                 Record::Broker(_) | Record::RemoveBroker { .. } => changed.brokers = true,
-                Record::Config { .. } => changed.configs = true,
+                Record::Config { .. } | Record::InternalTopic { .. } => changed.configs = true,
                 Record::Cluster { .. }
                 | Record::History(_)
                 | Record::Topic { .. }
+                | Record::RetainedPartition { .. }
                 | Record::ScramUser(..)
                 | Record::ScramDecoyKey(_)
                 | Record::Acl(_)

@@ -15,8 +15,9 @@ use ottla_types::{
 };
 
 use crate::{
-    AlterPartitionError, CommandError, ConfigResource, DirectoryEpoch, Endpoint, ImportTarget,
-    LogEnd, PartitionRecord, QuotaAlteration, StraySource,
+    AlterPartitionError, CommandError, ConfigResource, DeleteDelay, Deletion, DirectoryEpoch,
+    Endpoint, ImportTarget, IntactLogs, InternalTopicSpec, LogEnd, MissedMarker, PartitionRecord,
+    QuotaAlteration, StraySource,
 };
 
 /// A request to change the cluster metadata.
@@ -139,6 +140,14 @@ pub enum Command {
         /// One request per topic.
         topics: Vec<DeleteTopic>,
     },
+    /// Brings back a deleted topic that has not been purged, with the logs that brokers checked.
+    UndeleteTopic(Deletion, Vec<IntactLogs>),
+    /// Lets brokers remove the logs of deleted topics. Deletions that were undone are ignored.
+    PurgeTopics(Vec<Deletion>),
+    /// Stores the markers of transactions that ended while these partitions were deleted.
+    RecordMissedMarkers(Vec<(PartitionId, MissedMarker)>),
+    /// Declares the internal topics in a starting broker's configuration (P-38).
+    DeclareInternalTopics(BrokerId, Vec<InternalTopicSpec>),
     /// Adds partitions to topics. Each topic succeeds or fails independently.
     CreatePartitions {
         /// One request per topic.
@@ -220,6 +229,9 @@ impl Command {
                 | Command::DeleteAcls(_)
                 | Command::AlterQuotas(_)
                 | Command::DeleteTopics { .. }
+                | Command::PurgeTopics(_)
+                | Command::RecordMissedMarkers(_)
+                | Command::DeclareInternalTopics(..)
                 | Command::AlterConfigs { .. }
                 | Command::AdvanceCounters { .. }
                 | Command::AlterScram { .. }
@@ -309,6 +321,9 @@ pub enum TopicRef {
 pub struct DeleteTopic {
     /// The name or id of the topic.
     pub topic: TopicRef,
+    /// How long the topic can be undeleted; `None` purges it at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay: Option<DeleteDelay>,
 }
 
 /// A request to add partitions to one topic.

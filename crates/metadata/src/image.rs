@@ -8,7 +8,10 @@ use ottla_access::{Acls, Quotas};
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, ScramUsers, TopicId};
 use uuid::Uuid;
 
-use crate::{BrokerRecord, ConfigResource, History, PartitionRecord, Record, Tombstones};
+use crate::{
+    BrokerRecord, ConfigResource, History, InternalTopic, PartitionRecord, Record, RetainedTopic,
+    Tombstones,
+};
 
 /// The metadata of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,10 +45,16 @@ pub struct Image {
     pub topics: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Topic ids by name.
     pub topic_ids: BTreeMap<String, TopicId>,
-    /// Deleted topics: brokers delete their logs (S-20), and a retried creation must not bring one
+    /// Purged topics: brokers delete their logs (S-20), and a retried creation must not bring one
     /// back (C-6).
     #[serde(default)]
     pub deleted_topics: Tombstones,
+    /// Deleted topics that can still be undeleted (P-39).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retained_topics: BTreeMap<TopicId, Arc<RetainedTopic>>,
+    /// The internal topics by name, whether or not they exist (P-38).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub internal_topics: Arc<BTreeMap<String, InternalTopic>>,
     /// All registered brokers by node id.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
     /// All ACLs.
@@ -78,6 +87,7 @@ impl Image {
             }
             Record::History(history) => self.history = history.clone(),
             Record::Topic { topic_id, name } => {
+                self.retained_topics.remove(topic_id);
                 self.topic_ids.insert(name.clone(), *topic_id);
                 self.topics.entry(*topic_id).or_insert_with(|| {
                     Arc::new(TopicImage {
@@ -87,7 +97,27 @@ impl Image {
                     })
                 });
             }
-            Record::RemoveTopic { topic_id } => self.remove_topic(topic_id),
+            Record::InternalTopic { name, topic } => {
+                Arc::make_mut(&mut self.internal_topics).insert(name.clone(), topic.clone());
+            }
+            Record::RetainTopic(topic) => {
+                let topic_id = topic.deletion.topic_id;
+                self.remove_topic(&topic_id);
+                self.retained_topics
+                    .insert(topic_id, Arc::new(topic.clone()));
+            }
+            Record::RetainedPartition { id, state } => {
+                if let Some(topic) = self.retained_topics.get_mut(&id.topic_id) {
+                    Arc::make_mut(topic)
+                        .partitions
+                        .insert(id.partition, state.clone());
+                }
+            }
+            Record::RemoveTopic { topic_id } => {
+                self.remove_topic(topic_id);
+                self.retained_topics.remove(topic_id);
+                self.deleted_topics.insert(*topic_id);
+            }
             Record::Partition { id, state } => {
                 if let Some(topic) = self.topics.get_mut(&id.topic_id) {
                     Arc::make_mut(topic)
@@ -135,7 +165,6 @@ impl Image {
     }
 
     fn remove_topic(&mut self, topic_id: &TopicId) {
-        self.deleted_topics.insert(*topic_id);
         if let Some(topic) = self.topics.remove(topic_id) {
             if self.topic_ids.get(&topic.name) == Some(topic_id) {
                 self.topic_ids.remove(&topic.name);

@@ -21,11 +21,13 @@ mod elections;
 mod error;
 mod history;
 mod image;
+mod internal;
 mod invariants;
 mod placement;
 mod queries;
 mod reassignment;
 mod record;
+mod retained;
 mod scram;
 pub mod sessions;
 mod settings;
@@ -47,10 +49,12 @@ pub use command::{
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};
 pub use image::{Image, TopicImage};
+pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopic, InternalTopicSpec};
 pub use invariants::violations_between;
 pub use record::{
     AbsentLog, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, LogEnd, PartitionRecord,
     QuotaAlteration, Record, ReportedLog, SecurityProtocol,
 };
+pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker, RetainedTopic};
 pub use scram::ScramChange;
 pub use tombstones::Tombstones;

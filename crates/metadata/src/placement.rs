@@ -74,27 +74,47 @@ impl<'a> Placement<'a> {
         placed
     }
 
+    /// Adds active brokers to `replicas` until there are `count`, unused racks first. `turn` spreads
+    /// consecutive partitions over the brokers.
+    pub(crate) fn extend(&self, replicas: &[BrokerId], turn: usize, count: usize) -> Vec<BrokerId> {
+        let sites = self.active.iter().chain(&self.passive);
+        let used = sites.filter(|site| replicas.contains(&site.broker));
+        let racks = used.filter_map(|site| site.rack).collect();
+        let active = rotated(&self.active, turn, self.active.len());
+        fill(replicas.to_vec(), racks, &active, &[], count)
+    }
+
     fn place_one(&self, leader: usize, shift: usize, replicas: usize) -> Vec<BrokerId> {
         let leader_site = self.active[leader];
-        let mut chosen = vec![leader_site.broker];
-        let mut racks: BTreeSet<&str> = leader_site.rack.into_iter().collect();
+        let racks = leader_site.rack.into_iter().collect();
         let after = rotated(&self.active, leader + 1, self.active.len() - 1);
         let active = rotated(&after, shift, after.len());
         let passive = rotated(&self.passive, leader + shift, self.passive.len());
-        while chosen.len() < replicas {
-            let free = |site: &&Site<'_>| !chosen.contains(&site.broker);
-            let apart = |site: &&Site<'_>| site.rack.is_none_or(|rack| !racks.contains(rack));
-            let next = active.iter().filter(free).find(apart);
-            let next = next.or_else(|| passive.iter().filter(free).find(apart));
-            let next = next.or_else(|| active.iter().find(free));
-            let Some(next) = next.or_else(|| passive.iter().find(free)) else {
-                break;
-            };
-            racks.extend(next.rack);
-            chosen.push(next.broker);
-        }
-        chosen
+        fill(vec![leader_site.broker], racks, &active, &passive, replicas)
     }
+}
+
+/// Adds brokers to `chosen`, which occupies `racks`, until it has `replicas` or none is left.
+fn fill<'a>(
+    mut chosen: Vec<BrokerId>,
+    mut racks: BTreeSet<&'a str>,
+    active: &[Site<'a>],
+    passive: &[Site<'a>],
+    replicas: usize,
+) -> Vec<BrokerId> {
+    while chosen.len() < replicas {
+        let free = |site: &&Site<'_>| !chosen.contains(&site.broker);
+        let apart = |site: &&Site<'_>| site.rack.is_none_or(|rack| !racks.contains(rack));
+        let next = active.iter().filter(free).find(apart);
+        let next = next.or_else(|| passive.iter().filter(free).find(apart));
+        let next = next.or_else(|| active.iter().find(free));
+        let Some(next) = next.or_else(|| passive.iter().find(free)) else {
+            break;
+        };
+        racks.extend(next.rack);
+        chosen.push(next.broker);
+    }
+    chosen
 }
 
 /// Orders brokers so that neighbours are in different racks where possible. A broker without a rack

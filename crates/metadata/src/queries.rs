@@ -62,6 +62,13 @@ impl Image {
         for topic_id in self.deleted_topics.iter() {
             records.push(Record::RemoveTopic { topic_id });
         }
+        for topic in self.retained_topics.values() {
+            records.push(Record::RetainTopic(topic.as_ref().clone()));
+        }
+        for (name, topic) in self.internal_topics.iter() {
+            let (name, topic) = (name.clone(), topic.clone());
+            records.push(Record::InternalTopic { name, topic });
+        }
         for topic in self.topics.values() {
             let topic_id = topic.topic_id;
             records.push(Record::Topic {

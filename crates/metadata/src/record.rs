@@ -11,6 +11,8 @@ use ottla_types::{
     ScramUser, SecretBytes, TopicId,
 };
 
+use crate::{InternalTopic, MissedMarker, RetainedTopic};
+
 /// One metadata change. Each record carries the complete new value, so applying it is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
@@ -31,7 +33,23 @@ pub enum Record {
         /// The topic name.
         name: String,
     },
-    /// A topic was deleted, with its partitions and configs.
+    /// A broker declared an internal topic, or changed its declaration.
+    InternalTopic {
+        /// The topic name.
+        name: String,
+        /// The declarations of all brokers.
+        topic: InternalTopic,
+    },
+    /// A topic was deleted, but brokers keep its logs. [`Record::Topic`] undeletes it.
+    RetainTopic(RetainedTopic),
+    /// The new state of a partition of a retained topic.
+    RetainedPartition {
+        /// The partition that changed.
+        id: PartitionId,
+        /// The partition's complete new state.
+        state: PartitionRecord,
+    },
+    /// A topic was deleted for good, with its partitions and configs.
     RemoveTopic {
         /// The id of the deleted topic.
         topic_id: TopicId,
@@ -133,6 +151,16 @@ pub struct PartitionRecord {
     /// The topic id of the imported stray log. Group offsets committed under that id stay valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_topic_id: Option<TopicId>,
+    /// Whether an operator gave this partition of an internal topic fewer replicas than it could
+    /// have. Its replication factor then does not rise by itself (P-38).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replicas_pinned: bool,
+    /// Whether the partition was undeleted, so that no ISR member may start with an empty log (P-39).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undeleted: bool,
+    /// The markers of transactions that ended while the partition was deleted, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missed_markers: Vec<MissedMarker>,
     /// The current leader; `None` if the partition is offline.
     pub leader: Option<BrokerId>,
     /// The leader epoch, which increases when the leader changes or a replica is removed.

@@ -4,6 +4,8 @@
 //! Values come only from the image, so that all controllers apply a command the same way (C-2). The
 //! active controller copies its static values into the image.
 
+use std::collections::BTreeMap;
+
 use ottla_types::{BrokerId, FlushMode};
 
 use crate::{ConfigResource, Image, PartitionRecord};
@@ -69,25 +71,39 @@ impl Image {
                         UNCLEAN_LEADER_ELECTION_ENABLE,
                     )
                 })
-                .is_some_and(|text| text.trim().eq_ignore_ascii_case("true")),
+                .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+                && !self.is_protected(topic),
         }
     }
 
     /// Returns a topic's flush mode on a broker, or `unset` if no dynamic config selects one.
     #[must_use]
     pub fn flush_mode(&self, topic: &str, broker_id: BrokerId, unset: FlushMode) -> FlushMode {
+        let configs = self.configs_of(&ConfigResource::Topic(topic.to_owned()));
+        self.flush_mode_with(configs, broker_id, unset)
+    }
+
+    /// Like [`Image::flush_mode`], for a topic with these configs.
+    pub(crate) fn flush_mode_with(
+        &self,
+        configs: Option<&BTreeMap<String, String>>,
+        broker_id: BrokerId,
+        unset: FlushMode,
+    ) -> FlushMode {
+        let own = configs.and_then(|configs| configs.get(FLUSH_MESSAGES));
         let levels = [
-            (ConfigResource::Topic(topic.to_owned()), FLUSH_MESSAGES),
             (
                 ConfigResource::Broker(broker_id),
                 LOG_FLUSH_INTERVAL_MESSAGES,
             ),
             (ConfigResource::ClusterDefault, LOG_FLUSH_INTERVAL_MESSAGES),
         ];
-        match levels
-            .iter()
-            .find_map(|(resource, key)| self.dynamic(resource, key))
-        {
+        let inherited = || {
+            levels
+                .iter()
+                .find_map(|(resource, key)| self.dynamic(resource, key))
+        };
+        match own.map(String::as_str).or_else(inherited) {
             Some(value) if value.trim() == "1" => FlushMode::Ack,
             Some(_) => FlushMode::Page,
             None => unset,

@@ -12,9 +12,9 @@ pub trait Host: Send + Sync {
     fn topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<TopicId>, String>>;
     /// Returns whether a topic has one partition and no retention.
     fn is_suitable(&self, name: &str) -> bool;
-    /// Returns the replication factor for a new registry topic, or `None` while the brokers of a new
-    /// cluster are still registering.
-    fn replication_factor(&self) -> Option<i16>;
+    /// Returns the replication factor for a new registry topic if one is configured, or `None` while
+    /// the brokers of a new cluster are still registering.
+    fn replication_factor(&self) -> Option<Option<i16>>;
     /// Returns the cluster id, once it is known.
     fn cluster_id(&self) -> Option<String>;
 }

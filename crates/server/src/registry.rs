@@ -42,7 +42,7 @@ impl Host for BrokerHost {
     fn is_suitable(&self, name: &str) -> bool {
         let image = self.broker.image();
         let config = TopicConfig::resolve(
-            image.configs_of(&ConfigResource::Topic(name.to_owned())),
+            image.topic_configs(name).as_deref(),
             image.configs_of(&ConfigResource::Broker(self.config.node_id)),
             image.configs_of(&ConfigResource::ClusterDefault),
             &self.config,
@@ -53,15 +53,15 @@ impl Host for BrokerHost {
                 .is_some_and(|topic| topic.partitions.len() == 1)
     }
 
-    fn replication_factor(&self) -> Option<i16> {
+    fn replication_factor(&self) -> Option<Option<i16>> {
         let (groups, brokers) = (
             wiring::groups_config(&self.config),
             self.broker.image().brokers.len(),
         );
         let is_complete =
             brokers >= groups.brokers_expected || self.started.elapsed() > BROKERS_TIMEOUT;
-        let automatic = i16::try_from(brokers.min(3)).ok().filter(|_| is_complete);
-        groups.offsets_topic_replication_factor.or(automatic)
+        let configured = groups.offsets_topic_replication_factor;
+        (is_complete || configured.is_some()).then_some(configured)
     }
 
     fn cluster_id(&self) -> Option<String> {

@@ -65,7 +65,10 @@ pub use error::{AppendError, CleanError, DiskError, LogDirError, LogError, ReadE
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 pub use journal::JournalStats;
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
-pub use log_dir::{Committed, DirOwner, Disposal, LogDir, OpenedDir, PartitionMarks, Stray};
+pub use log_dir::{
+    Committed, DirOwner, Disposal, FinalState, LogDir, OpenedDir, PartitionMarks, RetainedLog,
+    Stray,
+};
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, SequenceVerdict};
 pub use reader::{Damage, LogReader, LogScrub, LogSlice};

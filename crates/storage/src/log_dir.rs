@@ -29,12 +29,14 @@ mod partitions;
 mod registration;
 mod removals;
 mod reservations;
+mod retained;
 mod strays;
 
 pub use checkpoints::PartitionMarks;
 pub use journaling::Committed;
 pub use owner::DirOwner;
 pub use removals::Disposal;
+pub use retained::{FinalState, RetainedLog};
 pub use strays::Stray;
 
 use checkpoints::Checkpoints;
@@ -79,6 +81,7 @@ pub struct LogDir {
     checkpoints: Mutex<Checkpoints>,
     reservations: NameReservations,
     strays: strays::Strays,
+    retained: retained::RetainedLogs,
     _lock: Box<dyn Lock>,
 }
 
@@ -134,6 +137,7 @@ impl LogDir {
             checkpoints: Mutex::new(checkpoints),
             reservations: NameReservations::default(),
             strays: strays::Strays::default(),
+            retained: Mutex::default(),
             _lock: lock,
         };
         Ok((dir, opened))

@@ -1,6 +1,6 @@
 //! Names of files and directories, written and parsed in one place.
 
-use ottla_types::{Offset, PartitionIndex};
+use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
 
 pub(crate) const LOG: &str = "log";
@@ -39,6 +39,7 @@ pub(crate) const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
 pub(crate) const DELETED_DIR: &str = "-delete";
 const FUTURE_DIR: &str = "-future";
 const STRAY_DIR: &str = "-stray";
+const RETAINED_DIR: &str = "-retained";
 
 /// Maximum length of a file name in bytes.
 const FILE_NAME_MAX: usize = 255;
@@ -110,6 +111,25 @@ pub(crate) fn deleted_dir(topic: &str, partition: PartitionIndex, unique: &str) 
 /// Formats `<topic>-<partition>.<unique>-stray`, shortening the topic to fit a file name.
 pub(crate) fn stray_dir(topic: &str, partition: PartitionIndex, unique: &str) -> String {
     former_dir(topic, partition, unique, STRAY_DIR)
+}
+
+/// Formats `<topic>-<partition>.<topic id>-retained`, shortening the topic to fit a file name.
+pub(crate) fn retained_dir(topic: &str, id: PartitionId) -> String {
+    let unique = id.topic_id.uuid().simple().to_string();
+    former_dir(topic, id.partition, &unique, RETAINED_DIR)
+}
+
+/// Parses `<topic>-<partition>.<topic id>-retained`. A long topic name is returned truncated.
+pub(crate) fn parse_retained_dir(name: &str) -> Option<(&str, PartitionId)> {
+    let (topic, partition, unique) = parse_former_dir(name, RETAINED_DIR)?;
+    let topic_id = TopicId::new(unique.parse().ok()?)?;
+    Some((
+        topic,
+        PartitionId {
+            topic_id,
+            partition,
+        },
+    ))
 }
 
 fn former_dir(topic: &str, partition: PartitionIndex, unique: &str, end: &str) -> String {

@@ -30,6 +30,7 @@ mod share_fetch;
 pub mod strays;
 mod string;
 pub mod testing;
+pub mod undelete;
 mod value;
 
 pub use api::{Api, ApiVisitor, Request};

@@ -60,17 +60,29 @@ pub struct StrayImport {
 /// Encodes `value` as JSON in the stray-partition tagged field.
 #[must_use]
 pub fn encode(value: &impl Serialize) -> TaggedFields {
-    // JSON serialization cannot fail for the stray-partition types.
+    encode_tag(TAG, value)
+}
+
+pub(crate) fn encode_tag(tag: i32, value: &impl Serialize) -> TaggedFields {
+    // JSON serialization cannot fail for the types of the extensions.
     let json = serde_json::to_vec(value).unwrap_or_default();
-    TaggedFields::from([(TAG, json.into())])
+    TaggedFields::from([(tag, json.into())])
 }
 
 /// Decodes the stray-partition tagged field. Returns `None` if the field is absent.
 #[must_use]
 pub fn decode<T: DeserializeOwned>(fields: &TaggedFields) -> Option<Result<T, String>> {
-    let value = serde_json::from_slice(fields.get(&TAG)?);
+    decode_tag(TAG, fields)
+}
+
+pub(crate) fn decode_tag<T: DeserializeOwned>(
+    tag: i32,
+    fields: &TaggedFields,
+) -> Option<Result<T, String>> {
+    let value = serde_json::from_slice(fields.get(&tag)?);
     // Omit the JSON parser's error message, because it quotes input that may be large.
     Some(
-        value.map_err(|error| format!("the stray field is malformed at column {}", error.column())),
+        value
+            .map_err(|error| format!("the tagged field is malformed at column {}", error.column())),
     )
 }

@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeSet,
     sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
 };
 
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
-use ottla_metadata::{DirectoryEpoch, Image, Registration};
+use ottla_metadata::{Command, DirectoryEpoch, Image, Registration};
 use ottla_storage::LogDirError;
 use ottla_types::PartitionId;
 
@@ -74,6 +75,7 @@ impl Parts {
         self.report_stale_directory();
         self.persist_cluster_id().await;
         recovered.counters.report(&self.shared).await;
+        self.declare_internal_topics().await;
         link.set_ready();
         let unfenced = link
             .session()
@@ -82,6 +84,24 @@ impl Parts {
             .is_ok();
         if unfenced && self.advance_state(BrokerState::Running) {
             info!("running");
+        }
+    }
+
+    /// Declares the internal topics before any client can change them, retrying until it succeeds.
+    async fn declare_internal_topics(&self) {
+        let (shared, config) = (&self.shared, &self.shared.config);
+        let (image, specs) = (shared.image.load_full(), &config.internal_topics);
+        if specs
+            .iter()
+            .all(|spec| image.is_declared(config.broker_id, spec))
+        {
+            return;
+        }
+        let command = Command::DeclareInternalTopics(config.broker_id, specs.clone());
+        let deadline = || shared.clock.instant() + Duration::from_secs(5);
+        while let Err(error) = shared.link.execute(command.clone(), deadline()).await {
+            warn!(%error, "declare internal topics, retrying");
+            shared.clock.sleep(Duration::from_millis(200)).await;
         }
     }
 

@@ -9,7 +9,7 @@ use ottla_rpc::replication as rpc;
 use ottla_storage::{AppendError, Log, LogError};
 use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
 
-use crate::{env::Env, mailbox::FrameInput};
+use crate::{disk::Writer, env::Env, mailbox::FrameInput};
 
 use super::{Health, Now, Partition, log_marks};
 
@@ -137,7 +137,7 @@ impl Partition {
         let FrameInput {
             header, records, ..
         } = input;
-        if env.disk.space.replication_blocked() {
+        if self.is_replication_blocked(env) {
             self.on_no_space(env, now);
             return;
         }
@@ -162,6 +162,7 @@ impl Partition {
             Ok(()) => {
                 let bytes = records.iter().map(Bytes::len).sum();
                 env.metrics.replication_bytes_in.add_len(bytes);
+                env.disk.space.on_appended(bytes);
             }
             Err(error) => self.on_append_failed(env, now, &error),
         }
@@ -172,6 +173,13 @@ impl Partition {
         if self.settings.flush_mode == FlushMode::Page || active(Mutant::ReportBeforeFlush) {
             self.follower.ack_due = true;
         }
+    }
+
+    pub(super) fn is_replication_blocked(&self, env: &Env) -> bool {
+        env.disk.space.is_blocked(match self.metadata.is_internal {
+            true => Writer::Internal,
+            false => Writer::Follower,
+        })
     }
 
     fn on_append_failed(&mut self, env: &Env, now: Now, error: &AppendError) {

@@ -12,6 +12,7 @@ use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 use crate::{
     api::{Acks, NotServed, ProduceError, Produced},
     completion::Ticket,
+    disk::Writer,
     env::Env,
     mailbox::ProduceInput,
     rejected::{BatchSequence, RejectedBatches, UnclaimedBatches},
@@ -124,8 +125,10 @@ impl Partition {
     /// Appends the queued batches in order, in as few writes as the sequence checks allow.
     pub(crate) fn append_queued(&mut self, env: &Env, now: Now) {
         let mut group = WriteGroup::default();
+        let may_append = self.append_missed_markers(env, now);
         for queued in std::mem::take(&mut self.produces.queued) {
             let checked = self.check_may_append(env, &queued);
+            let checked = checked.and(may_append.then_some(()).ok_or(ProduceError::Throttled));
             if checked
                 .as_ref()
                 .is_err_and(|error| *error != ProduceError::BatchTooLargeForSegment)
@@ -177,8 +180,12 @@ impl Partition {
             log.ensure_producer_state()
                 .map_err(|error| produce_error(&error.into()))?;
         }
+        let writer = match queued.txn {
+            TxnCheck::CoordinatorState(_) => Writer::Internal,
+            _ => Writer::Producer,
+        };
         // Markers are small, and rejecting them would block `read_committed` consumers.
-        if env.disk.space.produce_blocked() && !queued.header.attributes.is_control() {
+        if env.disk.space.is_blocked(writer) && !queued.header.attributes.is_control() {
             env.metrics.no_space_rejections.inc();
             return Err(ProduceError::NoSpace);
         }
@@ -318,7 +325,7 @@ impl Partition {
         self.on_appended(env, now, tickets, outcome);
     }
 
-    fn on_appended(
+    pub(super) fn on_appended(
         &mut self,
         env: &Env,
         now: Now,
@@ -377,6 +384,7 @@ impl Partition {
         env.metrics.messages_in.add(records);
         env.metrics.batches_in.add_len(appended.len());
         env.metrics.bytes_in.add_len(bytes);
+        env.disk.space.on_appended(bytes);
         let topic = &self.handle.topic_metrics;
         topic.messages_in.add(records);
         topic.batches_in.add_len(appended.len());

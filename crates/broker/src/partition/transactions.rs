@@ -7,13 +7,15 @@
 
 use std::collections::BTreeMap;
 
-use ottla_records::{BatchHeader, end_transaction};
+use ottla_metadata::MissedMarker;
+use ottla_records::{BatchHeader, end_transaction, end_transaction_marker};
 use ottla_storage::Log;
 use ottla_types::Offset;
 
-use super::Partition;
+use super::{Now, Partition};
 use crate::{
     api::{NotServed, ProduceError},
+    env::Env,
     mailbox::ProduceInput,
     txn_check::TxnCheck,
     view::TransactionView,
@@ -44,6 +46,8 @@ pub(super) struct Transactions {
     /// The id and offset of each producer's last marker in the current leader epoch.
     pub(super) markers: BTreeMap<i64, (MarkerId, Offset)>,
     pub(super) view: TransactionView,
+    /// The markers that were missed while the topic was deleted, and may still have to be appended.
+    pub(super) missed: Vec<MissedMarker>,
 }
 
 impl Partition {
@@ -95,6 +99,54 @@ impl Partition {
             }
             Some(_) | None => Ok(MarkerVerdict::New(id)),
         }
+    }
+
+    /// As leader, ends the transactions that are still open because their marker came while the topic
+    /// was deleted (P-39). Returns false if that failed: no producer may append until it succeeds.
+    pub(super) fn append_missed_markers(&mut self, env: &Env, now: Now) -> bool {
+        if self.transactions.missed.is_empty() || self.replica.leader().is_none() {
+            return true;
+        }
+        let epoch = self.leader_epoch();
+        let Some(log) = self.log.as_mut() else {
+            return false;
+        };
+        if log.ensure_producer_state().is_err() {
+            return false;
+        }
+        let mut batches = BTreeMap::new();
+        for marker in &self.transactions.missed {
+            let began_in = log.producer(marker.producer_id.get()).and_then(|producer| {
+                let start = producer
+                    .transaction_start_offset?
+                    .max(log.log_start_offset());
+                self.epochs.iter().rfind(|(_, first)| *first <= start)
+            });
+            if began_in.is_some_and(|(epoch, _)| *epoch <= marker.leader_epoch) {
+                // The oldest marker that applies is the transaction's own.
+                batches.entry(marker.producer_id).or_insert_with(|| {
+                    let (id, coordinator) = (marker.producer_id, marker.coordinator_epoch.get());
+                    end_transaction_marker(
+                        now.wall.0,
+                        id,
+                        marker.producer_epoch,
+                        marker.commit,
+                        coordinator,
+                    )
+                });
+            }
+        }
+        if !batches.is_empty() {
+            let outcome =
+                log.append_many_as_leader(batches.into_values().collect(), epoch, now.wall);
+            let is_appended = outcome.is_ok();
+            self.on_appended(env, now, Vec::new(), outcome);
+            if !is_appended {
+                return false;
+            }
+        }
+        self.transactions.missed.clear();
+        true
     }
 
     /// Copies the log's transaction state for the next view, and wakes fetches if they are affected.

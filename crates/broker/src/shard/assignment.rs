@@ -73,9 +73,10 @@ impl Shard {
                     partition.on_image(env, now, image, settings);
                 });
             } else {
-                self.delete(*id);
+                self.delete(now, *id);
             }
         }
+        self.retain_logs();
         self.purge_deleted();
     }
 

@@ -7,16 +7,17 @@
 
 use std::sync::Arc;
 
-use ottla_storage::{Disposal, LogDirError};
+use ottla_storage::{Disposal, FinalState, LogDirError};
 use ottla_types::PartitionId;
 use tracing::{info, warn};
 
 use super::Shard;
-use crate::api::ProduceError;
+use crate::{api::ProduceError, partition::Now};
 
 impl Shard {
     /// Removes a partition whose topic was deleted or whose replica was reassigned.
-    pub(super) fn delete(&mut self, id: PartitionId) {
+    pub(super) fn delete(&mut self, now: Now, id: PartitionId) {
+        self.incomplete.remove(&id);
         let Some(mut partition) = self.partitions.remove(&id) else {
             if let Some(topic) = self.missing.remove(&id) {
                 // The log was never opened, but its directory may exist and would block a
@@ -37,13 +38,40 @@ impl Shard {
             None => ProduceError::DeletedAfterAppend,
         };
         self.readded.remove(&id);
-        if let Some(log) = partition.end(&self.env, &error) {
+        let is_retained = self.image.retained_topics.contains_key(&id.topic_id);
+        let mut outlived_deletion = false;
+        let marks = partition.marks().filter(|_| is_retained);
+        if let Some(mut log) = partition.end(&self.env, &error) {
+            let last_state = self.image.retained_partition(id);
+            outlived_deletion =
+                last_state.is_some_and(|last| log.latest_epoch() > Some(last.leader_epoch));
+            let final_state = marks.map(|marks| FinalState {
+                high_watermark: marks.high_watermark,
+                keep_ms_max: log.ms_until_overdue(now.wall).unwrap_or(u64::MAX),
+            });
+            self.final_states
+                .extend(final_state.map(|state| (id, state)));
             self.env.disk.log_dir.release_log(log);
         }
         if self.env.disk.log_dir.failed() {
             return;
         }
         let topic = &partition.handle().topic;
+        // Controllers that were restored to a time before an undelete must not purge its log.
+        if outlived_deletion
+            && self
+                .env
+                .disk
+                .log_dir
+                .dispose(topic, id, Disposal::KeepAsStray)
+                .is_ok_and(|done| done)
+        {
+            return;
+        }
+        if is_retained {
+            self.pending_deletions.insert(id, Arc::clone(topic));
+            return;
+        }
         let disposed = self.dispose(topic, id).unwrap_or_else(|error| {
             warn!(%topic, partition = %id.partition, %error, "log removal failed");
             false
@@ -55,9 +83,49 @@ impl Shard {
         }
     }
 
+    /// Sets aside the closed logs of topics that may be undeleted. This runs concurrently, because
+    /// each log needs several fsyncs. Failures are retried at the next tick.
+    pub(super) fn retain_logs(&mut self) {
+        let is_retained = |id: &PartitionId| self.image.retained_topics.contains_key(&id.topic_id);
+        let logs = self
+            .pending_deletions
+            .iter()
+            .filter(|(id, _)| is_retained(id));
+        let logs =
+            logs.map(|(id, topic)| (*id, Arc::clone(topic), self.final_states.get(id).copied()));
+        let logs: Vec<_> = logs.collect();
+        if logs.is_empty() || self.env.disk.log_dir.failed() {
+            return;
+        }
+        let (log_dir, count) = (Arc::clone(&self.env.disk.log_dir), logs.len());
+        let (done, all_done) = std::sync::mpsc::channel();
+        self.env.disk.flush_pool.for_each(count, move |number| {
+            let (id, topic, state) = &logs[number];
+            match log_dir.dispose(topic, *id, Disposal::Retain(*state)) {
+                Ok(true) => drop(done.send(*id)),
+                Ok(false) => {}
+                Err(error) => {
+                    warn!(%topic, partition = %id.partition, %error, "log removal failed")
+                }
+            }
+        });
+        for id in all_done.try_iter() {
+            self.pending_deletions.remove(&id);
+            self.retry_open_at.clear();
+        }
+        self.final_states
+            .retain(|id, _| self.pending_deletions.contains_key(id));
+    }
+
     /// Deletes a closed log, or keeps it as a stray directory. Returns false if the operation must
     /// be retried.
     fn dispose(&self, topic: &str, id: PartitionId) -> Result<bool, LogDirError> {
+        if self.image.retained_topics.contains_key(&id.topic_id) {
+            return Ok(false); // See `retain_logs`.
+        }
+        if self.is_assigned(&self.image, id) {
+            return Ok(true); // The partition came back before its log was removed.
+        }
         let log_dir = &self.env.disk.log_dir;
         let disposal = if self.image.deleted_topics.contains(&id.topic_id) {
             Disposal::Delete

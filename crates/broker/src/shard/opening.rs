@@ -26,6 +26,11 @@ impl Shard {
         let mut missing = Vec::new();
         for id in ids {
             let known = self.partitions.contains_key(id) || !self.is_assigned(image, *id);
+            if self.incomplete.contains(id)
+                && must_be_complete(image, *id, self.env.config.broker_id)
+            {
+                continue; // Wait until the controller has processed the report.
+            }
             if let Some(topic) = image.topics.get(&id.topic_id).filter(|_| !known) {
                 let settings = self.topic_settings(&topic.name);
                 missing.push((*id, topic.name.clone(), settings));
@@ -48,8 +53,19 @@ impl Shard {
                 let stray = image.partition(*id).and_then(|record| record.imported_from);
                 let opened = stray
                     .map_or(Ok(()), |stray| log_dir.import_stray(stray, topic, *id))
-                    .and_then(|()| open(&log_dir, topic, *id, &settings.log, now, relied_on));
-                if let (Ok(_), Some(removal)) = (&opened, image.last_removal(*id, broker_id)) {
+                    .and_then(|()| log_dir.restore_retained(topic, *id))
+                    .and_then(|()| {
+                        let must_be_complete = must_be_complete(&image, *id, broker_id);
+                        if must_be_complete && !log_dir.has_partition(topic, *id)? {
+                            return Ok(None);
+                        }
+                        let opened = open(&log_dir, topic, *id, &settings.log, now, relied_on)?;
+                        Ok(Some(opened).filter(|(_, found)| {
+                            !(must_be_complete && found.damaged_below_durable)
+                        }))
+                    });
+                if let (Ok(Some(_)), Some(removal)) = (&opened, image.last_removal(*id, broker_id))
+                {
                     // This only moves the fsyncs off the shard thread. The shard repeats the call
                     // and logs any failure.
                     let _ = log_dir.record_readded(topic, id.partition, removal);
@@ -61,7 +77,9 @@ impl Shard {
         let mut all = std::mem::take(&mut *all.lock());
         for (id, topic, _) in &*missing {
             match all.remove(id) {
-                Some(Ok((log, recovery))) => {
+                Some(Ok(None)) => self.on_incomplete(topic, *id),
+                Some(Ok(Some((log, recovery)))) => {
+                    self.incomplete.remove(id);
                     self.missing.remove(id);
                     self.retry_open_at.remove(id);
                     // The replica was assigned again before its old log was deleted, and reuses that log.
@@ -78,6 +96,14 @@ impl Shard {
                 None => {}
             }
         }
+    }
+
+    /// Reports an undeleted replica that lacks records, so that it leaves the ISR before it serves.
+    fn on_incomplete(&mut self, topic: &str, id: PartitionId) {
+        warn!(%topic, partition = %id.partition, "the log of an undeleted partition is missing or damaged");
+        self.incomplete.insert(id);
+        self.missing.insert(id, Arc::from(topic));
+        self.env.link.reregister_with_damage(&[id]);
     }
 
     /// Schedules a retry for a log that failed to open: at the next tick, or after `REOPEN_MS` for
@@ -118,6 +144,15 @@ fn open(
         warn!(%topic, partition = %id.partition, %error, "could not quarantine a directory without a topic id");
     }
     log_dir.open_log(topic, id, config.clone(), now.wall)
+}
+
+/// Returns whether an undeleted partition counts on this replica's old log (P-39). After an unclean
+/// election, the operator has accepted whatever the leader has.
+fn must_be_complete(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool {
+    let record = image.partition(id);
+    record.is_some_and(|record| {
+        record.undeleted && !record.recovering && record.is_complete_on(broker_id)
+    })
 }
 
 /// Returns whether the cluster may rely on this replica to hold committed records.

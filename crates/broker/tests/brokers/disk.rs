@@ -52,6 +52,7 @@ async fn b68_a_recreated_topic_does_not_wait_for_a_log_that_never_opened() {
         make_unreadable(&first_segment(&cluster, 1, "again"));
         let topics = vec![DeleteTopic {
             topic: TopicRef::Id(old),
+            delay: None,
         }];
         let delete = Command::DeleteTopics { topics };
         if deleted_while_down {

@@ -63,7 +63,7 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
         )));
     }
     let mut topic = NewTopic::new(name).partitions(count);
-    topic = if name == "__consumer_offsets" {
+    topic = if ["__consumer_offsets", "__transaction_state", "_schemas"].contains(&name) {
         topic
             .config("cleanup.policy", "compact")
             .config("compression.type", "producer")

@@ -17,6 +17,7 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ottla topic list
+  ottla topic list --deleted
   ottla topic list --topic 'orders-*' --exclude-internal
   ottla topic list --under-replicated -o json
       exits with code 3 if no topic is under-replicated";
@@ -26,6 +27,9 @@ Examples:
 pub(crate) struct ListArguments {
     #[command(flatten)]
     filters: Filters,
+    /// List the deleted topics that can be undeleted instead
+    #[arg(long, conflicts_with = "Filters")]
+    deleted: bool,
 }
 
 #[derive(Serialize)]
@@ -40,6 +44,9 @@ struct Row {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome {
+    if arguments.deleted {
+        return super::undelete::list(session).await;
+    }
     let filters = &arguments.filters;
     let topics = filters.topics(session).await?;
     let min_isr = if filters.under_min_isr {

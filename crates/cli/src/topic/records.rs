@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_client::{IsolationLevel, OffsetSpec, TopicPartition};
+use ottla_client::{AdminError, ErrorCode, IsolationLevel, OffsetSpec, TopicPartition};
 
 use super::{offsets, select};
 use crate::{
@@ -69,7 +69,16 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
             Ok(start) => format!("begins at {start}"),
             Err(_) => String::new(),
         };
-        report.add(partition.to_string(), done, result.map(|_| ()));
+        // The response has no error message that could name the override.
+        let result = result.map(drop).map_err(|error| match error {
+            AdminError::Rejected(error) if error.code == ErrorCode::InvalidTopicException => {
+                Failure::failed("internal topics are protected against DeleteRecords").hint(
+                    "to override, set the topic's configs ottla.internal.topic.protection=false and cleanup.policy=compact,delete",
+                )
+            }
+            error => error.into(),
+        });
+        report.add(partition.to_string(), done, result);
     }
     report.end()
 }

@@ -93,6 +93,7 @@ mod tests {
         let directories = vec![Uuid::from_u128(u128::MAX)];
         let topics = vec![DeleteTopic {
             topic: TopicRef::Name("t".to_owned()),
+            delay: None,
         }];
         for (old, command, live) in [
             (

@@ -115,6 +115,8 @@ fn is_admin_change(command: &Command) -> bool {
             | Command::DeleteAcls(_)
             | Command::AlterQuotas(_)
             | Command::DeleteTopics { .. }
+            | Command::UndeleteTopic(..)
+            | Command::PurgeTopics(_)
             | Command::CreatePartitions { .. }
             | Command::ImportStrays { .. }
             | Command::AlterConfigs { .. }

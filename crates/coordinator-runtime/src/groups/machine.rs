@@ -149,15 +149,15 @@ impl StateMachine for Coordinator {
                 .iter()
                 .map(|(id, topic)| (id, topic.partitions.len()))
         });
-        old_sizes.ne(new_sizes) || old.acls != new.acls
+        old_sizes.ne(new_sizes)
+            || old.acls != new.acls
+            || old.retained_topics.keys().ne(new.retained_topics.keys())
     }
 
     fn on_metadata(&mut self, cx: Context<'_>, old: &Image) {
-        if old
-            .topics
-            .keys()
-            .any(|id| !cx.image.topics.contains_key(id))
-        {
+        let mut known = old.topics.keys().chain(old.retained_topics.keys());
+        let new = cx.image;
+        if known.any(|id| !new.topics.contains_key(id) && !new.retained_topics.contains_key(id)) {
             self.on_topics_changed(&ImageTopics(cx.image));
         }
         self.reassign(cx.now, cx.image.index, &ImageTopics(cx.image));

@@ -15,6 +15,10 @@ impl Topics for ImageTopics<'_> {
         self.0.deleted_topics.contains(&topic_id)
     }
 
+    fn is_retained(&self, topic_id: TopicId) -> bool {
+        self.0.retained_topics.contains_key(&topic_id)
+    }
+
     fn former_topic_id(&self, name: &str, partition: PartitionIndex) -> Option<TopicId> {
         self.0
             .topic(name)?

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use ottla_broker::{Acks, BrokerHandle, ProduceEntry, ProduceError, Produced, TxnCheck};
 use ottla_coordinator::transaction::{Marker, MarkerResult};
+use ottla_metadata::{Command, MissedMarker};
 use ottla_records::EndTransaction;
 use ottla_types::WallClockMs;
 
@@ -30,6 +31,24 @@ pub fn marker_entry(marker: &Marker, now: WallClockMs) -> ProduceEntry {
         end,
         now,
         check,
+    )
+}
+
+/// Builds the command that stores the markers of deleted partitions (P-39).
+#[must_use]
+pub fn missed_markers_command(markers: &[Marker]) -> Command {
+    let missed = |marker: &Marker| MissedMarker {
+        producer_id: marker.producer.id,
+        producer_epoch: marker.producer.epoch,
+        commit: marker.commit,
+        coordinator_epoch: marker.coordinator_epoch,
+        leader_epoch: marker.leader_epoch,
+    };
+    Command::RecordMissedMarkers(
+        markers
+            .iter()
+            .map(|marker| (marker.partition, missed(marker)))
+            .collect(),
     )
 }
 

@@ -11,7 +11,7 @@ use ottla_coordinator::{
     },
 };
 use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId, PartitionIndex};
+use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId, PartitionIndex, ProducerId};
 
 use crate::{
     config::RuntimeConfig,
@@ -155,5 +155,27 @@ impl Cluster for Context<'_> {
             leader: record.leader,
             leader_epoch: record.leader_epoch,
         })
+    }
+
+    fn missed_route(
+        &self,
+        name: &str,
+        partition: PartitionIndex,
+        producer: ProducerId,
+    ) -> Option<Route> {
+        self.image
+            .retained_topics
+            .iter()
+            .find_map(|(&topic_id, topic)| {
+                let record = (topic.name == name).then(|| topic.partitions.get(&partition))??;
+                (!record.has_missed_marker(producer)).then_some(Route {
+                    partition: PartitionId {
+                        topic_id,
+                        partition,
+                    },
+                    leader: None,
+                    leader_epoch: record.leader_epoch,
+                })
+            })
     }
 }

@@ -16,7 +16,7 @@ use ottla_types::BrokerId;
 use crate::{peers::PeerStreams, service::Service};
 
 use super::{
-    append::append_markers,
+    append::{append_markers, missed_markers_command},
     config::{TransactionsConfig, WRITE_TIMEOUT_MS},
     handle::TransactionsHandle,
     messages::{decode_add, decode_markers, encode_markers},
@@ -66,6 +66,18 @@ async fn perform(peers: Arc<PeerStreams>, outbound: TxnOutbound) -> TxnCompletio
         TxnOutbound::Markers(leader, markers) => {
             let results = write_markers(&peers, leader, &markers).await;
             TxnCompletion::Markers(markers.into_iter().zip(results).collect())
+        }
+        TxnOutbound::MissedMarkers(markers) => {
+            let deadline = Instant::now() + Duration::from_millis(WRITE_TIMEOUT_MS);
+            if let Err(error) = peers
+                .broker
+                .execute(missed_markers_command(&markers), deadline)
+                .await
+            {
+                warn!(%error, "record the markers of deleted partitions");
+            }
+            // The coordinator learns of a success from the metadata.
+            TxnCompletion::Markers(Vec::new())
         }
         TxnOutbound::ProducerId => {
             let id = peers.broker.next_producer_id().await;

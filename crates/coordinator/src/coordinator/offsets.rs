@@ -142,7 +142,8 @@ impl Coordinator {
                         stored == current
                             || topics.former_topic_id(topic, partition) == Some(stored)
                     }
-                    (None, _) | (_, None) => true,
+                    (Some(stored), None) => !topics.is_retained(stored),
+                    (None, _) => true,
                 })
                 .cloned(),
             unstable: request.require_stable

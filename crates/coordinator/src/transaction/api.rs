@@ -178,6 +178,8 @@ pub enum MarkerResult {
 pub enum TxnOutbound {
     /// Append these markers on this broker with acks=all.
     Markers(BrokerId, Vec<Marker>),
+    /// Store these markers of deleted partitions in the metadata, for an undelete (P-39).
+    MissedMarkers(Vec<Marker>),
     /// Allocate a producer id.
     ProducerId,
 }
@@ -208,4 +210,14 @@ pub trait Cluster {
     fn topic_name(&self, partition: PartitionId) -> Option<&str>;
     /// Returns the partition's leader, if the partition exists.
     fn route(&self, topic: &str, partition: PartitionIndex) -> Option<Route>;
+    /// Returns a deleted partition of this name that may be undeleted and has no marker of this
+    /// producer yet.
+    fn missed_route(
+        &self,
+        _topic: &str,
+        _partition: PartitionIndex,
+        _producer: ProducerId,
+    ) -> Option<Route> {
+        None
+    }
 }

@@ -11,6 +11,8 @@ use super::{
 
 const BACKOFF_MS_MIN: u64 = 5;
 const BACKOFF_MS_MAX: u64 = 500;
+/// How long a marker for a deleted partition may take to appear in the metadata before it is resent.
+const MISSED_RETRY_MS: u64 = 2_000;
 
 /// The latest attempt to write the marker of one partition.
 #[derive(Default)]
@@ -68,10 +70,13 @@ impl PendingMarkers {
         prepared: &TxnMetadata,
     ) -> impl Iterator<Item = TxnOutbound> + use<> {
         let mut by_leader: BTreeMap<BrokerId, Vec<Marker>> = BTreeMap::new();
+        let mut missed = Vec::new();
         self.attempts.retain(|(topic, index), attempt| {
+            // This route disappears once the metadata has the marker.
+            let missed_route = cluster.missed_route(topic, *index, prepared.producer.id);
             // An unknown partition was deleted. The coordinator that added it had it in its
             // metadata, and every later coordinator was elected by a later metadata record.
-            let Some(route) = cluster.route(topic, *index) else {
+            let Some(route) = missed_route.or_else(|| cluster.route(topic, *index)) else {
                 return false;
             };
             if attempt.route == Some(route) && attempt.retry_at.is_none_or(|at| now < at) {
@@ -81,21 +86,26 @@ impl PendingMarkers {
                 route: Some(route),
                 retry_at: None,
             };
-            if let Some(leader) = route.leader {
-                by_leader.entry(leader).or_default().push(Marker {
-                    partition: route.partition,
-                    leader_epoch: route.leader_epoch,
-                    producer: prepared.producer,
-                    commit: prepared.state == TxnState::PrepareCommit,
-                    coordinator_epoch: self.coordinator_epoch,
-                    sequence: self.sequence,
-                });
+            let marker = Marker {
+                partition: route.partition,
+                leader_epoch: route.leader_epoch,
+                producer: prepared.producer,
+                commit: prepared.state == TxnState::PrepareCommit,
+                coordinator_epoch: self.coordinator_epoch,
+                sequence: self.sequence,
+            };
+            if missed_route.is_some() {
+                attempt.retry_at = Some(now.plus_ms(MISSED_RETRY_MS));
+                missed.push(marker);
+            } else if let Some(leader) = route.leader {
+                by_leader.entry(leader).or_default().push(marker);
             }
             true
         });
         by_leader
             .into_iter()
             .map(|(leader, markers)| TxnOutbound::Markers(leader, markers))
+            .chain((!missed.is_empty()).then_some(TxnOutbound::MissedMarkers(missed)))
     }
 
     pub(super) fn on_result(
@@ -114,7 +124,12 @@ impl PendingMarkers {
         };
         // Ignore even a success from an earlier leader. The marker in flight to the new leader
         // would not be recognized as a duplicate there, and could end the next transaction.
-        if attempt.route.map(|route| route.leader_epoch) != Some(marker.leader_epoch) {
+        let sent_to = (marker.partition, marker.leader_epoch);
+        if attempt
+            .route
+            .map(|route| (route.partition, route.leader_epoch))
+            != Some(sent_to)
+        {
             return;
         }
         match result {

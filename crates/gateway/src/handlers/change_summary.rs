@@ -5,8 +5,8 @@
 
 use ottla_config::broker_key;
 use ottla_metadata::{
-    AlterConfigOp, Command, ConfigAlteration, ConfigResource, Image, ImportTarget, QuotaAlteration,
-    ScramChange, TopicRef,
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, Deletion, Image, ImportTarget,
+    QuotaAlteration, ScramChange, TopicRef,
 };
 
 /// Returns one description per item of a command, in the order of its results.
@@ -25,6 +25,10 @@ pub(super) fn describe(command: &Command, image: &Image) -> Vec<String> {
                 image.topic_name(*id).unwrap_or("?")
             ),
         }),
+        Command::UndeleteTopic(deletion, _) => {
+            vec![format!("undelete {}", deleted(image, deletion))]
+        }
+        Command::PurgeTopics(all) => each(all, |one| format!("purge {}", deleted(image, one))),
         Command::CreatePartitions { topics, .. } => each(topics, |topic| {
             format!("grow topic {} to {} partitions", topic.name, topic.count)
         }),
@@ -63,6 +67,11 @@ pub(super) fn describe(command: &Command, image: &Image) -> Vec<String> {
         Command::UnregisterBroker { broker_id } => vec![format!("unregister broker {broker_id}")],
         _ => vec!["change the cluster metadata".to_owned()],
     }
+}
+
+fn deleted(image: &Image, deletion: &Deletion) -> String {
+    let name = image.retained(*deletion).map_or("?", |topic| &topic.name);
+    format!("topic {name} with id {}", deletion.topic_id)
 }
 
 fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {

@@ -17,7 +17,7 @@ use super::{
     controller_call::{Call, Rejection, denial, find_duplicates, merge_results, reject},
     count, mutation_quota,
 };
-use crate::{context::RequestContext, topic_names};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -29,18 +29,6 @@ pub(super) async fn handle(
             reject(ErrorCode::InvalidRequest, "duplicate topic in request")
         } else if let Err(code) = cx.authorize_item(Resource::topic(&topic.name)) {
             Err(denial(code))
-        } else if topic.name.as_str() == topic_names::OFFSETS_TOPIC {
-            // Groups are hashed to `__consumer_offsets` partitions, so adding partitions would lose
-            // offsets.
-            reject(
-                ErrorCode::InvalidPartitions,
-                "cannot add partitions to the offsets topic: groups would lose their offsets",
-            )
-        } else if topic.name.as_str() == topic_names::TRANSACTIONS_TOPIC {
-            reject(
-                ErrorCode::InvalidPartitions,
-                "cannot add partitions to the transaction topic: open transactions would hang",
-            )
         } else {
             Ok(command(topic))
         }

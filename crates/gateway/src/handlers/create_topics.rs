@@ -21,7 +21,12 @@ use super::{
     controller_call::{Call, Rejection, denial, find_duplicates, merge_results, reject},
     count, mutation_quota,
 };
-use crate::{auto_create::fresh_topic_id, config_layers, context::RequestContext, topic_names};
+use crate::{
+    auto_create::{default_size, fresh_topic_id},
+    config_layers,
+    context::RequestContext,
+    topic_names,
+};
 
 /// Maximum number of partitions that one request may create, as in Kafka.
 const PARTITIONS_MAX: i64 = 10_000;
@@ -56,7 +61,10 @@ pub(super) async fn handle(
                 Err(rejection) => failed(row, rejection),
             }
         });
-    CreateTopicsResponse::default().with_topics(rows.collect())
+    let response = CreateTopicsResponse::default().with_topics(rows.collect());
+    let deadline = cx.controller_deadline(request.timeout_ms);
+    let fields = super::undelete::handle(cx, &request.unknown_tagged_fields, deadline).await;
+    response.with_unknown_tagged_fields(fields)
 }
 
 fn check_all(
@@ -127,7 +135,7 @@ fn size(
     cx: &RequestContext,
     topic: &CreatableTopic,
 ) -> Result<(Option<i32>, Option<i16>), Rejection> {
-    let defaults = &cx.config().server.topics;
+    let (default_partitions, default_factor) = default_size(&cx.shared, &topic.name);
     let (partitions, factor) = (topic.num_partitions, topic.replication_factor);
     if !topic.assignments.is_empty() {
         if partitions != DEFAULT || i32::from(factor) != DEFAULT {
@@ -137,7 +145,7 @@ fn size(
         return Ok((None, None));
     }
     let partitions = if partitions == DEFAULT {
-        defaults.num_partitions
+        default_partitions
     } else {
         partitions
     };
@@ -148,7 +156,7 @@ fn size(
         );
     }
     let factor = match factor {
-        -1 => defaults.default_replication_factor,
+        -1 => default_factor,
         factor if factor <= 0 => {
             let message = "the replication factor must be positive";
             return reject(ErrorCode::InvalidReplicationFactor, message);

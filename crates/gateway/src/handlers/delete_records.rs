@@ -17,9 +17,7 @@ use ottla_wire::{
 };
 
 use super::{CountErrors, count};
-use crate::{
-    config_layers::topic_config, context::RequestContext, error_code, lookup, topic_names,
-};
+use crate::{config_layers::topic_config, context::RequestContext, error_code, lookup};
 
 /// The sentinel offset that deletes all records below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -80,7 +78,7 @@ async fn delete(
 ) -> Result<Offset, ErrorCode> {
     let topic = topic?;
     let id = lookup::partition(topic, requested.partition_index)?;
-    if topic_names::is_internal(&topic.name) {
+    if cx.image().is_protected(&topic.name) {
         return Err(ErrorCode::InvalidTopicException);
     }
     // A non-leader returns NOT_LEADER_OR_FOLLOWER regardless of the cleanup policy.

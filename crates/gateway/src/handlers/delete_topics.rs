@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_access::{Operation, Resource};
-use ottla_metadata::{Command, DeleteTopic, Image, Outcome, TopicImage, TopicRef};
+use ottla_metadata::{Command, DeleteDelay, DeleteTopic, Image, Outcome, TopicImage, TopicRef};
 use ottla_types::TopicId;
 use ottla_wire::{
     ErrorCode,
@@ -18,7 +18,7 @@ use super::{
     controller_call::{Call, Rejection, denial, execute, find_duplicates, merge_results, reject},
     count, mutation_quota,
 };
-use crate::context::RequestContext;
+use crate::{config_layers::topic_config, context::RequestContext};
 
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -46,6 +46,7 @@ pub(super) async fn handle(
         .flatten()
         .map(|topic| DeleteTopic {
             topic: topic.clone(),
+            delay: delay(cx, topic),
         })
         .collect();
     let call = Call {
@@ -67,6 +68,19 @@ pub(super) async fn handle(
     DeleteTopicsResponse::default()
         .with_responses(rows.collect())
         .with_unknown_tagged_fields(purged)
+}
+
+/// Returns how long a topic can be undeleted (P-39). The defaults apply to one that is too new for
+/// this broker's metadata.
+fn delay(cx: &RequestContext, topic: &TopicRef) -> Option<DeleteDelay> {
+    let image = cx.image();
+    let name = find(&image, topic).map_or("", |topic| &topic.name);
+    let config = topic_config(&image, cx.broker().broker_id(), &cx.config().server, name);
+    let (deleted_at, delay_ms) = (cx.broker().time().timestamp, config.undelete_window_ms());
+    (delay_ms > 0).then_some(DeleteDelay {
+        deleted_at,
+        delay_ms,
+    })
 }
 
 /// Returns the topics that the request lists more than once, whether by name or by id.

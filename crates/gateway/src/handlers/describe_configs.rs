@@ -25,7 +25,7 @@ use super::{
     count,
 };
 use crate::{
-    config_layers::{self, DynamicLayers, topic_overrides},
+    config_layers::{self, DynamicLayers},
     context::RequestContext,
     lookup,
 };
@@ -95,13 +95,13 @@ fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEnt
         .values()
         .next()
         .map_or(1, |state| state.replication_factor());
-    let overrides = topic_overrides(image, name);
+    let overrides = image.topic_configs(name);
     let broker_id = cx.broker().broker_id();
     Ok(config_layers::describe(
         image,
         broker_id,
         &cx.config().server,
-        overrides,
+        overrides.as_deref(),
         factor,
     ))
 }

@@ -83,7 +83,7 @@ impl Draft<'_> {
             default_flush_mode: registration.default_flush_mode,
             directory_epoch,
         }));
-        // A broker that was not registered has no replicas.
+        // A broker that was not registered has replicas only in deleted topics.
         if let Some(former) = &former {
             let (before, now) = (&former.directory_ids, &registration.directory_ids);
             let end = if stale || !share_a_directory(before, now) {
@@ -95,6 +95,9 @@ impl Draft<'_> {
                 DataState::Clean
             };
             self.restart_replicas(former, registration, broker_epoch, end, live);
+            self.distrust_retained_logs(registration, end == DataState::Clean);
+        } else {
+            self.distrust_retained_logs(registration, false);
         }
         Outcome::Registered { broker_epoch }
     }
@@ -290,6 +293,7 @@ impl Draft<'_> {
             return Outcome::Refused(CommandError::InvalidRequest(reason));
         }
         self.emit(Record::RemoveBroker { broker_id });
+        self.unpin_internal_topics();
         Outcome::Done
     }
 

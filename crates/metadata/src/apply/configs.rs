@@ -48,7 +48,11 @@ impl Draft<'_> {
             altered.alter(key, op)?;
         }
         match resource {
-            ConfigResource::Topic(_) => check_topic_configs(&altered.values)?,
+            ConfigResource::Topic(name) => {
+                check_topic_configs(&altered.values)?;
+                let is_changed = |key: &str| altered.changed.contains_key(key);
+                self.check_protected_configs(name, &altered.values, is_changed)?;
+            }
             ConfigResource::ClusterDefault => check_min_isr(&altered.values)?,
             ConfigResource::Broker(_)
             | ConfigResource::ControllerFile

@@ -132,6 +132,9 @@ impl Draft<'_> {
     ) -> Result<(), CommandError> {
         let topic = self.image.topic(&request.name);
         let topic = topic.ok_or(CommandError::UnknownTopicOrPartition)?;
+        // Coordinators hash their keys to partitions, so more partitions would hide stored state.
+        self.check_unprotected(&request.name, "adding partitions")
+            .map_err(CommandError::InvalidPartitions)?;
         let topic_id = topic.topic_id;
         let present = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let replicas = topic
@@ -184,7 +187,11 @@ impl Draft<'_> {
                 topic_id,
                 partition: PartitionIndex(partition),
             };
-            let state = new_partition(replicas, startable);
+            let mut state = new_partition(replicas, startable);
+            let name = self.image.topic_name(topic_id).unwrap_or_default();
+            state.replicas_pinned = self
+                .image
+                .is_below_wanted_replicas(name, state.replicas.len());
             self.emit(Record::Partition { id, state });
         }
     }

@@ -62,6 +62,10 @@ impl Draft<'_> {
                 begin(&mut after, target, electable, &rules);
             }
         }
+        let replicas = after.target_replicas().len();
+        after.replicas_pinned = self
+            .image
+            .is_below_wanted_replicas(&request.topic, replicas);
         complete(&mut after, electable, &rules);
         if let Some(state) = bump_epochs(before, after) {
             self.emit(Record::Partition { id, state });

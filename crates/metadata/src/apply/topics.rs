@@ -11,7 +11,8 @@ use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::{Electable, startable};
 use crate::placement::Placement;
 use crate::{
-    CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Outcome, Record, TopicRef,
+    CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Outcome,
+    Record, TopicRef,
 };
 
 /// The default replication factor, capped by the number of registered brokers.
@@ -58,6 +59,7 @@ impl Draft<'_> {
             self.take_assignments(topic, &startable)?
         };
         check_topic_configs(&topic.configs)?;
+        let configs = self.new_topic_configs(topic, placed.len())?;
 
         let replication_factor = placed.first().map_or(0, Vec::len);
         let created = CreatedTopic {
@@ -71,7 +73,7 @@ impl Draft<'_> {
             name: topic.name.clone(),
         });
         self.emit_new_partitions(topic.topic_id, 0, placed, &startable);
-        for (key, value) in &topic.configs {
+        for (key, value) in &configs {
             self.emit(Record::Config {
                 resource: ConfigResource::Topic(topic.name.clone()),
                 key: key.clone(),
@@ -84,7 +86,9 @@ impl Draft<'_> {
     /// Detects a retried creation by its topic id, which is unique to the request (C-10). The retry
     /// succeeds even if the topic has since been deleted, and does not recreate it.
     fn created_before(&self, topic: &CreateTopic) -> Option<CreatedTopic> {
-        if self.image.deleted_topics.contains(&topic.topic_id) {
+        if self.image.deleted_topics.contains(&topic.topic_id)
+            || self.image.retained_topics.contains_key(&topic.topic_id)
+        {
             let assigned = topic.assignments.values().next();
             let replicas = assigned.map_or(REPLICATION_FACTOR, Vec::len);
             return Some(CreatedTopic {
@@ -147,7 +151,13 @@ impl Draft<'_> {
         let placement = Placement::new(self.image, &startable.brokers);
         // Count fenced brokers too, so that a topic created during a restart gets all its replicas.
         let replicas = match topic.replication_factor {
-            None => REPLICATION_FACTOR.min(placement.capacity()).max(1),
+            None => {
+                let internal = self.image.internal_topics.get(&topic.name);
+                let wanted = internal.map_or(REPLICATION_FACTOR, |topic| {
+                    self.image.wanted_replicas(topic)
+                });
+                wanted.min(placement.capacity()).max(1)
+            }
             Some(factor) => check_replication_factor(factor)?,
         };
         check_capacity(&placement, replicas)?;
@@ -180,13 +190,13 @@ impl Draft<'_> {
             .collect()
     }
 
-    pub(super) fn delete_topics(&mut self, topics: &[DeleteTopic]) -> Outcome {
+    pub(super) fn delete_topics(&mut self, index: u64, topics: &[DeleteTopic]) -> Outcome {
         let resolved: Vec<_> = topics
             .iter()
             .map(|topic| self.resolve(&topic.topic))
             .collect();
         let named = Occurrences::count(resolved.iter().flatten().copied());
-        let mut delete = |found: Result<TopicId, CommandError>| {
+        let mut delete = |(found, request): (Result<TopicId, CommandError>, &DeleteTopic)| {
             let topic_id = found?;
             named.once(&topic_id, &format_args!("topic {topic_id}"))?;
             let name = self
@@ -194,10 +204,15 @@ impl Draft<'_> {
                 .topic_name(topic_id)
                 .unwrap_or_default()
                 .to_owned();
-            self.emit(Record::RemoveTopic { topic_id });
+            self.check_unprotected(&name, "deletion")
+                .map_err(CommandError::PolicyViolation)?;
+            match request.delay {
+                Some(delay) => self.retain_topic(Deletion { index, topic_id }, delay),
+                None => self.emit(Record::RemoveTopic { topic_id }),
+            }
             Ok((name, topic_id))
         };
-        Outcome::DeletedTopics(resolved.into_iter().map(&mut delete).collect())
+        Outcome::DeletedTopics(resolved.into_iter().zip(topics).map(&mut delete).collect())
     }
 
     fn resolve(&self, topic: &TopicRef) -> Result<TopicId, CommandError> {

@@ -51,6 +51,7 @@ fn c6_a_retried_creation_does_not_restore_a_deleted_topic() {
     assert_eq!(create_one(&mut world, named(1, "a")), Ok(()));
     let topics = vec![DeleteTopic {
         topic: TopicRef::Name("a".to_owned()),
+        delay: None,
     }];
     world.apply(Command::DeleteTopics { topics });
     assert_eq!(create_one(&mut world, named(1, "a")), Ok(()));
@@ -215,7 +216,9 @@ fn a_deleted_topic_takes_its_configs_with_it() {
         TopicRef::Name("b".to_owned()),
         TopicRef::Id(topic_id(2)),
     ];
-    let topics = refs.map(|topic| DeleteTopic { topic }).to_vec();
+    let topics = refs
+        .map(|topic| DeleteTopic { topic, delay: None })
+        .to_vec();
     let Outcome::DeletedTopics(results) = world.apply(Command::DeleteTopics { topics }) else {
         panic!("not deleted");
     };

@@ -225,7 +225,7 @@ fn only_a_fenced_broker_without_replicas_can_be_unregistered() {
     assert!(invalid(forget(&mut world, 2)));
     let topic = crate::TopicRef::Name("t1".to_owned());
     world.apply(Command::DeleteTopics {
-        topics: vec![crate::DeleteTopic { topic }],
+        topics: vec![crate::DeleteTopic { topic, delay: None }],
     });
     assert_eq!(forget(&mut world, 2), Outcome::Done);
     let unknown = Outcome::Refused(CommandError::BrokerNotRegistered(BrokerId(2)));

@@ -274,7 +274,7 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
         Step::Delete { topic } => {
             let topic = TopicRef::Name(format!("t{topic}"));
             Command::DeleteTopics {
-                topics: vec![DeleteTopic { topic }],
+                topics: vec![DeleteTopic { topic, delay: None }],
             }
         }
         Step::SetMinIsr { topic, value } => {

@@ -66,7 +66,7 @@ impl Reader {
         while position < end {
             let (records, next) = self.read(position).await?;
             if has_gap(&records, position..next) {
-                // Compaction has overtaken this node, and may have removed tombstones that it needs.
+                // Compaction or DeleteRecords has overtaken this node, and may have removed tombstones that it needs.
                 return self.load(topic_id, end).await;
             }
             if copy.is_some() || !self.apply_in_place(&records, next) {
@@ -84,6 +84,7 @@ impl Reader {
     async fn load(&self, topic_id: TopicId, mut end: i64) -> Result<()> {
         let mut state = Arc::new(State::default());
         Arc::make_mut(&mut state).topic_id = Some(topic_id);
+        Arc::make_mut(&mut state).position = self.topic.start_offset().await?;
         while state.position < end {
             let (records, next) = self.read(state.position).await?;
             if has_gap(&records, state.position..next) {
@@ -104,7 +105,14 @@ impl Reader {
     async fn read(&self, offset: i64) -> Result<(Vec<ConsumerRecord>, i64)> {
         for _ in 0..20 {
             // A new leader returns nothing until its high watermark has caught up.
-            let (records, next) = self.topic.read(offset).await?;
+            let (records, next) = match self.topic.read(offset).await {
+                Ok(read) => read,
+                // Records that were trimmed from the log are a gap like any other.
+                Err(error) => match self.topic.start_offset().await {
+                    Ok(start) if start > offset => (Vec::new(), start),
+                    Ok(_) | Err(_) => return Err(error),
+                },
+            };
             if next > offset {
                 return Ok((records, next));
             }

@@ -57,13 +57,13 @@ impl Topic {
             .host
             .replication_factor()
             .ok_or_else(|| Code::Store.with("The cluster's brokers are still registering."))?;
-        let topic = NewTopic::new(&*self.partition.topic)
+        let mut topic = NewTopic::new(&*self.partition.topic)
             .partitions(1)
-            .replication_factor(replicas)
             .config("cleanup.policy", "compact")
             .config("flush.messages", "1")
             .config("max.message.bytes", "8388608")
             .config("unclean.leader.election.enable", "false");
+        topic.replication_factor = replicas;
         match self.admin()?.create_topic(topic).await {
             Err(AdminError::Rejected(error)) if error.code == ErrorCode::TopicAlreadyExists => {
                 Ok(())
@@ -74,16 +74,24 @@ impl Topic {
 
     /// Returns the end of the committed records. The leader confirms its leadership first (P-42).
     pub(super) async fn end_offset(&self) -> Result<i64> {
-        let wanted = [(self.partition.clone(), OffsetSpec::Latest)].into();
+        self.offset(OffsetSpec::Latest).await
+    }
+
+    pub(super) async fn start_offset(&self) -> Result<i64> {
+        self.offset(OffsetSpec::Earliest).await
+    }
+
+    async fn offset(&self, spec: OffsetSpec) -> Result<i64> {
+        let wanted = [(self.partition.clone(), spec)].into();
         let mut found = self
             .admin()?
             .list_offsets(wanted, IsolationLevel::ReadCommitted)
             .await;
-        let end = found
+        let offset = found
             .remove(&self.partition)
             .transpose()?
             .and_then(|listed| listed.offset);
-        end.ok_or_else(|| Code::Store.with("The schema registry's topic has no end offset."))
+        offset.ok_or_else(|| Code::Store.with("The schema registry's topic has no offsets."))
     }
 
     pub(super) async fn read(&self, offset: i64) -> Result<(Vec<ConsumerRecord>, i64)> {

@@ -62,6 +62,8 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
             "Replicas on this broker that are offline after a log failure.";
         gauge "kafka_server_replicamanager_straypartitionscount" = stats.stray_partitions,
             "Partition directories neither assigned to this broker nor known to be deleted (S-20).";
+        gauge "ottla_broker_retained_bytes" = stats.retained_bytes,
+            "Size of this broker's logs of deleted topics that can still be undeleted (P-39).";
         gauge "kafka_server_replicamanager_leadercount" = stats.leader_count,
             "Partitions led by this broker.";
         gauge "kafka_server_replicamanager_partitioncount" = stats.partition_count,

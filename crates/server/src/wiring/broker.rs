@@ -12,7 +12,7 @@ use ottla_coordinator_runtime::{
     groups::{Assignor, ConsumerRules, GroupsConfig, OFFSETS_TOPIC},
     transactions::{TRANSACTIONS_TOPIC, TransactionsConfig, TxnRules},
 };
-use ottla_metadata::{ConfigResource, Endpoint, SecurityProtocol};
+use ottla_metadata::{ConfigResource, Endpoint, InternalTopicSpec, SecurityProtocol};
 use ottla_records::TimestampType as RecordTimestampType;
 use ottla_storage::{CompactionConfig, LogConfig};
 use ottla_types::BrokerId;
@@ -42,6 +42,7 @@ pub(crate) fn broker_config(
     config.endpoints = endpoints(bound);
     config.rack.clone_from(&server.broker_rack);
     config.topic_settings = topic_settings(server);
+    config.internal_topics = internal_topics(server);
     config.cleaner_settings = cleaner_settings(server);
     config.journal = ottla_storage::JournalConfig::with_size(server.storage.journal_bytes);
     config.shards = server.threads.shards;
@@ -70,6 +71,26 @@ pub(crate) fn broker_config(
     config.scrub_period_ms = server.storage.scrub_period_ms;
     config.scrub_bytes_per_second_max = server.storage.scrub_bytes_per_second_max;
     Ok(config)
+}
+
+fn internal_topics(server: &ServerConfig) -> Vec<InternalTopicSpec> {
+    let spec = |name: &str, single_partition, replication_factor| InternalTopicSpec {
+        name: name.to_owned(),
+        single_partition,
+        replication_factor,
+    };
+    let offsets_factor = server.groups.offsets_topic_replication_factor;
+    let mut specs = vec![
+        spec(OFFSETS_TOPIC, false, offsets_factor),
+        spec(
+            TRANSACTIONS_TOPIC,
+            false,
+            server.transactions.state_log_replication_factor,
+        ),
+    ];
+    let registry = server.statics().value("ottla.schema.registry.topic");
+    specs.extend(registry.map(|name| spec(name, true, offsets_factor)));
+    specs
 }
 
 fn controllers(server: &ServerConfig) -> Vec<(Option<BrokerId>, String)> {
@@ -112,16 +133,17 @@ fn topic_settings(server: &Arc<ServerConfig>) -> TopicSettingsOf {
     Arc::new(move |image, topic| {
         let broker_configs = image.configs_of(&ConfigResource::Broker(node_id));
         let cluster_configs = image.configs_of(&ConfigResource::ClusterDefault);
-        let topic_configs = image.configs_of(&ConfigResource::Topic(topic.to_owned()));
-        let config = TopicConfig::resolve(topic_configs, broker_configs, cluster_configs, &server);
+        let topic_configs = image.topic_configs(topic);
+        let config = TopicConfig::resolve(
+            topic_configs.as_deref(),
+            broker_configs,
+            cluster_configs,
+            &server,
+        );
         let producer_id_expiration_ms =
             server.producer_id_expiration_ms(broker_configs, cluster_configs);
-        let mut log = log_config(&config, producer_id_expiration_ms);
-        // Never apply retention to a coordinator's topic, whatever its config: only the
-        // coordinator may expire its state (G-8).
-        log.cleanup_delete &= ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic);
         TopicSettings {
-            log,
+            log: log_config(&config, producer_id_expiration_ms),
             flush_mode: config.flush_mode(),
         }
     })

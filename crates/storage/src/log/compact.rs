@@ -108,6 +108,21 @@ impl Log {
         }))
     }
 
+    /// Returns the milliseconds until `max.compaction.lag.ms` requires the next pass, or `None` if
+    /// the log has no such deadline or nothing to compact.
+    #[must_use]
+    pub fn ms_until_overdue(&mut self, now: WallClockMs) -> Option<u64> {
+        let lag_ms = self.config.compaction?.max_lag_ms?;
+        let clean = self.cleaner_marks().clean;
+        self.note_dirty_segments(clean, now);
+        // One lag from now, a segment is overdue by its present age.
+        let later = WallClockMs(now.0.saturating_add_unsigned(lag_ms));
+        let segments = self.sealed.iter().chain([&self.active.segment]);
+        let dirty = segments.filter(|segment| segment.end().offset > clean);
+        let ages = dirty.map(|segment| self.overdue_ms(segment, later).unwrap_or(lag_ms));
+        Some(lag_ms.saturating_sub(ages.max()?))
+    }
+
     /// Starts a compaction pass from a fresh plan. A log may have only one pass at a time.
     #[must_use]
     pub fn begin_cleaning(&self, plan: CleanPlan, limits: CleanLimits) -> CleanPass {

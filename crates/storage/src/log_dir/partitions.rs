@@ -341,8 +341,12 @@ impl LogDir {
         let dispose = || {
             match disposal {
                 Disposal::Delete => self.delete_partition(topic, id.partition)?,
+                Disposal::Retain(state) => {
+                    self.rename_to_retained(topic, id, state)?;
+                    self.free_name(topic, id.partition);
+                }
                 Disposal::KeepAsStray => {
-                    self.save_stray_marks(topic, id.partition)?;
+                    self.save_marks(self.marks_of(topic, id.partition), id.partition)?;
                     self.rename_to_stray(topic, id.partition, "neither assigned nor deleted")?;
                     self.free_name(topic, id.partition);
                     // Make the rename durable, because `ottla stray import` refers to the new name.

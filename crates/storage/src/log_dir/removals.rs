@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use ottla_types::{LeaderEpoch, PartitionIndex};
 
-use super::LogDir;
+use super::{FinalState, LogDir};
 use crate::error::DiskError;
 use crate::{meta, names};
 
@@ -20,6 +20,9 @@ const READDED_MAGIC: &str = "ottla-readded-1";
 pub enum Disposal {
     /// Delete the log: the metadata shows that its topic was deleted or the replica was moved away.
     Delete,
+    /// Rename and keep the directory, because its deleted topic may be undeleted. Without a final
+    /// state the log could not be opened, and does not count as intact.
+    Retain(Option<FinalState>),
     /// Rename and keep the directory, because nothing shows that a deletion was requested.
     KeepAsStray,
 }

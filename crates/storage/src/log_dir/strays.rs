@@ -13,7 +13,7 @@ use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{LogDir, removals::READDED, reservations::Reservation};
+use super::{FinalState, LogDir, removals::READDED, reservations::Reservation};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogDirError, LogError};
 use crate::files::Access;
@@ -55,22 +55,33 @@ pub struct Stray {
 pub(super) struct Strays {
     count: AtomicUsize,
     /// Held while strays are counted, created, imported or renamed for a purge.
-    changing: Mutex<()>,
+    pub(super) changing: Mutex<()>,
 }
 
-struct Marks {
+/// What a directory needs to become a partition again, after it has left the checkpoint files.
+pub(super) struct Marks {
     topic: String,
     log_start_offset: Offset,
     recovery_point: Option<Offset>,
+    /// For a retained log, its final state and the total size of its segments in bytes.
+    pub(super) retained: Option<(FinalState, u64)>,
 }
 
 impl Marks {
     fn encode(&self) -> Vec<u8> {
         let point = self.recovery_point.map_or(-1, Offset::get);
-        meta::encode_line(
-            MARKS_MAGIC,
-            &format!("{} {} {point}", self.topic, self.log_start_offset),
-        )
+        let retained = self.retained.map(|(state, size_bytes)| {
+            format!(
+                " {} {} {size_bytes}",
+                state.high_watermark, state.keep_ms_max
+            )
+        });
+        let (topic, start, rest) = (
+            &self.topic,
+            self.log_start_offset,
+            retained.unwrap_or_default(),
+        );
+        meta::encode_line(MARKS_MAGIC, &format!("{topic} {start} {point}{rest}"))
     }
 
     fn decode(bytes: &[u8]) -> Option<Marks> {
@@ -79,7 +90,16 @@ impl Marks {
             topic: words.next()?.to_owned(),
             log_start_offset: Offset::new(words.next()?.parse().ok()?)?,
             recovery_point: Offset::new(words.next()?.parse().ok()?),
+            retained: Marks::decode_retained(words),
         })
+    }
+
+    fn decode_retained<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<(FinalState, u64)> {
+        let state = FinalState {
+            high_watermark: Offset::new(words.next()?.parse().ok()?)?,
+            keep_ms_max: words.next()?.parse().ok()?,
+        };
+        Some((state, words.next()?.parse().ok()?))
     }
 }
 
@@ -151,6 +171,25 @@ impl LogDir {
         topic: &str,
         id: PartitionId,
     ) -> Result<(), LogError> {
+        self.with_free_name(topic, id, || {
+            let _changing = self.strays.changing.lock();
+            let strays = self.find_strays()?;
+            if let Some(stray) = strays.iter().find(|stray| stray.id == stray_id)
+                && self.adopt_directory(&stray.directory, topic, id)?
+            {
+                self.strays.count.fetch_sub(1, Ordering::Relaxed);
+            }
+            Ok(())
+        })
+    }
+
+    /// Runs `adopt` with the partition's directory name reserved, unless its log is already open.
+    pub(super) fn with_free_name(
+        &self,
+        topic: &str,
+        id: PartitionId,
+        adopt: impl FnOnce() -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
         if !names::is_topic_name(topic) {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
         }
@@ -163,29 +202,25 @@ impl LogDir {
         if reservation == Reservation::AlreadyHeld {
             return Ok(());
         }
-        let imported = self.import_reserved(stray_id, topic, id);
+        let imported = adopt();
         self.reservations.free(&key);
         imported
     }
 
-    fn import_reserved(
+    /// Makes a stray or retained directory the partition's. Returns false if it already has one.
+    pub(super) fn adopt_directory(
         &self,
-        stray_id: Uuid,
+        directory: &str,
         topic: &str,
         id: PartitionId,
-    ) -> Result<(), LogError> {
-        let _changing = self.strays.changing.lock();
-        let strays = self.find_strays()?;
-        let Some(stray) = strays.iter().find(|stray| stray.id == stray_id) else {
-            return Ok(());
-        };
+    ) -> Result<bool, LogError> {
         let (from, to) = (
-            self.path().join(&stray.directory),
+            self.path().join(directory),
             self.partition_path(topic, id.partition),
         );
         match self.topic_id_in(&to)? {
             None => {}
-            Some(found) if found == id.topic_id => return Ok(()),
+            Some(found) if found == id.topic_id => return Ok(false),
             found => {
                 return Err(LogError::TopicIdMismatch {
                     expected: id.topic_id,
@@ -210,6 +245,10 @@ impl LogDir {
             checkpoints
                 .recovery_points
                 .extend(marks.recovery_point.map(|point| (key.clone(), point)));
+            if let (Some((state, _)), Some(point)) = (marks.retained, marks.recovery_point) {
+                let durable = state.high_watermark.min(point);
+                checkpoints.high_watermarks.insert(key.clone(), durable);
+            }
         }
         // Force recovery of the imported log: the clean-shutdown marker does not cover strays.
         checkpoints.opened.insert(key);
@@ -217,21 +256,19 @@ impl LogDir {
         drop(checkpoints);
 
         // The rename fails if the target is a non-empty directory.
-        self.move_stray(stray, &to)?;
+        self.state
+            .check_read("rename", &from, self.state.files.rename(&from, &to))?;
         self.state.sync_dir(self.path())?;
-        tracing::info!(directory = %stray.directory, %topic, partition = %id.partition, "imported stray partition");
-        Ok(self.state.remove_file(&to.join(MARKS))?)
+        tracing::info!(%directory, %topic, partition = %id.partition, "adopted the directory as a partition");
+        self.state.remove_file(&to.join(MARKS))?;
+        Ok(true)
     }
 
-    /// Saves a partition's checkpoint entries in its directory, before it becomes a stray.
-    pub(super) fn save_stray_marks(
-        &self,
-        topic: &str,
-        partition: PartitionIndex,
-    ) -> Result<(), DiskError> {
+    /// Returns a partition's checkpoint entries.
+    pub(super) fn marks_of(&self, topic: &str, partition: PartitionIndex) -> Marks {
         let key = (topic.to_owned(), partition);
         let checkpoints = self.checkpoints.lock();
-        let marks = Marks {
+        Marks {
             topic: topic.to_owned(),
             log_start_offset: checkpoints
                 .log_starts
@@ -239,9 +276,17 @@ impl LogDir {
                 .copied()
                 .unwrap_or_default(),
             recovery_point: checkpoints.recovery_points.get(&key).copied(),
-        };
-        drop(checkpoints);
-        let dir = self.partition_path(topic, partition);
+            retained: None,
+        }
+    }
+
+    /// Saves the marks in the partition's directory, before that is renamed.
+    pub(super) fn save_marks(
+        &self,
+        marks: Marks,
+        partition: PartitionIndex,
+    ) -> Result<(), DiskError> {
+        let dir = self.partition_path(&marks.topic, partition);
         match self.state.replace_file(&dir.join(MARKS), &marks.encode()) {
             // Continue without the file: on a full disk, operators most need to list and purge
             // strays.
@@ -258,23 +303,36 @@ impl LogDir {
     ) -> Result<(), DiskError> {
         let _changing = self.strays.changing.lock();
         let from = self.partition_path(topic, partition);
-        // The journal does not keep the entries of a stray, so its segments must be complete.
-        let replayed = self.journal.replay(&from)?;
+        self.detach_from_journal(&from)?;
+        self.move_to_stray(&from, topic, partition, reason)
+    }
+
+    /// Completes and syncs a directory's segments: the journal keeps entries only for partitions.
+    pub(super) fn detach_from_journal(&self, dir: &Path) -> Result<(), DiskError> {
+        let replayed = self.journal.replay(dir)?;
         if let Some(segment) = replayed.incomplete.filter(|_| !self.same_boot) {
-            crate::log::write_damage_marker(&self.state, &from, segment)?;
+            crate::log::write_damage_marker(&self.state, dir, segment)?;
         }
         let links = replayed.links;
         links.iter().try_for_each(|link| link.remove(&self.state))?;
         if !links.is_empty() {
-            self.state.sync_dir(&from)?;
+            self.state.sync_dir(dir)?;
         }
+        Ok(())
+    }
+
+    /// Renames a directory to a stray. The caller holds `changing`.
+    pub(super) fn move_to_stray(
+        &self,
+        from: &Path,
+        topic: &str,
+        partition: PartitionIndex,
+        reason: &str,
+    ) -> Result<(), DiskError> {
         let unique = self.state.files.new_id().simple().to_string();
         let directory = names::stray_dir(topic, partition, &unique);
-        let renamed = self
-            .state
-            .files
-            .rename(&from, &self.path().join(&directory));
-        self.state.check_write("rename", &from, renamed)?;
+        let renamed = self.state.files.rename(from, &self.path().join(&directory));
+        self.state.check_write("rename", from, renamed)?;
         self.strays.count.fetch_add(1, Ordering::Relaxed);
         tracing::warn!(%topic, %partition, %directory, reason, "partition marked stray, see `ottla stray list`");
         Ok(())
@@ -309,12 +367,12 @@ impl LogDir {
         Ok(strays)
     }
 
-    fn topic_id_in(&self, dir: &Path) -> Result<Option<TopicId>, DiskError> {
+    pub(super) fn topic_id_in(&self, dir: &Path) -> Result<Option<TopicId>, DiskError> {
         let bytes = self.read_partition_file(&dir.join(names::PARTITION_METADATA))?;
         Ok(bytes.as_deref().and_then(meta::decode_partition_metadata))
     }
 
-    fn stray_marks(&self, dir: &Path) -> Result<Option<Marks>, DiskError> {
+    pub(super) fn stray_marks(&self, dir: &Path) -> Result<Option<Marks>, DiskError> {
         let bytes = self.read_partition_file(&dir.join(MARKS))?;
         Ok(bytes.as_deref().and_then(Marks::decode))
     }

@@ -10,7 +10,7 @@ use super::support::{
     NOW, TOPIC, TestLog, config, epoch, fill, id, idempotent, offset, read_all, root, segment_path,
 };
 use crate::testing::{Faults, MemFiles};
-use crate::{Disposal, LogDir, SequenceVerdict, Stray};
+use crate::{Disposal, FinalState, LogDir, SequenceVerdict, Stray};
 
 fn open(files: &MemFiles) -> LogDir {
     LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
@@ -161,4 +161,59 @@ fn c19_imported_batches_neither_duplicate_nor_fence_a_new_producer() {
         assert!(append(&mut log, new, 4), "{new:?}");
         assert!(!append(&mut log, new, 4), "a retry of {new:?}");
     }
+}
+
+/// Creates the retained log of a deleted topic, with offsets 4 to 60 and high watermark 50.
+fn with_retained() -> (MemFiles, LogDir, Vec<Bytes>) {
+    let mut rig = TestLog::new(config());
+    fill(&mut rig, 30);
+    rig.log.set_log_start_offset(offset(4)).unwrap();
+    rig.flush();
+    let batches = rig.contents();
+    rig.dir.release_log(rig.log);
+    let state = FinalState {
+        high_watermark: offset(50),
+        keep_ms_max: u64::MAX,
+    };
+    assert!(
+        rig.dir
+            .dispose(TOPIC, id(), Disposal::Retain(Some(state)))
+            .unwrap()
+    );
+    (rig.files, rig.dir, batches)
+}
+
+#[test]
+fn p39_a_retained_log_returns_with_its_offsets_after_a_restart() {
+    let (files, dir, batches) = with_retained();
+    drop(dir);
+    let dir = open(&files);
+    dir.load_retained().unwrap();
+    assert_eq!(
+        (
+            dir.list_partitions().unwrap().len(),
+            dir.purge_deleted().unwrap()
+        ),
+        (0, 0)
+    );
+    assert!(dir.is_retained_intact(id()));
+    dir.restore_retained(TOPIC, id()).unwrap();
+    let (log, recovery) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
+    assert_eq!(
+        (log.log_start_offset(), recovery.high_watermark),
+        (offset(4), offset(50))
+    );
+    assert_eq!(read_all(&log).unwrap(), batches);
+}
+
+#[test]
+fn p39_a_retained_log_that_lost_a_segment_is_not_restored() {
+    let (files, dir, _) = with_retained();
+    let is_segment = |path: &std::path::PathBuf| path.extension().is_some_and(|end| end == "log");
+    let segment = files.paths(&root()).into_iter().rfind(is_segment).unwrap();
+    crate::Files::remove_file(&files, &segment).unwrap();
+    assert!(!dir.is_retained_intact(id()));
+    dir.restore_retained(TOPIC, id()).unwrap();
+    assert!(!dir.has_partition(TOPIC, id()).unwrap());
+    assert_eq!(dir.stray_count(), 1);
 }

@@ -148,6 +148,7 @@ impl Admins<'_> {
             3 => Command::DeleteTopics {
                 topics: vec![DeleteTopic {
                     topic: TopicRef::Name(name),
+                    delay: None,
                 }],
             },
             4 => Command::CreatePartitions {

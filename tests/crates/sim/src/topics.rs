@@ -168,9 +168,14 @@ impl World {
         if self.controllers.active.is_none() {
             return;
         }
+        let delay = rng.chance(500).then(|| ottla_metadata::DeleteDelay {
+            deleted_at: ottla_types::WallClockMs(0),
+            delay_ms: rng.between(1, 3_000),
+        });
         self.commit(Command::DeleteTopics {
             topics: vec![DeleteTopic {
                 topic: TopicRef::Name(TOPIC.to_owned()),
+                delay,
             }],
         });
         self.groups.promises.topic_deleted(topic_id);
@@ -210,9 +215,11 @@ impl World {
         }
         self.nodes.iter().find_map(|node| {
             let paths = node.files.paths(std::path::Path::new("/data"));
-            let deleted = paths
-                .iter()
-                .find(|path| path.to_string_lossy().contains("-delete/"))?;
+            let deleted = paths.iter().find(|path| {
+                ["-delete/", "-retained/"]
+                    .iter()
+                    .any(|end| path.to_string_lossy().contains(end))
+            })?;
             Some(format!("broker {} keeps {}", node.id, deleted.display()))
         })
     }

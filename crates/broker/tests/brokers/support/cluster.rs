@@ -203,6 +203,7 @@ impl Cluster {
     pub(crate) async fn delete_topic(&self, topic_id: TopicId) {
         let topics = vec![DeleteTopic {
             topic: TopicRef::Id(topic_id),
+            delay: None,
         }];
         let (_, outcome) = self
             .any()

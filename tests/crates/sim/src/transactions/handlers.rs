@@ -231,6 +231,17 @@ impl Handler {
                 let results = results.unwrap_or_else(|| vec![MarkerResult::Retry; markers.len()]);
                 TxnCompletion::Markers(markers.into_iter().zip(results).collect())
             }
+            TxnOutbound::MissedMarkers(markers) => {
+                let command =
+                    ottla_coordinator_runtime::transactions::missed_markers_command(&markers);
+                let record = move |world: &mut World| {
+                    if world.controllers.active.is_some() {
+                        world.commit(command);
+                    }
+                };
+                self.sim.with(record).await;
+                TxnCompletion::Markers(Vec::new())
+            }
             TxnOutbound::ProducerId => {
                 let allocate = |world: &mut World| {
                     world

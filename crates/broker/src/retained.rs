@@ -1,0 +1,195 @@
+//! Ends the delay of deleted topics, and checks their logs for an undelete (P-39).
+//!
+//! Any broker asks the controller to purge a topic when its own timer runs out or its disk is nearly
+//! full. Files are removed only once the metadata shows that purge.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use ottla_metadata::{Command, Deletion, Image, IntactLogs};
+use ottla_storage::{Disposal, LogDir, LogDirError};
+use ottla_types::{BrokerId, MonotonicMs, PartitionId, TopicId};
+
+use crate::{
+    api::BrokerState,
+    disk::{Disk, Writer, with_slack},
+    handle::{BrokerHandle, Shared},
+};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a check looks whether the shards have closed the deleted topic's logs.
+const CLOSE_POLL: Duration = Duration::from_millis(20);
+
+/// The sum of this broker's retained logs of one topic.
+struct LocalLogs {
+    size_bytes: u64,
+    keep_ms_max: u64,
+}
+
+/// Purges deleted topics and removes their logs, for as long as the broker runs.
+pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
+    let handle = BrokerHandle { shared };
+    let shared = &handle.shared;
+    let mut first_seen = BTreeMap::<Deletion, MonotonicMs>::new();
+    loop {
+        shared.clock.sleep(INTERVAL).await;
+        // Before that, the image may lack the topics of the logs on disk.
+        if handle.state() != BrokerState::Running {
+            continue;
+        }
+        let local = local_logs(&disk.log_dir);
+        // Load the image second, so that it includes the deletion of every listed log.
+        let (image, now) = (handle.image(), shared.clock.now());
+        if local
+            .keys()
+            .any(|id| !image.retained_topics.contains_key(id))
+        {
+            let (log_dir, shared) = (Arc::clone(&disk.log_dir), Arc::clone(shared));
+            let removed = disk
+                .io_pool
+                .run(move || remove_ended(&log_dir, &shared))
+                .await;
+            if let Some(Err(error)) = removed {
+                warn!(%error, "remove the logs of purged topics");
+            }
+        }
+        first_seen.retain(|deletion, _| image.retained(*deletion).is_some());
+        let mut due = Vec::new();
+        for (topic_id, topic) in &image.retained_topics {
+            let since = *first_seen.entry(topic.deletion).or_insert(now);
+            let keep_ms_max = local
+                .get(topic_id)
+                .map_or(u64::MAX, |logs| logs.keep_ms_max);
+            if now.ms_since(since) >= topic.delay.delay_ms.min(keep_ms_max) {
+                due.push(topic.deletion);
+            }
+        }
+        if due.is_empty() && !local.is_empty() && is_short_of_space(shared, &disk).await {
+            due.extend(largest(&image, &local));
+        }
+        if !due.is_empty() {
+            let deadline = shared.clock.instant() + PURGE_TIMEOUT;
+            match handle.execute(Command::PurgeTopics(due), deadline).await {
+                Ok((index, _)) => drop(handle.wait_for_image(index, deadline).await),
+                Err(error) => warn!(%error, "purge deleted topics"),
+            }
+        }
+    }
+}
+
+fn local_logs(log_dir: &LogDir) -> BTreeMap<TopicId, LocalLogs> {
+    let mut topics = BTreeMap::new();
+    log_dir.with_retained(|logs| {
+        for (id, log) in logs {
+            let topic = topics.entry(id.topic_id).or_insert(LocalLogs {
+                size_bytes: 0,
+                keep_ms_max: u64::MAX,
+            });
+            topic.size_bytes += log.size_bytes;
+            topic.keep_ms_max = topic.keep_ms_max.min(log.keep_ms_max);
+        }
+    });
+    topics
+}
+
+/// Returns whether produce requests are rejected for lack of space, or are about to be. Measures
+/// anew, because the last purge may have freed enough.
+async fn is_short_of_space(shared: &Shared, disk: &Disk) -> bool {
+    if disk.space.is_blocked(Writer::Internal) {
+        return true; // Also after ENOSPC on a disk that reports free space.
+    }
+    let log_dir = Arc::clone(&disk.log_dir);
+    let wanted_bytes = with_slack(shared.config.produce_free_bytes_min);
+    let space = disk.io_pool.run(move || log_dir.space()).await;
+    space
+        .and_then(Result::ok)
+        .is_some_and(|space| space.usable_bytes < wanted_bytes)
+}
+
+/// Chooses the topic whose purge frees the most space on this broker.
+fn largest(image: &Image, local: &BTreeMap<TopicId, LocalLogs>) -> Option<Deletion> {
+    let retained = local
+        .iter()
+        .filter_map(|(id, logs)| Some((image.retained_topics.get(id)?, logs)));
+    let (topic, logs) =
+        retained.min_by_key(|(topic, logs)| (Reverse(logs.size_bytes), topic.deletion))?;
+    warn!(topic = %topic.name, bytes = logs.size_bytes, "purging a deleted topic early: the disk is nearly full");
+    Some(topic.deletion)
+}
+
+/// Disposes of the retained logs that no undelete can use any more.
+fn remove_ended(log_dir: &LogDir, shared: &Shared) -> Result<(), LogDirError> {
+    let ids: Vec<PartitionId> = log_dir.with_retained(|logs| logs.keys().copied().collect());
+    let image = shared.image.load_full();
+    for id in ids {
+        if let Some(disposal) = disposal(&image, id, shared.config.broker_id) {
+            log_dir.dispose_retained(id, disposal)?;
+        }
+    }
+    let removed = log_dir.purge_deleted()?;
+    if removed > 0 {
+        info!(logs = removed, "removed the logs of purged topics");
+    }
+    Ok(())
+}
+
+/// Returns `None` for a log that is still retained, or that its shard is about to restore (S-20).
+fn disposal(image: &Image, id: PartitionId, broker_id: BrokerId) -> Option<Disposal> {
+    let is_assigned = image
+        .partition(id)
+        .is_some_and(|record| record.replicas.contains(&broker_id));
+    if is_assigned || image.retained_topics.contains_key(&id.topic_id) {
+        None
+    } else if image.deleted_topics.contains(&id.topic_id)
+        || image.last_removal(id, broker_id).is_some()
+    {
+        Some(Disposal::Delete)
+    } else {
+        Some(Disposal::KeepAsStray)
+    }
+}
+
+impl BrokerHandle {
+    /// Checks this broker's logs of a deleted topic. Returns `None` if the topic is not retained, or
+    /// if the broker is not running or has not closed the logs by the deadline.
+    pub async fn intact_logs(&self, deletion: Deletion, deadline: Instant) -> Option<IntactLogs> {
+        let (shared, broker_epoch) = (&self.shared, self.broker_epoch()?);
+        self.wait_for_image(deletion.index, deadline).await;
+        let (image, topic_id) = (self.image(), deletion.topic_id);
+        let topic = image.retained(deletion)?;
+        let indexes = topic.partitions.keys();
+        let ids: Vec<_> = indexes
+            .map(|&partition| PartitionId {
+                topic_id,
+                partition,
+            })
+            .collect();
+        let is_open = || ids.iter().any(|id| shared.registry.contains(*id));
+        while self.state() != BrokerState::Running || is_open() {
+            shared
+                .clock
+                .timeout_at(deadline, shared.clock.sleep(CLOSE_POLL))
+                .await
+                .ok()?;
+        }
+        let _permit = shared.lookup_permits.acquire().await;
+        let log_dir = shared.log_dir.upgrade()?;
+        let check = move || {
+            let intact = ids.into_iter().filter(|id| log_dir.is_retained_intact(*id));
+            intact.map(|id| id.partition).collect::<BTreeSet<_>>()
+        };
+        Some(IntactLogs {
+            broker_id: self.broker_id(),
+            broker_epoch,
+            partitions: shared.io_pool.run(check).await?,
+        })
+    }
+}

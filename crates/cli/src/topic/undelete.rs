@@ -1,0 +1,130 @@
+//! `topic undelete`, `topic purge` and `topic list --deleted`.
+
+use clap::Args;
+use ottla_client::{AdminError, DeletedTopic, ErrorCode, TopicId};
+use serde::Serialize;
+
+use crate::{
+    arguments::Format,
+    failure::{Failure, Outcome},
+    output::{Columns, Report, print_json},
+    session::Session,
+    time::show_timestamp,
+};
+
+pub(super) const UNDELETE_EXAMPLES: &str = "\
+Examples:
+  ottla topic list --deleted
+  ottla topic undelete orders
+  ottla topic undelete orders --topic-id 3Kx0nTqBQ0mYw1V8h2c9dA
+      choose among several deleted topics of this name
+
+A deleted topic is kept for log.segment.delete.delay.ms. It comes back with its id, records, configs \
+and committed offsets, or not at all.";
+
+pub(super) const PURGE_EXAMPLES: &str = "\
+Examples:
+  ottla topic delete orders && ottla topic purge orders";
+
+#[derive(Debug, Args)]
+pub(crate) struct DeletedArguments {
+    /// Name of the deleted topic
+    #[arg(value_name = "TOPIC")]
+    name: String,
+    /// Id of the deleted topic, if several had this name
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    topic_id: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    id: String,
+    partitions: usize,
+    deleted_at: i64,
+    purge_at: i64,
+}
+
+pub(super) async fn list(session: &Session) -> Outcome {
+    let mut topics = session.admin.list_deleted_topics().await?;
+    topics.sort_by_key(|topic| topic.id.index);
+    let row = |topic: DeletedTopic| Row {
+        id: id_of(&topic),
+        topic: topic.name,
+        partitions: topic.partitions,
+        deleted_at: topic.deleted_at_ms,
+        purge_at: topic.purge_at_ms,
+    };
+    let rows: Vec<Row> = topics.into_iter().map(row).collect();
+    if session.format == Format::Json {
+        return print_json(&rows);
+    }
+    let mut columns = Columns::new(&["TOPIC", "ID", "PARTITIONS#", "DELETED", "KEPT-UNTIL"]);
+    for row in rows {
+        let [deleted, until] = [row.deleted_at, row.purge_at].map(show_timestamp);
+        columns.row([
+            row.topic,
+            row.id,
+            row.partitions.to_string(),
+            deleted,
+            until,
+        ]);
+    }
+    columns.print()
+}
+
+pub(super) async fn undelete(session: &Session, arguments: &DeletedArguments) -> Outcome {
+    let topic = find(session, arguments).await?;
+    let result = match session.admin.undelete_topic(topic.id).await {
+        Err(AdminError::Rejected(error)) if error.code == ErrorCode::TopicAlreadyExists => {
+            let hint = format!(
+                "stop the clients that may create it, delete the new topic, and undelete with --topic-id {}",
+                id_of(&topic)
+            );
+            return Err(
+                Failure::failed(format!("a new topic has taken the name {}", topic.name))
+                    .hint(hint),
+            );
+        }
+        result => result,
+    };
+    let mut report = Report::new(session.format);
+    report.add(topic.name, "undeleted", result);
+    report.end()
+}
+
+pub(super) async fn purge(session: &Session, arguments: &DeletedArguments) -> Outcome {
+    let topic = find(session, arguments).await?;
+    let mut report = Report::new(session.format);
+    report.add(
+        topic.name,
+        "purged",
+        session.admin.purge_topic(topic.id).await,
+    );
+    report.end()
+}
+
+async fn find(session: &Session, arguments: &DeletedArguments) -> Outcome<DeletedTopic> {
+    let DeletedArguments { name, topic_id } = arguments;
+    let mut topics = session.admin.list_deleted_topics().await?;
+    topics.retain(|topic| {
+        topic.name == *name && topic_id.as_ref().is_none_or(|id| *id == id_of(topic))
+    });
+    match topics.pop() {
+        Some(topic) if topics.is_empty() => Ok(topic),
+        Some(_) => Err(
+            Failure::failed(format!("several deleted topics are named {name}"))
+                .hint("choose one with --topic-id; `ottla topic list --deleted` shows the ids"),
+        ),
+        None => Err(Failure::not_found(format!(
+            "no deleted topic {name} is kept: it was purged, or never deleted"
+        ))
+        .hint("`ottla topic list --deleted` shows what can be undeleted")),
+    }
+}
+
+fn id_of(topic: &DeletedTopic) -> String {
+    TopicId::new(topic.id.topic_id)
+        .map(|id| id.to_string())
+        .unwrap_or_default()
+}

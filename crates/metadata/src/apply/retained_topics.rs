@@ -1,0 +1,209 @@
+//! Keeps deleted topics until they are purged or undeleted (P-39).
+//!
+//! # Invariants
+//! * Brokers remove a retained log only after its purge is committed, so a purge and an undelete
+//!   cannot both take effect.
+//! * An undeleted partition's ISR has only replicas that held all committed records at the deletion,
+//!   have lost nothing since, and have just checked their files. Without one, nothing is undeleted.
+
+use std::collections::BTreeSet;
+
+use ottla_types::{BrokerId, FlushMode, PartitionId, PartitionIndex, TopicId};
+
+use super::{Draft, topic_names::MetricNames};
+use crate::elections::{Electable, electable, lead};
+use crate::{
+    CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs, MissedMarker, Outcome,
+    PartitionRecord, Record, Registration, RetainedTopic,
+};
+
+/// Limits on what the image retains. Beyond them, the oldest deletions are purged.
+const RETAINED_TOPICS_MAX: usize = 1_000;
+const RETAINED_PARTITIONS_MAX: usize = 50_000;
+/// A retained topic is purged if one of its partitions misses more markers than this.
+const MISSED_MARKERS_MAX: usize = 1_000;
+
+impl Draft<'_> {
+    /// Deletes a topic, and keeps what an undelete needs.
+    pub(super) fn retain_topic(&mut self, deletion: Deletion, delay: DeleteDelay) {
+        let Some(topic) = self.image.topics.get(&deletion.topic_id) else {
+            return;
+        };
+        let configs = self
+            .image
+            .configs_of(&ConfigResource::Topic(topic.name.clone()));
+        self.emit(Record::RetainTopic(RetainedTopic {
+            deletion,
+            name: topic.name.clone(),
+            delay,
+            configs: configs.cloned().unwrap_or_default(),
+            partitions: topic.partitions.clone(),
+        }));
+        loop {
+            let all = self.image.retained_topics.values();
+            let partitions: usize = all.clone().map(|topic| topic.partitions.len()).sum();
+            let is_over = all.len() > RETAINED_TOPICS_MAX || partitions > RETAINED_PARTITIONS_MAX;
+            match all.map(|topic| topic.deletion).min() {
+                Some(Deletion { topic_id, .. }) if is_over => {
+                    self.emit(Record::RemoveTopic { topic_id });
+                }
+                Some(_) | None => return,
+            }
+        }
+    }
+
+    pub(super) fn purge_topics(&mut self, deletions: &[Deletion]) -> Outcome {
+        for &deletion in deletions {
+            if self.image.retained(deletion).is_some() {
+                let topic_id = deletion.topic_id;
+                self.emit(Record::RemoveTopic { topic_id });
+            }
+        }
+        Outcome::Done
+    }
+
+    pub(super) fn undelete_topic(
+        &mut self,
+        deletion: Deletion,
+        logs: &[IntactLogs],
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
+        if self.image.topics.contains_key(&deletion.topic_id) {
+            return Outcome::Done; // A retry.
+        }
+        match self.undelete_records(deletion, logs, &electable(self.image, live)) {
+            Ok(records) => {
+                records.into_iter().for_each(|record| self.emit(record));
+                Outcome::Done
+            }
+            Err(error) => Outcome::Refused(error),
+        }
+    }
+
+    fn undelete_records(
+        &self,
+        deletion: Deletion,
+        logs: &[IntactLogs],
+        electable: &Electable,
+    ) -> Result<Vec<Record>, CommandError> {
+        let topic = self.image.retained(deletion);
+        let topic = topic.ok_or(CommandError::UnknownTopicId)?;
+        let (topic_id, name) = (deletion.topic_id, topic.name.clone());
+        if self.image.topic_ids.contains_key(&name) {
+            return Err(CommandError::TopicAlreadyExists(name));
+        }
+        MetricNames::default().check(self.image, &name)?;
+        let is_current = |logs: &&IntactLogs| {
+            electable.brokers.contains(&logs.broker_id)
+                && self.current(logs.broker_id, logs.broker_epoch).is_ok()
+        };
+        let logs: Vec<_> = logs.iter().filter(is_current).collect();
+        let resource = ConfigResource::Topic(name.clone());
+        let mut records = vec![Record::Topic { topic_id, name }];
+        for (&partition, before) in &topic.partitions {
+            let mut state = before.clone();
+            state.isr = before.replicas.clone();
+            state.isr.retain(|id| {
+                let has_log = |logs: &&IntactLogs| {
+                    logs.broker_id == *id && logs.partitions.contains(&partition)
+                };
+                before.is_complete_on(*id) && logs.iter().any(has_log)
+            });
+            let leader = electable.first_of(&state.isr);
+            let leader = leader.ok_or_else(|| no_complete_log(partition, before, &logs))?;
+            self.resume(&mut state, leader);
+            let id = PartitionId {
+                topic_id,
+                partition,
+            };
+            records.push(Record::Partition { id, state });
+        }
+        records.extend(topic.configs.iter().map(|(key, value)| Record::Config {
+            resource: resource.clone(),
+            key: key.clone(),
+            value: Some(value.clone()),
+        }));
+        Ok(records)
+    }
+
+    /// Gives an undeleted partition its leader, in a new leader epoch.
+    fn resume(&self, state: &mut PartitionRecord, leader: BrokerId) {
+        lead(state, leader);
+        state.elr.clear();
+        state.undeleted = true;
+        state.leader_epoch = state.leader_epoch.next();
+        state.partition_epoch = state.partition_epoch.next();
+        let is_registered = |id: &BrokerId| self.image.brokers.contains_key(id);
+        if !state.replicas.iter().all(is_registered) {
+            state.replicas.retain(is_registered);
+            state.refilling.retain(is_registered);
+            state.adding_replicas.clear();
+            state.removing_replicas.clear();
+        }
+    }
+
+    /// Ignores markers for partitions that are not retained in the marker's epoch. The coordinator
+    /// then sends them wherever its next image says.
+    pub(super) fn record_missed_markers(
+        &mut self,
+        markers: &[(PartitionId, MissedMarker)],
+    ) -> Outcome {
+        for &(id, marker) in markers {
+            let Some(before) = self.image.retained_partition(id).filter(|before| {
+                before.leader_epoch == marker.leader_epoch
+                    && !before.has_missed_marker(marker.producer_id)
+            }) else {
+                continue;
+            };
+            let mut state = before.clone();
+            state.missed_markers.push(marker);
+            let topic_id: TopicId = id.topic_id;
+            self.emit(match state.missed_markers.len() > MISSED_MARKERS_MAX {
+                true => Record::RemoveTopic { topic_id },
+                false => Record::RetainedPartition { id, state },
+            });
+        }
+        Outcome::Done
+    }
+
+    /// Stops relying on the retained logs that a restarted broker may have lost records of.
+    pub(super) fn distrust_retained_logs(&mut self, registration: &Registration, is_clean: bool) {
+        let broker_id = registration.broker_id;
+        for topic in self.image.retained_topics.clone().into_values() {
+            let lost_its_tail = registration.power_cut.is_some_and(|unset| {
+                self.image
+                    .flush_mode_with(Some(&topic.configs), broker_id, unset)
+                    == FlushMode::Page
+            });
+            for (&partition, before) in &topic.partitions {
+                let topic_id = topic.deletion.topic_id;
+                let id = PartitionId {
+                    topic_id,
+                    partition,
+                };
+                let is_lossy = !is_clean || lost_its_tail || registration.damaged.contains(&id);
+                if is_lossy && before.is_complete_on(broker_id) {
+                    let mut state = before.clone();
+                    state.isr.retain(|member| *member != broker_id);
+                    state.elr.retain(|member| *member != broker_id);
+                    self.emit(Record::RetainedPartition { id, state });
+                }
+            }
+        }
+    }
+}
+
+fn no_complete_log(
+    partition: PartitionIndex,
+    state: &PartitionRecord,
+    logs: &[&IntactLogs],
+) -> CommandError {
+    let mut members = state.isr.iter().chain(&state.elr);
+    let absent = members.find(|id| logs.iter().all(|logs| logs.broker_id != **id));
+    CommandError::InvalidRequest(match absent {
+        Some(id) => {
+            format!("partition {partition} needs its log on broker {id}, which is unavailable")
+        }
+        None => format!("no broker still has a complete log of partition {partition}"),
+    })
+}

@@ -1,0 +1,174 @@
+//! Retaining, undeleting and purging deleted topics (P-39).
+
+use ottla_types::{BrokerId, FlushMode, PartitionIndex, ProducerEpoch, ProducerId, WallClockMs};
+
+use super::world::{World, ids, new_topic, part, topic_id};
+use crate::{
+    Command, CommandError, CreateTopic, DeleteDelay, DeleteTopic, Deletion, Image, IntactLogs,
+    MissedMarker, Outcome, TopicRef,
+};
+
+fn delete(world: &mut World, number: u128) -> Deletion {
+    let delay = Some(DeleteDelay {
+        deleted_at: WallClockMs(0),
+        delay_ms: 1,
+    });
+    let topics = vec![DeleteTopic {
+        topic: TopicRef::Id(topic_id(number)),
+        delay,
+    }];
+    world.apply(Command::DeleteTopics { topics });
+    world.folded.retained_topics[&topic_id(number)].deletion
+}
+
+fn checks(world: &World, brokers: &[i32]) -> Vec<IntactLogs> {
+    let check = |&id: &i32| IntactLogs {
+        broker_id: BrokerId(id),
+        broker_epoch: world.epoch(id),
+        partitions: [PartitionIndex(0)].into(),
+    };
+    brokers.iter().map(check).collect()
+}
+
+fn undelete(world: &mut World, deletion: Deletion, brokers: &[i32]) -> Outcome {
+    world.apply(Command::UndeleteTopic(deletion, checks(world, brokers)))
+}
+
+#[test]
+fn p39_only_complete_and_checked_replicas_return_to_the_isr() {
+    let mut world = World::with_brokers(4);
+    let id = world.create_on(1, &[1, 2, 3, 4]);
+    world.set_topic_config("t1", "retention.ms", "5");
+    let before = world.set_isr(id, &[1, 2, 3]).unwrap();
+    let deletion = delete(&mut world, 1);
+    let mut rebuilt = Image::default();
+    rebuilt.fold(world.folded.index, &world.state.to_records());
+    assert_eq!(rebuilt, world.folded);
+    assert_eq!(
+        world.create(vec![new_topic(1)]),
+        [Ok(())],
+        "a retried creation"
+    );
+    assert!(world.folded.topic("t1").is_none());
+
+    world.restart_unclean(1);
+    assert!(matches!(
+        undelete(&mut world, deletion, &[1, 4]),
+        Outcome::Refused(_)
+    ));
+    assert_eq!(undelete(&mut world, deletion, &[1, 3, 4]), Outcome::Done);
+    let after = world.record(id);
+    assert_eq!((after.leader, after.isr), (Some(BrokerId(3)), ids(&[3])));
+    assert!(after.leader_epoch > before.leader_epoch);
+    assert_eq!(
+        world.folded.topic_configs("t1").unwrap()["retention.ms"],
+        "5"
+    );
+}
+
+#[test]
+fn p39_a_log_that_may_have_lost_records_is_not_undeleted() {
+    let faults: [fn(&mut World); 3] = [
+        |world| world.restart_unclean(1),
+        |world| world.restart_damaged(1, part(1, 0)),
+        |world| world.restart_after_power_cut(1, FlushMode::Page),
+    ];
+    for fault in faults {
+        let mut world = World::with_brokers(1);
+        world.create_on(1, &[1]);
+        let deletion = delete(&mut world, 1);
+        fault(&mut world);
+        assert!(matches!(
+            undelete(&mut world, deletion, &[1]),
+            Outcome::Refused(_)
+        ));
+    }
+}
+
+#[test]
+fn p39_a_check_counts_only_in_its_broker_epoch() {
+    let mut world = World::with_brokers(1);
+    world.create_on(1, &[1]);
+    let deletion = delete(&mut world, 1);
+    let stale = Command::UndeleteTopic(deletion, checks(&world, &[1]));
+    world.restart_after_power_cut(1, FlushMode::Ack);
+    assert!(matches!(world.apply(stale), Outcome::Refused(_)));
+    assert_eq!(undelete(&mut world, deletion, &[1]), Outcome::Done);
+}
+
+#[test]
+fn p39_of_a_purge_and_an_undelete_only_the_first_takes_effect() {
+    let mut world = World::with_brokers(1);
+    world.create_on(1, &[1]);
+    let first = delete(&mut world, 1);
+    assert_eq!(undelete(&mut world, first, &[1]), Outcome::Done);
+    world.apply(Command::PurgeTopics(vec![first]));
+    let second = delete(&mut world, 1);
+    world.apply(Command::PurgeTopics(vec![first]));
+    assert!(!world.folded.deleted_topics.contains(&topic_id(1)));
+
+    world.apply(Command::PurgeTopics(vec![second]));
+    assert!(world.folded.deleted_topics.contains(&topic_id(1)));
+    assert_eq!(
+        undelete(&mut world, second, &[1]),
+        Outcome::Refused(CommandError::UnknownTopicId)
+    );
+}
+
+#[test]
+fn p39_a_taken_name_blocks_the_undelete_and_an_unregistered_broker_does_not() {
+    let mut world = World::with_brokers(2);
+    let id = world.create_on(1, &[1, 2]);
+    let deletion = delete(&mut world, 1);
+    world.fence(2);
+    world.apply(Command::UnregisterBroker {
+        broker_id: BrokerId(2),
+    });
+    world.create(vec![CreateTopic {
+        name: "t1".to_owned(),
+        ..new_topic(2)
+    }]);
+    let taken = CommandError::TopicAlreadyExists("t1".to_owned());
+    assert_eq!(
+        undelete(&mut world, deletion, &[1]),
+        Outcome::Refused(taken)
+    );
+    delete(&mut world, 2);
+    assert_eq!(undelete(&mut world, deletion, &[1]), Outcome::Done);
+    assert_eq!(world.record(id).replicas, ids(&[1]));
+}
+
+#[test]
+fn p39_only_a_producers_first_marker_after_the_deletion_is_kept() {
+    let mut world = World::with_brokers(1);
+    let id = world.create_on(1, &[1]);
+    let marker = |commit| MissedMarker {
+        producer_id: ProducerId(7),
+        producer_epoch: ProducerEpoch::default(),
+        commit,
+        coordinator_epoch: Default::default(),
+        leader_epoch: Default::default(),
+    };
+    let record = |commit| Command::RecordMissedMarkers(vec![(id, marker(commit))]);
+    let deletion = delete(&mut world, 1);
+    world.apply(record(false));
+    world.apply(record(true));
+    undelete(&mut world, deletion, &[1]);
+    delete(&mut world, 1);
+    world.apply(record(true)); // Delayed, with the epoch of the first deletion.
+    assert_eq!(
+        world.folded.retained_partition(id).unwrap().missed_markers,
+        [marker(false)]
+    );
+}
+
+#[test]
+fn the_oldest_deletions_are_purged_to_bound_the_image() {
+    let mut world = World::with_brokers(1);
+    for number in 0..=1_000 {
+        world.create_on(number, &[1]);
+        delete(&mut world, number);
+    }
+    assert_eq!(world.folded.retained_topics.len(), 1_000);
+    assert!(world.folded.deleted_topics.contains(&topic_id(0)));
+}
