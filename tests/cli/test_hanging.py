@@ -16,6 +16,7 @@ def test_a_hanging_transaction_is_found_and_aborted(binary: Path) -> None:
         world = World(cluster, binary, is_kafka=False)
         topic = world.topic("hanging")
         with open_transaction(world, topic, "forgotten"):
+            world.run("config", "set", "topic/__transaction_state", "ottla.internal.topic.protection=false")
             world.run("topic", "delete", "__transaction_state")
         later = world.fill(topic, 2, "-p", 0)
         assert world.lines(topic, "--read-committed") == []

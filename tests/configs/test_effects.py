@@ -9,6 +9,7 @@ import pytest
 from configs.bench import Bench, Record, check, now_ms, rows
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
+from operations import test_internal_topics as internal
 from registry import test_validation as validation
 from security.access import test_replication_throttle as throttling
 
@@ -38,6 +39,7 @@ def test_every_config_with_an_effect_is_tested_and_listed() -> None:
     used = {row[0] for row in rows("topic") if row[7] == "used"}
     marks = [mark for name, test in globals().items() if name.startswith("test_") for mark in test.pytestmark]
     marks += throttling.test_a_reassignment_copies_at_the_throttled_rate.pytestmark
+    marks += internal.test_destructive_changes_need_the_override.pytestmark
     assert used - validation.KEYS <= {mark.args[0] for mark in marks if mark.name == "config"}
     readme = Path(__file__).with_name("README.md").read_text()
     assert [key for key in used if f"| `{key}` |" not in readme] == []

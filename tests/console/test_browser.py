@@ -62,7 +62,8 @@ def test_no_page_is_wider_than_a_phone(browser: Browser, site: Site, shared_clus
     data.lagging_group(shared_cluster, name, name)
     browser.resize(375)
     for path in (
-        "", "topics", "topics/+new", f"topics/{name}", f"topics/{name}/settings", f"topics/{name}/messages", "groups",
+        "", "topics", "topics/+new", "topics/+deleted", f"topics/{name}", f"topics/{name}/settings",
+        f"topics/{name}/messages", "groups",
         f"groups/view?id={name}", f"groups/reset?id={name}&to=latest", "registry", "transactions", "security/quotas",
     ):
         browser.open(site.url + path)

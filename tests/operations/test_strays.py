@@ -44,7 +44,7 @@ class Site(Operator):
 
 @pytest.fixture
 def site(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> Site:
-    settings = {"min.insync.replicas": "1", "offsets.topic.num.partitions": "2"}
+    settings = {"min.insync.replicas": "1", "offsets.topic.num.partitions": "2", "log.segment.delete.delay.ms": "500"}
     return Site(binary, start_cluster(settings, brokers=2, controllers=1))
 
 
@@ -88,6 +88,20 @@ def test_deletions_and_moves_free_the_space_of_a_broker_that_was_down(site: Site
     site.cluster.restart(2)
     assert site.read("t.recreated") == {}
     until("free space", 20, lambda: site.directories(2, "t.*") == ["t.backup.do-not-delete", "t.recreated-0"])
+
+
+@pytest.mark.full
+def test_a_forgotten_undelete_leaves_a_stray(site: Site) -> None:
+    site.run("topic create orders --replicas 1 --config file.delete.delay.ms=3600000")
+    site.run("topic delete orders")
+    site.back_up_controller()
+    site.run("topic undelete orders")
+    written = site.write("orders", "after")
+    site.restore_controller()
+
+    site.wait_for_strays(1)
+    site.run("stray import orders --execute")
+    assert site.read("orders") == written
 
 
 @pytest.mark.full

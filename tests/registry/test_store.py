@@ -106,7 +106,8 @@ def test_expired_tombstones_free_no_id_and_revive_no_schema(cluster: OttlaProces
 def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster(REGISTRY | {"ottla.schema.registry.topic": "copy"})
     rest, register = nodes(cluster)[1], "POST /subjects/new/versions"
-    topics.create(cluster.bootstrap, "copy", 1)
+    unprotected = {"cleanup.policy": "delete", "ottla.internal.topic.protection": "false"}
+    topics.create(cluster.bootstrap, "copy", 1, unprotected)
     assert rest.error(register, avro("int"), "cleanup.policy") == 50001
     clients.set_topic_config(cluster.bootstrap, "copy", clients.COMPACT)
     clients.produce(cluster.bootstrap, "copy", [

@@ -74,7 +74,8 @@ def test_a_session_without_a_member_cannot_undo_a_reset_or_a_deletion(partition:
     assert queue.progress() == (-1, -1)
 
 
-def test_a_deleted_topic_loses_its_state(brokers: Brokers, partition: Partition) -> None:
+def test_a_deleted_topic_loses_its_state(brokers: Brokers) -> None:
+    partition = Partition(brokers, {"file.delete.delay.ms": "500"})
     member = Member(queue := Queue(partition, 2, group="c"))  # This id belongs to partition 0 of the offsets topic.
     member.take()
     brokers.admin.delete_topics([partition.topic])[partition.topic].result(LIMIT_S)

@@ -1,5 +1,6 @@
 """Tests ACL administration, the information that denied clients get, and the audit log."""
 
+import json
 from collections.abc import Callable
 
 import pytest
@@ -13,7 +14,7 @@ from security.access.requests import CLUSTER, DENIED, INVALID_REQUEST, UNKNOWN_T
 
 also_on_kafka = pytest.mark.targets("kafka")
 TOPIC_DENIED, CLUSTER_DENIED = {DENIED[Kind.TOPIC]}, {DENIED[Kind.CLUSTER]}
-SECURITY_DISABLED, STRAYS_TAG = 54, 20_308
+SECURITY_DISABLED, STRAYS_TAG, UNDELETE_TAG = 54, 20_308, 20_309
 
 
 @also_on_kafka
@@ -121,6 +122,25 @@ def test_topic_permissions_grant_neither_replication_nor_stray_partitions(node: 
     assert errors(alice.call("CreateTopics", 7, **requests.create_topic("imported"), tags=tags)) == CLUSTER_DENIED
     assert b"ALTER on the cluster" in alice.call("DeleteTopics", 6, tags=tags)["tags"][STRAYS_TAG]
     assert "tags" not in alice.call("DescribeLogDirs", 4, tags={STRAYS_TAG: b"null"})
+
+
+@pytest.mark.full
+def test_an_undelete_needs_create_and_a_purge_needs_delete(node: AuthorizedNode) -> None:
+    def call(request: object) -> dict:
+        tags = {UNDELETE_TAG: json.dumps(request).encode()}
+        return json.loads(alice.call("CreateTopics", 7, timeoutMs=5000, tags=tags)["tags"][UNDELETE_TAG])
+
+    node.ensure_topic("undone")
+    node.set_acls(acl("alice", Op.DELETE, Kind.TOPIC, "undone"))
+    alice = node.connect("alice")
+    alice.succeed("DeleteTopics", 5, TopicNames=["undone"], TimeoutMs=5000)
+    (deletion,) = [topic["id"] for topic in call("List")["Ok"]]
+    assert {call(request)["Err"][0] for request in ({"Check": deletion}, {"Undelete": [deletion, []]})} == TOPIC_DENIED
+    node.set_acls()
+    assert call("List") == {"Ok": []}
+    node.set_acls(acl("alice", Op.CREATE, Kind.TOPIC, "undone"))
+    assert {call({"Purge": deletion})["Err"][0]} == TOPIC_DENIED
+    assert call({"Undelete": [deletion, [call({"Check": deletion})["Ok"]]]}) == {"Ok": None}
 
 
 def test_acls_apply_to_the_first_request_after_a_crash(node: AuthorizedNode) -> None:
