@@ -153,7 +153,9 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
     for (candidate, next_base) in candidates.iter().zip(next_bases) {
         let sane = listing.indexed.contains(&candidate.base_offset)
             && recovery.indexes_are_sane(candidate)?;
-        let end_offset = recovery.sealed_end(candidate, next_base)?;
+        let tail = recovery.read_tail(candidate, next_base)?;
+        let sane = sane && !recovery.has_short_time_index(candidate, &tail);
+        let end_offset = tail.end_offset;
         if end_offset == candidate.base_offset {
             // An emptied segment counts as missing, and would otherwise block retention.
             open.remove_segment(candidate.base_offset)?;

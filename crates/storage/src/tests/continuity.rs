@@ -187,6 +187,27 @@ fn s24_retention_of_the_segment_before_a_gap_does_not_skip_the_gap() {
 }
 
 #[test]
+fn s3_a_shortened_time_index_expires_nothing_early() {
+    let mut rig = TestLog::new(LogConfig {
+        retention_ms: Some(1_000),
+        ..config()
+    });
+    for n in 0..20 {
+        let batch = batch_at(NOW.0 + n * 100, "value", 2);
+        rig.log.append_as_leader(batch, epoch(0), NOW).unwrap();
+    }
+    let index = segment_path(&rig.partition_dir(), 0, "timeindex");
+    let second = rig.log.reader().segment_bases()[1];
+    let rig = rig.restart();
+    rig.files.corrupt(&index, |bytes| bytes.truncate(12));
+    let mut rig = rig.restart();
+    // The last batch of the first segment is 900 ms old.
+    let now = WallClockMs(NOW.0 + (second / 2 - 1) * 100 + 900);
+    rig.log.apply_retention(now, offset(40)).unwrap();
+    assert_eq!(rig.log.log_start_offset(), offset(0));
+}
+
+#[test]
 fn s24_the_scrub_finds_a_segment_that_was_removed_from_an_open_log() {
     let stopped = Stopped::new(true);
     let rig = stopped.open();

@@ -8,7 +8,7 @@ use ottla_types::Offset;
 use super::{Candidate, SegmentRecovery};
 use crate::error::LogError;
 use crate::files::{Access, read_full_at};
-use crate::index::{OFFSET_ENTRY, OffsetEntry};
+use crate::index::{OffsetEntry, TimeEntry};
 use crate::names;
 use crate::scan::{Corruption, HeaderScan, LOOKUP_CHUNK, ScanError};
 
@@ -22,59 +22,86 @@ pub(in crate::log) struct BadHeader {
     pub(in crate::log) error: Corruption,
 }
 
+/// The end of a sealed segment.
+pub(super) struct Tail {
+    /// The offset after the last batch, at most the next segment's base offset.
+    pub(super) end_offset: Offset,
+    /// The largest timestamp of the batches that were read.
+    max_timestamp: i64,
+}
+
 impl SegmentRecovery<'_> {
-    /// Returns the offset after the segment's last batch, at most `next_base`. For an intact segment
-    /// it reads one index entry and the batch headers after that entry.
-    pub(super) fn sealed_end(
+    /// Finds the end of a sealed segment. For an intact one it reads one index entry and the batch
+    /// headers after that entry.
+    pub(super) fn read_tail(
         &mut self,
         candidate: &Candidate,
         next_base: Offset,
-    ) -> Result<Offset, LogError> {
+    ) -> Result<Tail, LogError> {
         let segment = candidate.base_offset;
-        let indexed = self.last_indexed_position(candidate).unwrap_or(0);
-        let mut end = segment;
-        if indexed > 0 && scan_to_end(candidate, indexed, &mut end).is_ok() && end == next_base {
-            return Ok(end);
+        if let Some(entry) = self.last_entry(candidate, names::OFFSET_INDEX) {
+            let position = u64::from(OffsetEntry::decode(entry).position);
+            let (tail, scanned) = scan_from(candidate, position);
+            if scanned.is_ok() && tail.end_offset == next_base {
+                return Ok(tail);
+            }
         }
         // The index is only a hint (S-3).
-        end = segment;
-        match scan_to_end(candidate, 0, &mut end) {
-            Err(ScanError::Bad { position, error }) => {
-                if Some(next_base) > self.open.marks.log_start_offset {
-                    self.bad_header.get_or_insert(BadHeader {
-                        segment,
-                        offset: end.min(Offset::saturating(next_base.get() - 1)),
-                        position,
-                        error,
-                    });
-                }
-                // The batches after it may be intact, and reachable through the index.
-                Ok(next_base)
+        let (mut tail, scanned) = scan_from(candidate, 0);
+        if let Err(ScanError::Bad { position, error }) = scanned {
+            if Some(next_base) > self.open.marks.log_start_offset {
+                self.bad_header.get_or_insert(BadHeader {
+                    segment,
+                    offset: tail.end_offset.min(Offset::saturating(next_base.get() - 1)),
+                    position,
+                    error,
+                });
             }
-            scanned => self
-                .open
-                .check_scan(segment, scanned.map(|()| end.min(next_base))),
+            // The batches after it may be intact, and reachable only through the existing indexes.
+            return Ok(Tail {
+                end_offset: next_base,
+                max_timestamp: i64::MIN,
+            });
         }
+        self.open.check_scan(segment, scanned)?;
+        tail.end_offset = tail.end_offset.min(next_base);
+        Ok(tail)
     }
 
-    fn last_indexed_position(&self, candidate: &Candidate) -> Option<u64> {
-        let path = self.open.path(candidate.base_offset, names::OFFSET_INDEX);
+    /// Returns whether the time index ends before the segment does. Retention would then take the
+    /// segment for older than it is.
+    pub(super) fn has_short_time_index(&self, candidate: &Candidate, tail: &Tail) -> bool {
+        let last = self.last_entry(candidate, names::TIME_INDEX);
+        last.is_some_and(|entry| TimeEntry::decode(entry).timestamp < tail.max_timestamp)
+    }
+
+    fn last_entry<const N: usize>(&self, candidate: &Candidate, suffix: &str) -> Option<[u8; N]> {
+        let path = self.open.path(candidate.base_offset, suffix);
         let index = self.open.state.files.open(&path, Access::Read).ok()?;
-        let last = index.size().ok()?.checked_sub(OFFSET_ENTRY as u64)?;
-        let mut entry = [0; OFFSET_ENTRY];
+        let last = index.size().ok()?.checked_sub(N as u64)?;
+        let mut entry = [0; N];
         read_full_at(&*index, &mut entry, last).ok()?;
-        Some(u64::from(OffsetEntry::decode(entry).position))
+        Some(entry)
     }
 }
 
-/// Advances `end` over the batches from byte `position` on.
-fn scan_to_end(candidate: &Candidate, position: u64, end: &mut Offset) -> Result<(), ScanError> {
+/// Reads the batch headers from byte `position` to the end of the file or the first error.
+fn scan_from(candidate: &Candidate, position: u64) -> (Tail, Result<(), ScanError>) {
     let mut scan = HeaderScan::new(&*candidate.file, position, candidate.size, LOOKUP_CHUNK);
-    while let Some(found) = scan.next()? {
-        if found.header.first_offset() < *end {
-            return Err(found.misplaced());
+    let mut tail = Tail {
+        end_offset: candidate.base_offset,
+        max_timestamp: i64::MIN,
+    };
+    loop {
+        match scan.next() {
+            Ok(Some(found)) if found.header.first_offset() < tail.end_offset => {
+                return (tail, Err(found.misplaced()));
+            }
+            Ok(Some(found)) => {
+                tail.end_offset = found.header.next_offset();
+                tail.max_timestamp = tail.max_timestamp.max(found.header.max_timestamp);
+            }
+            ended => return (tail, ended.map(drop)),
         }
-        *end = found.header.next_offset();
     }
-    Ok(())
 }
