@@ -66,6 +66,11 @@ impl Draft<'_> {
         };
         let directory_epoch = DirectoryEpoch {
             stale: stale && !is_awaited(),
+            // After a restore of the controllers, the directory replaces its epoch by a lower one.
+            recorded: registration
+                .directory_epoch
+                .recorded
+                .min(Some(broker_epoch)),
             ..registration.directory_epoch
         };
         self.emit(Record::Broker(BrokerRecord {

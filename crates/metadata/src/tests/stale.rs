@@ -155,3 +155,11 @@ fn r26_the_log_that_contains_all_others_is_elected_once_all_have_reported() {
         assert_eq!(record.last_unclean_epoch, None, "R-23 still applies");
     }
 }
+
+#[test]
+fn r22_registering_twice_with_restored_controllers_is_no_older_copy() {
+    let (mut world, id, _) = stopped("2");
+    register(&mut world, 1, BrokerEpoch::new(1_000), true);
+    restart(&mut world, 1);
+    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+}
