@@ -96,6 +96,20 @@ impl PartitionRecord {
             || self.reported_logs.iter().any(|log| log.broker_id == broker)
     }
 
+    /// Returns whether the change to `after` must bump the partition epoch. Replication ignores
+    /// `refilling`, so a change of only that must not invalidate the leader's ISR proposal.
+    pub(crate) fn needs_new_epoch(&self, after: &PartitionRecord) -> bool {
+        if self.refilling == after.refilling {
+            return self != after;
+        }
+        let refilling = self.refilling.clone();
+        *self
+            != PartitionRecord {
+                refilling,
+                ..after.clone()
+            }
+    }
+
     /// Returns the election candidates for when the ISR and ELR are empty: the last known ELR, or
     /// all replicas if that is empty too.
     pub(crate) fn candidates(&self) -> &[BrokerId] {
@@ -164,6 +178,9 @@ pub(crate) fn bump_epochs(
 ) -> Option<PartitionRecord> {
     if *before == after {
         return None;
+    }
+    if !before.needs_new_epoch(&after) {
+        return Some(after);
     }
     // A removed replica deletes its log, so a new leader epoch must invalidate its acknowledgements
     //

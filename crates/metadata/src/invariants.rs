@@ -199,7 +199,7 @@ fn partition_violations(
             "C-6: an epoch of {id} fell: {former:?} to {record:?}"
         ));
     }
-    if record != former && record.partition_epoch <= former.partition_epoch {
+    if former.needs_new_epoch(record) && record.partition_epoch <= former.partition_epoch {
         found.push(format!(
             "C-6: {id} changed in one partition epoch: {former:?} to {record:?}"
         ));

@@ -165,7 +165,7 @@ pub struct PartitionRecord {
     pub leader: Option<BrokerId>,
     /// The leader epoch, which increases when the leader changes or a replica is removed.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch, which increases with every change of this record.
+    /// The partition epoch, which increases with every change of this record except `refilling`.
     pub partition_epoch: PartitionEpoch,
     /// The leader was elected uncleanly and has not reported its log recovered yet.
     #[serde(default)]
