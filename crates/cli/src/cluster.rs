@@ -3,7 +3,6 @@
 mod brokers;
 mod debug_check;
 mod features;
-mod quorum;
 
 use clap::{Args, Subcommand};
 
@@ -11,6 +10,7 @@ use crate::{
     arguments::{Common, EXIT_CODES, Format},
     failure::Outcome,
     output::{print, print_json},
+    quorum,
     session::Session,
 };
 
@@ -40,7 +40,7 @@ enum ClusterCommand {
     /// Show the cluster id, the live brokers and the controller id
     #[command(after_help = "Examples:\n  ottla cluster describe -b kafka-1:9092")]
     Describe,
-    /// Show the controller quorum's leader, voters and replication lag
+    /// Show the controller quorum (the same as `ottla quorum describe`)
     #[command(after_help = "Examples:\n  ottla cluster describe-quorum")]
     DescribeQuorum,
     /// Show log directories and their disk usage

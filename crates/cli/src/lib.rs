@@ -29,6 +29,7 @@ mod manual;
 mod output;
 mod pattern;
 mod produce;
+mod quorum;
 mod quota;
 mod registry;
 mod run;
@@ -44,4 +45,5 @@ mod transaction;
 mod user;
 
 pub use arguments::EXIT_CODES;
+pub use quorum::{QuorumArguments, RecoverArguments};
 pub use run::{Command, run};

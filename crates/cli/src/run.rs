@@ -7,7 +7,7 @@ use clap::Subcommand;
 use crate::{
     acl, bench, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
-    group, healthcheck, produce, quota, schema, scrub, stray, topic, transaction, user,
+    group, healthcheck, produce, quorum, quota, schema, scrub, stray, topic, transaction, user,
 };
 
 /// The client commands of `ottla`.
@@ -27,6 +27,8 @@ pub enum Command {
     Config(config::ConfigArguments),
     /// Inspect brokers, the controller quorum, log directories and features
     Cluster(cluster::ClusterArguments),
+    /// Describe the controller quorum, add and remove voters, or recover a lost quorum
+    Quorum(quorum::QuorumArguments),
     /// List, register, check and delete schemas in the schema registry
     Schema(schema::SchemaArguments),
     /// Manage SCRAM users
@@ -85,6 +87,7 @@ fn execute(command: Command) -> Outcome {
             Command::Transaction(arguments) => transaction::run(arguments).await,
             Command::Config(arguments) => config::run(arguments).await,
             Command::Cluster(arguments) => cluster::run(arguments).await,
+            Command::Quorum(arguments) => quorum::run(arguments).await,
             Command::Schema(arguments) => schema::run(arguments).await,
             Command::User(arguments) => user::run(arguments).await,
             Command::Acl(arguments) => acl::run(arguments).await,

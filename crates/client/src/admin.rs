@@ -32,7 +32,9 @@ use tokio::time::Instant;
 use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, StrBytes};
 
-pub use cluster::{ClusterDescription, LogDir, LogDirReplica, QuorumDescription, QuorumReplica};
+pub use cluster::{
+    ClusterDescription, LogDir, LogDirReplica, QuorumDescription, QuorumReplica, VoterEndpoint,
+};
 pub use configs::{AlterConfig, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym};
 pub use features::{
     ApiRange, BrokerVersions, FeatureRange, FeatureUpdate, FinalizedFeature, UpgradeType,

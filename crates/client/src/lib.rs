@@ -44,6 +44,7 @@ pub use admin::{
     LogDir, LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset,
     ProducerState, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog,
     ResetTarget, ShareOffset, TransactionDescription, TransactionListing, UpgradeType,
+    VoterEndpoint,
 };
 pub use cluster::TopicError;
 pub use config::{ClientConfig, LocalBroker};

@@ -54,6 +54,8 @@ pub(crate) struct Cluster {
     applied: RwLock<Applied>,
     index: watch::Sender<u64>,
     cluster_id: Arc<OnceLock<String>>,
+    /// Set from the metadata, or on an empty controller by the first raft message (C-16).
+    pub(crate) lineage: Arc<OnceLock<Bytes>>,
 }
 
 impl Cluster {
@@ -69,6 +71,7 @@ impl Cluster {
             applied: RwLock::new(applied),
             index: watch::Sender::new(0),
             cluster_id,
+            lineage: Arc::default(),
         }
     }
 
@@ -106,6 +109,8 @@ impl Cluster {
         if let Some(known) = known {
             // The cluster id never changes, so only the first call sets it.
             self.cluster_id.get_or_init(|| known);
+            let lineage = || self.read(|image, _| lineage_bytes(image));
+            self.lineage.get_or_init(lineage);
         }
         self.index.send_replace(index);
     }
@@ -180,6 +185,12 @@ fn check_version(image: &Image) -> Result<(), ApplyError> {
         }
         Some(_) | None => Ok(()),
     }
+}
+
+/// Returns [`Image::lineage`] as controllers send it.
+pub(crate) fn lineage_bytes(image: &Image) -> Bytes {
+    let ids = image.lineage().into_iter();
+    ids.flat_map(uuid::Uuid::into_bytes).collect()
 }
 
 /// Returns an encoded empty record list.

@@ -2,7 +2,9 @@
 
 mod brokers;
 mod harness;
+mod recovery;
 mod restored;
+mod voters;
 
 use std::{collections::BTreeSet, time::Duration};
 

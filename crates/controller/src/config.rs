@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
+use ottla_metadata::ControllerAddress;
 use ottla_rpc::Connector;
 use ottla_types::BrokerId;
 
@@ -14,6 +15,15 @@ pub struct Voter {
     pub host: String,
     /// The port of the voter's controller listener.
     pub port: u16,
+}
+
+impl Voter {
+    pub(crate) fn address(&self) -> ControllerAddress {
+        ControllerAddress {
+            host: self.host.clone(),
+            port: self.port,
+        }
+    }
 }
 
 /// The configuration of one controller.

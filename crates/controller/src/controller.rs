@@ -234,12 +234,10 @@ async fn assemble(
     };
     let cluster_id = Arc::new(OnceLock::new());
     let cluster = Arc::new(Cluster::new(cluster_id.clone()));
-    let peers = Arc::new(Peers::new(
-        me,
-        &config.voters,
-        cluster_id.clone(),
-        config.connector.clone(),
-    ));
+    let connector = config.connector.clone();
+    let mut peers = Peers::new(me, &config.voters, cluster_id.clone(), connector);
+    peers.lineage = cluster.lineage.clone();
+    let peers = Arc::new(peers);
     let quorum = Quorum::start(
         &config,
         disk,
@@ -316,6 +314,7 @@ fn wire(
     tasks.spawn(elections.clone().watch_leader());
     let formation = Arc::new(Formation {
         quorum: quorum.clone(),
+        cluster: cluster.clone(),
         peers: peers.clone(),
         shutdown: shutdown.clone(),
     });
@@ -347,10 +346,10 @@ fn wire(
         shutdown: leadership_token.clone(),
     };
     let (publish, active) = watch::channel(None);
-    let hub = sessions.clone();
+    let (hub, members) = (sessions.clone(), formation.clone());
     tasks.spawn(leadership.run(publish, move |active, period| {
         hub.begin(&active, period);
-        period.spawn(formation.clone().reconcile(active.ended.clone()));
+        period.spawn(members.clone().reconcile(active.ended.clone()));
         period.spawn(balance.clone().run(active));
     }));
 
@@ -361,6 +360,7 @@ fn wire(
         quorum: quorum.clone(),
         peers: peers.clone(),
         contact: contact.clone(),
+        data_dir: config.data_dir.clone(),
         quorum_limit,
         snapshot_timeout: config.quorum.snapshot_timeout,
         resigning: resigning.clone(),
@@ -372,6 +372,8 @@ fn wire(
         peers,
         sessions: sessions.clone(),
         active: active.clone(),
+        formation,
+        voter_request: Arc::new(tokio::sync::Semaphore::new(1)),
         permits: proposal_permits(),
         tasks: tasks.clone(),
         shutdown: shutdown.clone(),

@@ -87,6 +87,11 @@ pub async fn discover(
     Ok(found)
 }
 
+/// Returns whether the status comes from a controller that is still in [`discover`].
+pub(crate) fn is_discovering(status: &Status) -> bool {
+    status.metadata().contains_key(NODE_ID)
+}
+
 #[derive(Clone, Copy)]
 struct Responder {
     node_id: BrokerId,

@@ -153,7 +153,7 @@ impl Elections {
                 self.peers.broke(leader.node_id);
             }
             if let Some(address) = self.peers.address(leader.node_id)
-                && self.peers.dial(&address, DIAL_LIMIT).await == Dial::Refused
+                && self.peers.dial(&address.to_string(), DIAL_LIMIT).await == Dial::Refused
             {
                 tracing::debug!(%leader, "the leader's process is gone");
                 self.contact.gone(leader);

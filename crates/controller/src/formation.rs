@@ -1,5 +1,6 @@
-//! Quorum membership: forms the initial quorum, replaces voters whose disk is empty, and removes
-//! voters that are no longer configured.
+//! Quorum membership: forms the initial quorum, and then adds, replaces and removes voters.
+//!
+//! `plan` has the rule, `reconcile` carries it out, and `requests` validates what operators ask for.
 //!
 //! # Invariants
 //! * Only the lowest configured node id forms a quorum, and only after every configured voter has
@@ -7,45 +8,46 @@
 //! * One membership change runs at a time. A change interrupted by a crash is completed first
 //!   (C-14).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+mod plan;
+mod reconcile;
+mod requests;
 
-use tokio::time::Instant;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
-use ottla_rpc::{PROTOCOL_VERSION, convert};
+use ottla_metadata::{CommandError, QuorumRecord};
+use ottla_rpc::PROTOCOL_VERSION;
 use ottla_types::BrokerId;
 
 use crate::{
+    cluster::Cluster,
     config::Voter,
     peers::Peers,
-    raft::{Address, ProposeError, Quorum, QuorumState, ReplicaKey},
+    raft::{Address, Quorum, Relation, ReplicaKey},
 };
 
 /// The interval between checks of the quorum's membership.
 const ROUND: Duration = Duration::from_millis(200);
 /// The timeout of an `Identify` call to a voter.
 const IDENTIFY_LIMIT: Duration = Duration::from_millis(500);
-/// A voter that responded this recently is not asked for its directory id again.
-const RECENT_RESPONSE: Duration = Duration::from_secs(1);
-/// A voter that is no longer configured is removed after being unresponsive for this long.
-const DEPARTED_AFTER: Duration = Duration::from_secs(60);
-/// A learner this close to the end of the log has caught up.
-const CAUGHT_UP_ENTRIES: u64 = 16;
 
-/// A configured voter's reported identity, and whether its store is empty.
+/// A controller's reported identity, and the state of its store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Identified {
-    pub(crate) key: ReplicaKey,
-    pub(crate) blank: bool,
+struct Identified {
+    key: ReplicaKey,
+    blank: bool,
+    /// The store has this quorum's lineage, and does not lead a quorum of its own.
+    former_member: bool,
+    /// The id by which Kafka's tools name the controller, if it has one.
+    log_directory_id: Option<Uuid>,
 }
 
-/// Forms the raft quorum and keeps its membership in line with the configuration.
+/// Forms the raft quorum and keeps its membership in line with the configuration and the requests.
 pub(crate) struct Formation {
     pub(crate) quorum: Arc<Quorum>,
+    pub(crate) cluster: Arc<Cluster>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) shutdown: CancellationToken,
 }
@@ -77,329 +79,95 @@ impl Formation {
         self.compare_with_configured().await;
     }
 
-    /// Logs an error if the configuration names less than a majority of the stored voters. This is
-    /// not fatal, because the stored membership may be outdated.
+    /// Logs where the configuration and the stored voters differ in a way that will not resolve
+    /// itself. This is not fatal, because the stored membership may be outdated.
     async fn compare_with_configured(&self) {
         let mut changes = self.quorum.changes();
         let known = changes.wait_for(|state| !state.voters.is_empty());
         let Some(Ok(state)) = self.shutdown.run_until_cancelled(known).await else {
             return;
         };
-        let voters = state.all_voters();
-        let configured = self.peers.voters();
-        let reachable = voters.iter().copied();
-        let reachable = reachable.filter(|key| configured.contains_key(&key.node_id));
-        if !state.is_majority(&reachable.collect()) {
-            let voters: Vec<BrokerId> = voters.iter().map(|key| key.node_id).collect();
+        let voters: Vec<BrokerId> = state.all_voters().iter().map(|key| key.node_id).collect();
+        let configured: Vec<BrokerId> = self.peers.voters().keys().copied().collect();
+        let wanted = self.requests().wanted(configured.clone());
+        if voters.iter().filter(|id| wanted.contains(id)).count() * 2 < voters.len() {
             tracing::error!(
                 ?voters,
-                configured = ?configured.keys().collect::<Vec<_>>(),
-                "controller.quorum.voters names no majority of this quorum's voters: without the others \
-                 no leader can be elected; list and start them, then remove them one at a time"
+                ?configured,
+                "controller.quorum.voters names less than half of this quorum's voters, which \
+                 removes none of them: keep them running and use `ottla quorum remove`, or \
+                 `ottla quorum recover` if they are lost"
+            );
+        } else if !wanted.iter().eq(&configured) {
+            tracing::warn!(
+                ?wanted,
+                ?configured,
+                "requests to add or remove voters override controller.quorum.voters; update it"
             );
         }
     }
 
+    fn requests(&self) -> QuorumRecord {
+        self.cluster.read(|image, _| image.quorum.clone())
+    }
+
     /// Returns the initial membership if every configured voter reports an empty store.
     async fn all_blank(&self) -> Option<BTreeMap<ReplicaKey, Address>> {
-        let calls = self
-            .peers
-            .voters()
-            .values()
-            .map(|voter| self.identify(voter));
-        let responses = futures::future::join_all(calls).await;
-        let mut members = BTreeMap::new();
-        for (voter, response) in self.peers.voters().values().zip(responses) {
-            let identified = response.filter(|identified| identified.blank)?;
-            members.insert(identified.key, address(voter));
-        }
-        Some(members)
+        let blank_member = async |voter: &Voter| {
+            let (me, address) = (self.quorum.me(), voter.address());
+            if voter.node_id == me.node_id {
+                return self.quorum.is_blank().await.ok()?.then_some((me, address));
+            }
+            match self.identify(voter.node_id, &address).await {
+                Ok(node) => node.blank.then_some((node.key, address)),
+                Err(CommandError::VoterUnreachable(_)) => None,
+                Err(error) => {
+                    tracing::warn!(voter = %voter.node_id, %error, "voter rejected the call");
+                    None
+                }
+            }
+        };
+        let calls: Vec<_> = self.peers.voters().values().map(blank_member).collect();
+        futures::future::join_all(calls).await.into_iter().collect()
     }
 
-    /// Requests a voter's identity. Returns `None` unless it responds with the expected node id,
-    /// cluster id and protocol version.
-    async fn identify(&self, voter: &Voter) -> Option<Identified> {
-        let me = self.quorum.me();
-        if voter.node_id == me.node_id {
-            let blank = self.quorum.is_blank().await.ok()?;
-            return Some(Identified { key: me, blank });
-        }
-        let mut client = self.peers.client(voter.node_id)?;
-        let request = self.peers.identify_request();
-        let reply = match tokio::time::timeout(IDENTIFY_LIMIT, client.identify(request)).await {
-            Ok(Ok(reply)) => reply.into_inner(),
-            Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
-                tracing::warn!(voter = %voter.node_id, reason = status.message(), "voter rejected the call");
-                return None;
+    /// Requests the identity of the controller at `address`. Fails unless it responds with the
+    /// expected node id, cluster id and protocol version.
+    async fn identify(
+        &self,
+        node_id: BrokerId,
+        address: &Address,
+    ) -> Result<Identified, CommandError> {
+        let invalid = |problem: &str| {
+            CommandError::InvalidRequest(format!("the controller at {address}: {problem}"))
+        };
+        let reply = match self.peers.identify(address, IDENTIFY_LIMIT).await {
+            Ok(reply) => reply,
+            Err(status) if status.code() == tonic::Code::FailedPrecondition => {
+                return Err(invalid(status.message()));
             }
-            Ok(Err(_)) | Err(_) => return None,
+            Err(_) => {
+                let reason = format!("no controller responds at {address}");
+                return Err(CommandError::VoterUnreachable(reason));
+            }
         };
         if reply.protocol_version != PROTOCOL_VERSION {
-            self.peers
-                .incompatible(&format!("controller {}", voter.node_id));
-            return None;
+            let status = self.peers.incompatible(&format!("controller {node_id}"));
+            return Err(invalid(status.message()));
         }
-        if reply.node_id != voter.node_id.get() {
-            let (expected, found) = (voter.node_id.get(), reply.node_id);
-            tracing::warn!(expected, found, "unexpected node id at a voter's address");
-            return None;
+        if reply.node_id != node_id.get() {
+            let found = reply.node_id;
+            return Err(invalid(&format!("its node id is {found}, not {node_id}")));
         }
         if !self.peers.same_cluster(&reply.cluster_id) {
-            tracing::warn!(voter = %voter.node_id, "a voter belongs to another cluster");
-            return None;
+            return Err(invalid("it belongs to another cluster"));
         }
-        let directory_id = convert::uuid(&reply.directory_id, "directory_id").ok()?;
-        let key = ReplicaKey {
-            node_id: voter.node_id,
-            directory_id,
-        };
-        Some(Identified {
-            key,
+        let key = ReplicaKey::parse(reply.node_id, &reply.directory_id);
+        Ok(Identified {
+            key: key.map_err(|status| invalid(status.message()))?,
             blank: reply.blank,
+            former_member: self.peers.relation(&reply.lineage) == Relation::Same && !reply.leads,
+            log_directory_id: Uuid::from_slice(&reply.log_directory_id).ok(),
         })
-    }
-
-    /// Reconciles the raft membership with the configured voters until `ended` is cancelled.
-    pub(crate) async fn reconcile(self: Arc<Self>, ended: CancellationToken) {
-        let (mut foreign_stores, began) = (BTreeSet::new(), Instant::now());
-        loop {
-            tokio::select! {
-                () = ended.cancelled() => return,
-                () = tokio::time::sleep(ROUND) => {}
-            }
-            // Stay cancellable: a membership change that another leader overwrites may never
-            // return.
-            if let Some(Err(error)) = ended
-                .run_until_cancelled(self.reconcile_once(&mut foreign_stores, began))
-                .await
-            {
-                tracing::info!(%error, "membership change postponed");
-            }
-        }
-    }
-
-    /// Makes at most one membership change. `foreign_stores` holds the non-member stores already logged,
-    /// and `began` is when this controller became active.
-    async fn reconcile_once(
-        &self,
-        foreign_stores: &mut BTreeSet<ReplicaKey>,
-        began: Instant,
-    ) -> Result<(), ProposeError> {
-        let state = self.quorum.state();
-        if state.voters.len() > 1 {
-            tracing::info!("completing a membership change");
-            return self.quorum.finish_change().await;
-        }
-        for voter in self.peers.voters().values() {
-            if self.is_responsive(&state, voter.node_id) {
-                continue;
-            }
-            let Some(identified) = self.identify(voter).await else {
-                continue;
-            };
-            if let Some(step) = next_step(&state, identified, self.quorum.me()) {
-                return self.take(step, voter).await;
-            }
-            if is_foreign_store(&state, identified) && foreign_stores.insert(identified.key) {
-                tracing::error!(
-                    controller = %identified.key,
-                    "a controller stays out of the quorum: its metadata directory is neither empty nor \
-                     part of this quorum; stop it, move that directory away, and start it again"
-                );
-            }
-        }
-        let is_silent = |key: &ReplicaKey| {
-            let heard = self.peers.last_response(*key);
-            heard.map_or(began, |at| at.max(began)).elapsed() >= DEPARTED_AFTER
-        };
-        let configured: BTreeSet<BrokerId> = self.peers.voters().keys().copied().collect();
-        if let Some(old) = departed(&state, &configured, is_silent) {
-            tracing::warn!(%old, "removing an unresponsive voter that is no longer configured");
-            return self.quorum.remove_voter(old).await;
-        }
-        Ok(())
-    }
-
-    /// Returns whether the voter with this node id recently responded with its expected directory
-    /// id.
-    fn is_responsive(&self, state: &QuorumState, node_id: BrokerId) -> bool {
-        if node_id == self.quorum.me().node_id {
-            return true;
-        }
-        let voter = state
-            .all_voters()
-            .into_iter()
-            .find(|key| key.node_id == node_id);
-        let record_response = voter.and_then(|key| self.peers.last_response(key));
-        record_response.is_some_and(|at| at.elapsed() < RECENT_RESPONSE)
-    }
-
-    async fn take(&self, step: Step, voter: &Voter) -> Result<(), ProposeError> {
-        match step {
-            Step::RemoveVoter(old) => {
-                tracing::warn!(%old, "a voter came back with a blank disk, removing the old one");
-                self.quorum.remove_voter(old).await
-            }
-            Step::RemoveLearner(old) => self.quorum.remove_learner(old).await,
-            Step::AddLearner(new) => {
-                tracing::info!(%new, "adding a controller as learner");
-                self.quorum.add_learner(new, address(voter)).await
-            }
-            Step::Promote(new) => {
-                tracing::info!(%new, "promoting a caught-up controller to voter");
-                self.quorum.promote(new).await
-            }
-        }
-    }
-}
-
-/// One raft membership change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    RemoveVoter(ReplicaKey),
-    RemoveLearner(ReplicaKey),
-    AddLearner(ReplicaKey),
-    Promote(ReplicaKey),
-}
-
-/// Returns the next membership change needed to make `identified` the voter for its node id.
-fn next_step(state: &QuorumState, identified: Identified, me: ReplicaKey) -> Option<Step> {
-    let key = identified.key;
-    let same_node = |other: &&ReplicaKey| other.node_id == key.node_id && **other != key;
-    let voters: BTreeSet<ReplicaKey> = state.all_voters();
-    if voters.contains(&key) || key == me {
-        return None;
-    }
-    let learner = state.learners.contains(&key);
-    if is_foreign_store(state, identified) {
-        return None;
-    }
-    if let Some(old) = voters.iter().find(same_node) {
-        return Some(Step::RemoveVoter(*old));
-    }
-    if let Some(old) = state.learners.iter().find(same_node) {
-        return Some(Step::RemoveLearner(*old));
-    }
-    if !learner {
-        return Some(Step::AddLearner(key));
-    }
-    let matched = state.matched.get(&key).copied().flatten()?;
-    let last = state.last_log.map_or(0, |id| id.index);
-    (matched.saturating_add(CAUGHT_UP_ENTRIES) >= last).then_some(Step::Promote(key))
-}
-
-/// Returns a voter to remove because it is no longer configured. To allow rolling reconfiguration,
-/// it stays while it responds and until all configured nodes are voters.
-fn departed(
-    state: &QuorumState,
-    configured: &BTreeSet<BrokerId>,
-    is_silent: impl Fn(&ReplicaKey) -> bool,
-) -> Option<ReplicaKey> {
-    let voters = state.all_voters();
-    let voting: BTreeSet<BrokerId> = voters.iter().map(|key| key.node_id).collect();
-    let mut others = voters
-        .iter()
-        .filter(|key| !configured.contains(&key.node_id));
-    let departed = others.find(|key| is_silent(key)).copied();
-    departed.filter(|_| configured.is_subset(&voting))
-}
-
-/// Returns whether a non-member has a non-empty store. It may belong to another quorum or to an
-/// uncommitted attempt to join this one, so an operator must decide.
-fn is_foreign_store(state: &QuorumState, identified: Identified) -> bool {
-    let key = &identified.key;
-    !identified.blank && !state.learners.contains(key) && !state.all_voters().contains(key)
-}
-
-fn address(voter: &Voter) -> Address {
-    Address {
-        host: voter.host.clone(),
-        port: voter.port,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use uuid::Uuid;
-
-    fn key(node: i32, directory: u128) -> ReplicaKey {
-        ReplicaKey {
-            node_id: BrokerId(node),
-            directory_id: Uuid::from_u128(directory),
-        }
-    }
-
-    #[test]
-    fn a_blank_disk_is_removed_added_and_promoted_in_single_steps() {
-        let me = key(1, 1);
-        let mut state = QuorumState {
-            voters: vec![BTreeSet::from([me, key(2, 2), key(3, 3)])],
-            ..QuorumState::default()
-        };
-        let blank = Identified {
-            key: key(3, 33),
-            blank: true,
-        };
-        assert_eq!(
-            next_step(&state, blank, me),
-            Some(Step::RemoveVoter(key(3, 3)))
-        );
-        state.voters = vec![BTreeSet::from([me, key(2, 2)])];
-        assert_eq!(
-            next_step(&state, blank, me),
-            Some(Step::AddLearner(key(3, 33)))
-        );
-        state.learners = BTreeSet::from([key(3, 33)]);
-        let learning = Identified {
-            blank: false,
-            ..blank
-        };
-        assert_eq!(next_step(&state, learning, me), None);
-        state.matched = BTreeMap::from([(key(3, 33), Some(0))]);
-        assert_eq!(
-            next_step(&state, learning, me),
-            Some(Step::Promote(key(3, 33)))
-        );
-        state.voters = vec![BTreeSet::from([me, key(2, 2), key(3, 33)])];
-        assert_eq!(next_step(&state, learning, me), None);
-    }
-
-    #[test]
-    fn a_dead_voter_is_removed_once_its_successor_votes() {
-        let mut state = QuorumState {
-            voters: vec![BTreeSet::from([key(1, 1), key(2, 2), key(3, 3)])],
-            ..QuorumState::default()
-        };
-        let configured = [1, 2, 4].map(BrokerId).into();
-        assert_eq!(departed(&state, &configured, |_| true), None);
-        state.voters[0].insert(key(4, 4));
-        assert_eq!(departed(&state, &configured, |_| true), Some(key(3, 3)));
-        let lives = departed(&state, &configured, |voter| *voter != key(3, 3));
-        assert_eq!(lives, None, "its own configuration may be the old one");
-    }
-
-    #[test]
-    fn a_disk_of_another_quorum_is_left_alone() {
-        let me = key(1, 1);
-        let state = QuorumState {
-            voters: vec![BTreeSet::from([me, key(2, 2), key(3, 3)])],
-            ..QuorumState::default()
-        };
-        let stranger = Identified {
-            key: key(3, 33),
-            blank: false,
-        };
-        assert_eq!(next_step(&state, stranger, me), None);
-        assert!(
-            is_foreign_store(&state, stranger),
-            "the foreign store is reported"
-        );
-        let known = Identified {
-            key: key(3, 3),
-            blank: false,
-        };
-        assert_eq!(next_step(&state, known, me), None);
-        assert!(!is_foreign_store(&state, known));
     }
 }

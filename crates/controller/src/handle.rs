@@ -154,11 +154,17 @@ impl ControllerHandle {
             })
         } else if !self.quorum.has_caught_up() {
             Some("the controller is catching up with the metadata log")
-        } else if !is_voter {
+        } else if !is_voter && !self.is_removed() {
             Some("the controller is not a voter")
         } else {
             None
         }
+    }
+
+    /// Returns whether RemoveRaftVoter has made this controller an observer (C-17).
+    fn is_removed(&self) -> bool {
+        let me = self.quorum.me().node_id;
+        self.with_image(|image| image.quorum.removed.contains(&me))
     }
 
     /// Waits until the cluster is bootstrapped and returns its id.

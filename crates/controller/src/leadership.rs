@@ -130,6 +130,7 @@ impl Leadership {
         let features = BTreeMap::from([
             ("metadata.version".to_owned(), METADATA_VERSION),
             ("eligible.leader.replicas.version".to_owned(), 1),
+            ("kraft.version".to_owned(), 1),
             ("transaction.version".to_owned(), 2),
             ("group.version".to_owned(), 1),
             ("share.version".to_owned(), 1),

@@ -7,7 +7,8 @@
 //!
 //! Start at [`Controller::start`]. Only `raft` uses openraft. `cluster` holds the applied state;
 //! `election` and `contact` time raft elections; `formation` manages the voters; `leadership`
-//! activates the controller; `sessions` tracks brokers; `service` handles their requests.
+//! activates the controller; `sessions` tracks brokers; `service` handles their requests;
+//! `recovery` rebuilds a lost quorum from one stopped controller.
 
 mod balance;
 mod changes;
@@ -25,6 +26,7 @@ mod leadership;
 mod listener;
 mod peers;
 mod raft;
+mod recovery;
 mod service;
 mod sessions;
 
@@ -36,3 +38,4 @@ pub use controller::{Controller, STORE_DIRECTORY, StartError};
 pub use handle::{ControllerHandle, ControllerMetrics};
 pub use listener::ControllerListener;
 pub use raft::{RaftTraffic, has_store};
+pub use recovery::{RecoveryError, Survivor};

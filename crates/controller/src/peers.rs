@@ -8,8 +8,9 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::{net::TcpStream, time::Instant};
+use tokio::{net::TcpStream, sync::watch, time::Instant};
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
@@ -18,11 +19,14 @@ use tonic::{
 use ottla_metadata::sessions::Dial;
 use ottla_rpc::{
     Connector, PROTOCOL_VERSION, convert,
-    raft::{IdentifyRequest, RaftMessage, raft_client::RaftClient},
+    raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_client::RaftClient},
 };
 use ottla_types::BrokerId;
 
-use crate::{config::Voter, raft::ReplicaKey};
+use crate::{
+    config::Voter,
+    raft::{Address, QuorumState, Relation, ReplicaKey},
+};
 
 /// Largest raft message: one append of about 1 MiB, or one entry however large it is.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -76,8 +80,16 @@ pub(crate) struct Peers {
     me: ReplicaKey,
     voters: BTreeMap<BrokerId, Voter>,
     cluster_id: Arc<OnceLock<String>>,
+    /// This quorum's lineage, once it is known.
+    pub(crate) lineage: Arc<OnceLock<Bytes>>,
+    /// A random number that tells this process from one that runs on a copy of its store.
+    pub(crate) process_id: u64,
+    /// The source of the addresses of members that are not configured.
+    membership: OnceLock<watch::Receiver<Arc<QuorumState>>>,
+    /// The `controller.quorum.voters` that each node last reported, with its directory id.
+    voter_lists: Mutex<BTreeMap<BrokerId, (ReplicaKey, BTreeSet<BrokerId>)>>,
     connector: Connector,
-    channels: Mutex<BTreeMap<(String, u16), Channel>>,
+    channels: Mutex<BTreeMap<String, Channel>>,
     responses: Mutex<BTreeMap<ReplicaKey, Instant>>,
     /// The time at which the connection to each controller last broke.
     broken: Mutex<BTreeMap<BrokerId, Instant>>,
@@ -101,6 +113,10 @@ impl Peers {
             me,
             voters,
             cluster_id,
+            lineage: Arc::default(),
+            process_id: rand::random(),
+            membership: OnceLock::new(),
+            voter_lists: Mutex::default(),
             connector,
             channels: Mutex::default(),
             responses: Mutex::default(),
@@ -130,30 +146,70 @@ impl Peers {
         cluster_id.is_empty() || self.cluster_id.get().is_none_or(|own| own == cluster_id)
     }
 
-    /// Returns the `host:port` of a configured controller.
-    pub(crate) fn address(&self, node_id: BrokerId) -> Option<String> {
-        self.voters
-            .get(&node_id)
-            .map(|voter| authority(&voter.host, voter.port))
+    /// Returns this quorum's lineage, which is empty while it is unknown.
+    pub(crate) fn lineage(&self) -> Bytes {
+        self.lineage.get().cloned().unwrap_or_default()
     }
 
-    /// Returns a raft client for a configured controller.
+    pub(crate) fn relation(&self, peer_lineage: &[u8]) -> Relation {
+        Relation::of(&self.lineage(), peer_lineage)
+    }
+
+    pub(crate) fn follow_membership(&self, state: watch::Receiver<Arc<QuorumState>>) {
+        self.membership.get_or_init(|| state);
+    }
+
+    /// Returns a controller's configured address, or else the one with which it joined.
+    pub(crate) fn address(&self, node_id: BrokerId) -> Option<Address> {
+        let joined = || {
+            let state = self.membership.get()?.borrow();
+            state.addresses.get(&node_id).cloned()
+        };
+        self.voters
+            .get(&node_id)
+            .map(Voter::address)
+            .or_else(joined)
+    }
+
+    /// Records the `controller.quorum.voters` of a configured controller or a member.
+    pub(crate) fn record_voter_list(&self, from: ReplicaKey, list: &[i32]) {
+        if self.address(from.node_id).is_some() {
+            let list = list.iter().copied().map(BrokerId).collect();
+            self.voter_lists.lock().insert(from.node_id, (from, list));
+        }
+    }
+
+    pub(crate) fn voter_list_of(&self, key: ReplicaKey) -> Option<BTreeSet<BrokerId>> {
+        let (reporter, list) = self.voter_lists.lock().get(&key.node_id).cloned()?;
+        (reporter == key).then_some(list)
+    }
+
+    /// Returns a raft client for a configured controller or a member.
     pub(crate) fn client(&self, node_id: BrokerId) -> Option<RaftClient<Channel>> {
-        let voter = self.voters.get(&node_id)?;
-        self.client_at(&voter.host, voter.port)
+        self.client_at(&self.address(node_id)?)
+    }
+
+    /// Asks the controller at `address` who it is, without sending a report.
+    pub(crate) async fn identify(
+        &self,
+        address: &Address,
+        limit: Duration,
+    ) -> Result<IdentifyReply, Status> {
+        let client = self.client_at(address);
+        let mut client = client.ok_or_else(|| Status::unavailable("invalid address"))?;
+        let reply = tokio::time::timeout(limit, client.identify(self.identify_request())).await;
+        let reply = reply.map_err(|_| Status::deadline_exceeded("it does not respond"))?;
+        Ok(reply?.into_inner())
     }
 
     /// Returns a raft client for an address, or `None` if the address is invalid.
-    pub(crate) fn client_at(&self, host: &str, port: u16) -> Option<RaftClient<Channel>> {
+    pub(crate) fn client_at(&self, address: &Address) -> Option<RaftClient<Channel>> {
         let mut channels = self.channels.lock();
-        let key = (host.to_owned(), port);
+        let key = address.to_string();
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
             None => {
-                let channel = self
-                    .connector
-                    .connect_lazy(&authority(host, port), set_timeouts)
-                    .ok()?;
+                let channel = self.connector.connect_lazy(&key, set_timeouts).ok()?;
                 channels.insert(key, channel.clone());
                 channel
             }
@@ -167,7 +223,7 @@ impl Peers {
     }
 
     /// Wraps `body` in a raft message from this controller to `to`.
-    pub(crate) fn envelope(&self, to: ReplicaKey, body: impl Into<bytes::Bytes>) -> RaftMessage {
+    pub(crate) fn envelope(&self, to: ReplicaKey, body: impl Into<Bytes>) -> RaftMessage {
         RaftMessage {
             cluster_id: self.cluster_id(),
             from_node_id: self.me.node_id.get(),
@@ -176,6 +232,7 @@ impl Peers {
             to_directory_id: convert::uuid_bytes(to.directory_id),
             protocol_version: PROTOCOL_VERSION,
             body: body.into(),
+            lineage: self.lineage(),
         }
     }
 
@@ -186,7 +243,10 @@ impl Peers {
             directory_id: convert::uuid_bytes(self.me.directory_id),
             cluster_id: self.cluster_id(),
             protocol_version: PROTOCOL_VERSION,
-            report: bytes::Bytes::new(),
+            report: Bytes::new(),
+            lineage: self.lineage(),
+            process_id: self.process_id,
+            configured_voters: self.voters.keys().map(|id| id.get()).collect(),
         }
     }
 
@@ -241,15 +301,6 @@ fn set_timeouts(endpoint: Endpoint) -> Endpoint {
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
 }
 
-/// Formats `host:port`, with brackets around an IPv6 address.
-pub(crate) fn authority(host: &str, port: u16) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -265,7 +316,8 @@ mod tests {
         let named = address.replace("127.0.0.1", "localhost");
         assert_eq!(connect(&lookups, &named).await, Dial::Refused);
         assert!(lookups.0.lock().is_empty());
-        assert_eq!(authority("::1", 9093), "[::1]:9093");
+        let (host, port) = ("::1".to_owned(), 9093);
+        assert_eq!(Address { host, port }.to_string(), "[::1]:9093");
     }
 
     #[tokio::test]

@@ -6,7 +6,8 @@
 //! * [`log_store`], [`state_machine`]: openraft's storage traits;
 //! * [`message`], [`network`], [`service`]: raft over gRPC; [`guards`]: openraft's preconditions;
 //! * [`freshness`], [`probe`]: elections when a store may be an older copy;
-//! * [`quorum`], [`quorum_state`]: the interface for the rest of the crate.
+//! * [`salvage`], [`lineage`]: recovering a lost quorum, and fencing its former voters;
+//! * [`quorum`], [`membership`], [`quorum_state`]: the interface for the rest of the crate.
 
 mod disk;
 mod freshness;
@@ -14,12 +15,15 @@ mod guards;
 mod latency;
 mod layout;
 mod legacy;
+mod lineage;
 mod log_store;
+mod membership;
 mod message;
 mod network;
 mod probe;
 mod quorum;
 mod quorum_state;
+mod salvage;
 mod sequence;
 mod service;
 mod state_machine;
@@ -30,9 +34,11 @@ mod types;
 #[cfg(test)]
 mod store_tests;
 
+pub(crate) use lineage::Relation;
 pub(crate) use probe::Probe;
 pub(crate) use quorum::{ProposeError, Quorum, QuorumStartError, open_disk};
 pub(crate) use quorum_state::{QuorumState, Role};
+pub(crate) use salvage::Salvage;
 pub use sequence::has_store;
 pub(crate) use service::{RaftService, other_cluster};
 pub(crate) use store::StoreError;

@@ -8,6 +8,7 @@ mod session;
 mod subscribe;
 
 use std::{
+    collections::BTreeSet,
     pin::Pin,
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
@@ -31,6 +32,7 @@ use ottla_types::BrokerId;
 
 use crate::{
     cluster::Cluster,
+    formation::Formation,
     leadership::{Active, ActiveWatch},
     peers::Peers,
     raft::{Quorum, ReplicaKey, Role},
@@ -50,6 +52,9 @@ pub(crate) struct ControllerService {
     pub(crate) peers: Arc<Peers>,
     pub(crate) sessions: Arc<SessionHub>,
     pub(crate) active: ActiveWatch,
+    pub(crate) formation: Arc<Formation>,
+    /// One permit, held from the validation of a voter change until it is committed.
+    pub(crate) voter_request: Arc<Semaphore>,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) tasks: TaskTracker,
     pub(crate) shutdown: CancellationToken,
@@ -115,6 +120,7 @@ impl ControllerService {
             node_id: leader.map_or(-1, BrokerId::get),
             address: leader
                 .and_then(|id| self.peers.address(id))
+                .map(|address| address.to_string())
                 .unwrap_or_default(),
         }
     }
@@ -131,12 +137,34 @@ impl ControllerService {
                 .map(|at| at.elapsed().as_millis());
             (state.matched.get(&key).copied().flatten(), ago)
         };
+        let address = self.peers.address(key.node_id).unwrap_or_default();
         QuorumReplica {
+            host: address.host,
+            port: address.port.into(),
             node_id: key.node_id.get(),
             directory_id: convert::uuid_bytes(key.directory_id),
             log_end_index: end.and_then(|end| i64::try_from(end).ok()).unwrap_or(-1),
             last_answer_ms_ago: ago.and_then(|ago| i64::try_from(ago).ok()).unwrap_or(-1),
         }
+    }
+
+    /// Returns the connected brokers that are not among `members`, as observers.
+    fn broker_observers(&self, members: &BTreeSet<ReplicaKey>) -> Vec<QuorumReplica> {
+        let brokers = self.cluster.read(|image, _| image.brokers.clone());
+        let brokers = brokers.values().filter_map(|broker| {
+            let id = broker.broker_id;
+            let (index, age) = self.sessions.progress(id)?;
+            let directory_id = broker.directory_ids.first().copied().unwrap_or_default();
+            let is_member = members.iter().any(|key| key.node_id == id);
+            (!is_member).then(|| QuorumReplica {
+                node_id: id.get(),
+                directory_id: convert::uuid_bytes(directory_id),
+                log_end_index: i64::try_from(index).unwrap_or(-1),
+                last_answer_ms_ago: i64::try_from(age.as_millis()).unwrap_or(-1),
+                ..QuorumReplica::default()
+            })
+        });
+        brokers.collect()
     }
 }
 
@@ -190,8 +218,10 @@ impl controller_server::Controller for ControllerService {
     ) -> Result<Response<DescribeQuorumReply>, Status> {
         self.check_cluster(&request.into_inner().cluster_id)?;
         let state = self.quorum.state();
-        let members = state.all_voters().into_iter().chain(state.learners.clone());
-        let observers = members.filter(|key| !state.settled_voters.contains(key));
+        let members = &(&state.all_voters() | &state.learners) | &state.settled_voters;
+        let learners = members.difference(&state.settled_voters);
+        let mut observers: Vec<_> = learners.map(|key| self.replica(*key)).collect();
+        observers.extend(self.broker_observers(&members));
         let (cluster_id, formation_id) = self
             .cluster
             .read(|image, _| (image.cluster_id.clone(), image.formation_id));
@@ -207,7 +237,7 @@ impl controller_server::Controller for ControllerService {
                 .iter()
                 .map(|key| self.replica(*key))
                 .collect(),
-            observers: observers.map(|key| self.replica(key)).collect(),
+            observers,
         }))
     }
 }

@@ -366,6 +366,12 @@ impl SessionHub {
             .map(act)
     }
 
+    /// Returns the metadata index in a connected broker's last heartbeat, and the heartbeat's age.
+    pub(crate) fn progress(&self, id: BrokerId) -> Option<(u64, Duration)> {
+        let (index, at) = self.with(|sessions| sessions.progress(id))??;
+        Some((index, now().saturating_duration_since(at)))
+    }
+
     fn with<T>(&self, act: impl FnOnce(&mut Sessions) -> T) -> Option<T> {
         self.sessions.lock().as_mut().map(act)
     }

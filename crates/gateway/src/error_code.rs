@@ -162,9 +162,12 @@ pub(crate) fn command(error: &CommandError) -> ErrorCode {
         CommandError::DuplicateBroker(_)
         | CommandError::BrokerIsRunning { .. }
         | CommandError::RegisteredSince { .. } => ErrorCode::DuplicateBrokerRegistration,
-        CommandError::InconsistentClusterId { .. } | CommandError::ForgottenByControllers => {
-            ErrorCode::InconsistentClusterId
-        }
+        CommandError::InconsistentClusterId { .. }
+        | CommandError::ForgottenByControllers
+        | CommandError::OtherRecovery => ErrorCode::InconsistentClusterId,
+        CommandError::DuplicateVoter(_) => ErrorCode::DuplicateVoter,
+        CommandError::VoterNotFound(_) => ErrorCode::VoterNotFound,
+        CommandError::VoterUnreachable(_) => ErrorCode::RequestTimedOut,
         CommandError::UnknownCredential => ErrorCode::ResourceNotFound,
         CommandError::TopicAlreadyExists(_) => ErrorCode::TopicAlreadyExists,
         CommandError::InvalidTopic(_) => ErrorCode::InvalidTopicException,

@@ -29,6 +29,7 @@ use crate::{
 mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod add_raft_voter;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -85,6 +86,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod remove_raft_voter;
 mod route;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -99,6 +101,7 @@ mod txn_offset_commit;
 mod undelete;
 mod unregister_broker;
 mod update_features;
+mod voter_change;
 mod write_txn_markers;
 
 pub(crate) use produce::METADATA_WAITS_MAX;
@@ -171,6 +174,8 @@ pub(crate) static ROUTES: &[Route] = routes! {
     ShareGroupDescribe 1..=1 => share_group_describe [each Describe Group | Topic];
     ShareFetch 1..=2 => share_fetch::admit [each Read Group | Topic];
     ShareAcknowledge 1..=2 => share_acknowledge [each Read Group | Topic];
+    AddRaftVoter 0..=1 => add_raft_voter [Alter Cluster];
+    RemoveRaftVoter 0..=0 => remove_raft_voter [Alter Cluster];
     StreamsGroupHeartbeat 0..=0 => streams_group_heartbeat
         [Read Group(group_id), each Create Topic | Cluster];
     StreamsGroupDescribe 0..=0 => streams_group_describe [each Describe Group | Topic];

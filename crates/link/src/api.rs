@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::BoxFuture;
 
-use ottla_metadata::{BrokerRecord, Changed, Image};
+use ottla_metadata::{BrokerRecord, Changed, ControllerAddress, Image};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_rpc::Connector;
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId, WallClockMs};
@@ -108,8 +108,8 @@ pub enum ControllerError {
     TooLarge,
 }
 
-/// One member of the controller quorum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A voter or observer of the controller quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
     /// The member's node id.
     pub node_id: BrokerId,
@@ -119,6 +119,8 @@ pub struct QuorumReplica {
     pub log_end_index: Option<u64>,
     /// Milliseconds since the member last responded to the leader; `None` if it never has.
     pub last_answer_ms_ago: Option<u64>,
+    /// The controller's listener; `None` for a broker.
+    pub address: Option<ControllerAddress>,
 }
 
 /// The state of the controller quorum, as reported by its leader.

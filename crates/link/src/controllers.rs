@@ -18,7 +18,9 @@ use tokio::{
 use tonic::{Response, Status, transport::Channel};
 use tracing::debug;
 
-use ottla_metadata::{COMMAND_BYTES_MAX, Command, Image, Outcome, decode, encode};
+use ottla_metadata::{
+    COMMAND_BYTES_MAX, Command, ControllerAddress, Image, Outcome, decode, encode,
+};
 use ottla_rpc::{
     controller::{
         DescribeQuorumReply, DescribeQuorumRequest, ExecuteRequest, LeaderHint,
@@ -107,7 +109,7 @@ impl Controllers {
         if let Some(active) = self.active.borrow().clone() {
             return Some(active);
         }
-        let voters = &self.config.controllers;
+        let voters = known_controllers(&self.config.controllers, &self.metadata.load());
         let position = self.next_voter.load(Ordering::Relaxed);
         let start = position.checked_rem(voters.len())?;
         let mut round = voters.iter().cycle().skip(start).take(voters.len());
@@ -326,6 +328,23 @@ impl Controllers {
     }
 }
 
+/// Returns the configured controllers, followed by the voters that only the metadata names (C-17).
+fn known_controllers(configured: &[Target], image: &Image) -> Vec<Target> {
+    let quorum = &image.quorum;
+    let mut known = configured.to_vec();
+    // A single bootstrap server is the only voter, whose own name for itself may be `localhost`.
+    if matches!(configured, [(None, _)]) && quorum.voters.len() == 1 && quorum.removed.is_empty() {
+        return known;
+    }
+    for (id, address) in &quorum.voters {
+        let (id, address) = (Some(*id), address.to_string());
+        if known.iter().all(|it| it.0 != id && it.1 != address) {
+            known.push((id, address));
+        }
+    }
+    known
+}
+
 /// Reopens a controller stream forever. `stream` returns whether it received anything, which resets
 /// the backoff.
 pub(crate) async fn reconnect_forever(mut stream: impl AsyncFnMut() -> bool) {
@@ -362,12 +381,34 @@ fn quorum_replica(replica: &WireReplica) -> Option<QuorumReplica> {
         directory_id: convert::uuid(&replica.directory_id, "directory_id").ok()?,
         log_end_index: u64::try_from(replica.log_end_index).ok(),
         last_answer_ms_ago: u64::try_from(replica.last_answer_ms_ago).ok(),
+        address: u16::try_from(replica.port)
+            .ok()
+            .filter(|_| !replica.host.is_empty())
+            .map(|port| ControllerAddress {
+                host: replica.host.clone(),
+                port,
+            }),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn c17_voters_from_the_metadata_follow_the_configured_ones() {
+        let mut image = Image::default();
+        for (id, host) in [(1, "other-name"), (4, "d")] {
+            let (host, port) = (host.to_owned(), 9093);
+            let address = ControllerAddress { host, port };
+            image.quorum.voters.insert(BrokerId(id), address);
+        }
+        let target = |id, address: &str| (Some(BrokerId(id)), address.to_owned());
+        assert_eq!(
+            known_controllers(&[target(1, "a:9093")], &image),
+            [target(1, "a:9093"), target(4, "d:9093")]
+        );
+    }
 
     #[test]
     fn only_the_leader_describes_the_quorum() {

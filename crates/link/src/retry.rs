@@ -9,7 +9,8 @@
 use std::sync::Arc;
 
 use ottla_metadata::{
-    Command, CommandError, CreatePartitions, Image, Outcome, Reassignment, TopicImage, TopicRef,
+    Command, CommandError, CreatePartitions, Image, Outcome, QuorumCommand, Reassignment,
+    TopicImage, TopicRef,
 };
 
 /// A controller command with the metadata image from before its first attempt.
@@ -51,6 +52,7 @@ impl RetriedCommand {
                 | Command::AlterConfigs { .. }
                 | Command::AlterPartitionReassignments { .. }
                 | Command::UnregisterBroker { .. }
+                | Command::Quorum(_)
                 | Command::AlterScram { .. }
         )
     }
@@ -97,6 +99,15 @@ impl RetriedCommand {
                 Command::UnregisterBroker { broker_id },
                 Outcome::Refused(CommandError::BrokerNotRegistered(_)),
             ) if self.before.broker(*broker_id).is_some() => Outcome::Done,
+            (
+                Command::Quorum(
+                    QuorumCommand::AddVoter { node_id, .. }
+                    | QuorumCommand::RemoveVoter { node_id, .. },
+                ),
+                Outcome::Refused(CommandError::DuplicateVoter(_) | CommandError::VoterNotFound(_)),
+            ) if self.before.quorum.last_request(*node_id) != now.quorum.last_request(*node_id) => {
+                Outcome::Done
+            }
             (
                 Command::AlterPartitionReassignments { reassignments, .. },
                 Outcome::Reassigned(results),

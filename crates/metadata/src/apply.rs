@@ -16,6 +16,7 @@ mod election_requests;
 mod imports;
 mod internal_topics;
 mod partitions;
+mod quorum;
 mod reassignments;
 mod retained_topics;
 mod scram;
@@ -196,6 +197,7 @@ impl Draft<'_> {
                 broker_epoch,
                 partitions,
             } => self.alter_partitions(*broker_id, *broker_epoch, partitions, live),
+            Command::Quorum(command) => self.change_quorum(index, command),
             Command::CreateAcls(acls) => self.create_acls(acls),
             Command::DeleteAcls(filters) => self.delete_acls(filters),
             Command::AlterQuotas(alterations) => self.alter_quotas(alterations),

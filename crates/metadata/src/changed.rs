@@ -33,6 +33,7 @@ impl Changed {
                 Record::Config { .. } | Record::InternalTopic { .. } => changed.configs = true,
                 Record::Cluster { .. }
                 | Record::History(_)
+                | Record::Quorum(_)
                 | Record::Topic { .. }
                 | Record::RetainedPartition { .. }
                 | Record::ScramUser(..)

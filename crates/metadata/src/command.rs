@@ -179,6 +179,8 @@ pub enum Command {
         /// The ISR changes. Each succeeds or fails independently.
         partitions: Vec<AlterPartition>,
     },
+    /// Changes the record of the controller quorum.
+    Quorum(crate::QuorumCommand),
     /// Creates ACLs. Each succeeds or fails independently.
     CreateAcls(Vec<Acl>),
     /// Deletes the ACLs that any of the filters selects.
@@ -225,6 +227,7 @@ impl Command {
                 | Command::Bootstrap { .. }
                 | Command::Activate { .. }
                 | Command::UnregisterBroker { .. }
+                | Command::Quorum(_)
                 | Command::CreateAcls(_)
                 | Command::DeleteAcls(_)
                 | Command::AlterQuotas(_)

@@ -384,8 +384,14 @@ pub(crate) fn elect(
         record.isr = vec![leader];
         record.possible_loss = true;
     } else if let Some(leader) = electable.first_of(&longest_logs(record)) {
-        lead_uncleanly(record, leader);
-        record.possible_loss = true;
+        if record.awaits_all_logs() {
+            // A clean election, so that no follower gives up committed records for it.
+            lead(record, leader);
+            record.isr = vec![leader];
+        } else {
+            lead_uncleanly(record, leader);
+            record.possible_loss = true;
+        }
     } else if unclean && !awaits_member(record, electable) {
         // Prefer the longest log even on a full disk: electing a shorter one would truncate it.
         let mut candidates = longest_first(record).into_iter();
@@ -407,6 +413,7 @@ fn awaits_member(record: &PartitionRecord, electable: &Electable) -> bool {
 pub(crate) fn lead(record: &mut PartitionRecord, leader: BrokerId) {
     record.leader = Some(leader);
     record.last_known_elr.clear();
+    record.recovered_isr.clear();
     record.reported_logs.clear();
     record.absent_logs.clear();
     record.refilling.remove(&leader);

@@ -81,6 +81,23 @@ pub enum CommandError {
          move the log directory away and start with an empty one"
     )]
     ForgottenByControllers,
+    /// The broker has registered with a recovered quorum that this one does not descend from
+    /// (C-16).
+    #[error(
+        "this broker has joined a quorum made by `ottla quorum recover`, and these controllers have \
+         metadata from before that recovery or from another one: stop them and start the recovered \
+         controller, or, to stay with these, start this broker with an empty log directory"
+    )]
+    OtherRecovery,
+    /// The node to add is already a voter.
+    #[error("node {0} is already a voter")]
+    DuplicateVoter(BrokerId),
+    /// The node to remove is not a voter, has another directory id, or is the only voter.
+    #[error("{0}")]
+    VoterNotFound(String),
+    /// The controller to add does not respond.
+    #[error("{0}")]
+    VoterUnreachable(String),
     /// A topic of this name exists.
     #[error("topic {0:?} already exists")]
     TopicAlreadyExists(String),

@@ -9,8 +9,8 @@ use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, ScramUsers,
 use uuid::Uuid;
 
 use crate::{
-    BrokerRecord, ConfigResource, History, InternalTopic, PartitionRecord, Record, RetainedTopic,
-    Tombstones,
+    BrokerRecord, ConfigResource, History, InternalTopic, PartitionRecord, QuorumRecord, Record,
+    RetainedTopic, Tombstones,
 };
 
 /// The metadata of one topic.
@@ -41,6 +41,9 @@ pub struct Image {
     /// The recent controller activations, which identify how this image came about.
     #[serde(default)]
     pub history: History,
+    /// The voters and recoveries of the controller quorum.
+    #[serde(default, skip_serializing_if = "QuorumRecord::is_empty")]
+    pub quorum: QuorumRecord,
     /// All topics by id.
     pub topics: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Topic ids by name.
@@ -86,6 +89,7 @@ impl Image {
                 self.formation_id = *formation_id;
             }
             Record::History(history) => self.history = history.clone(),
+            Record::Quorum(quorum) => self.quorum.clone_from(quorum),
             Record::Topic { topic_id, name } => {
                 self.retained_topics.remove(topic_id);
                 self.topic_ids.insert(name.clone(), *topic_id);

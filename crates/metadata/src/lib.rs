@@ -25,6 +25,7 @@ mod internal;
 mod invariants;
 mod placement;
 mod queries;
+mod quorum;
 mod reassignment;
 mod record;
 mod retained;
@@ -51,6 +52,7 @@ pub use history::{History, Position};
 pub use image::{Image, TopicImage};
 pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopic, InternalTopicSpec};
 pub use invariants::violations_between;
+pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
 pub use record::{
     AbsentLog, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, LogEnd, PartitionRecord,
     QuotaAlteration, Record, ReportedLog, SecurityProtocol,

@@ -40,6 +40,9 @@ impl Image {
                 formation_id: self.formation_id,
             });
         }
+        if !self.quorum.is_empty() {
+            records.push(Record::Quorum(self.quorum.clone()));
+        }
         for (name, &level) in &self.features {
             records.push(Record::Feature {
                 name: name.clone(),

@@ -167,6 +167,7 @@ fn restrict(record: &mut PartitionRecord, replicas: Vec<BrokerId>) {
     record.isr.retain(stays);
     record.elr.retain(stays);
     record.last_known_elr.retain(stays);
+    record.recovered_isr.retain(stays);
     record.reported_logs.retain(|log| stays(&log.broker_id));
     record.absent_logs.retain(|log| stays(&log.broker_id));
     record.refilling.retain(stays);

@@ -26,6 +26,8 @@ pub enum Record {
     },
     /// A controller became active.
     History(crate::History),
+    /// The controller quorum's new state.
+    Quorum(crate::QuorumRecord),
     /// A topic was created.
     Topic {
         /// The topic id.
@@ -132,6 +134,10 @@ pub struct PartitionRecord {
     /// not been in the ISR since (P-36).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub refilling: BTreeSet<BrokerId>,
+    /// From a quorum recovery until the next election, the former ISR and ELR members that still
+    /// have their log. Meanwhile `last_known_elr` holds all replicas (P-37).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recovered_isr: Vec<BrokerId>,
     /// Replicas being added by a reassignment.
     #[serde(default)]
     pub adding_replicas: Vec<BrokerId>,

@@ -251,6 +251,19 @@ impl Sessions {
             .collect()
     }
 
+    /// Returns the metadata index in a connected broker's last heartbeat, and when that arrived.
+    #[must_use]
+    pub fn progress(&self, id: BrokerId) -> Option<(u64, Instant)> {
+        let session = self
+            .brokers
+            .get(&id)
+            .filter(|session| session.streams > 0)?;
+        Some((
+            session.beat.as_ref()?.metadata_index,
+            session.last_heartbeat,
+        ))
+    }
+
     /// Returns whether the broker has an open heartbeat stream.
     pub fn has_stream(&self, id: BrokerId) -> bool {
         let session = self.brokers.get(&id);

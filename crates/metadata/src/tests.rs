@@ -9,6 +9,7 @@ mod disks;
 mod histories;
 mod internal;
 mod missing_logs;
+mod quorum;
 mod reassignments;
 mod replicas;
 mod restores;

@@ -4,7 +4,9 @@ use std::{io::Write as _, process::ExitCode, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use clap::CommandFactory as _;
-use ottla_server::{DevCredentials, DevOptions, ExitReason, Loggers, run_dev, run_server};
+use ottla_server::{
+    DevCredentials, DevOptions, ExitReason, Loggers, recover_quorum, run_dev, run_server,
+};
 
 use crate::{
     arguments::{Arguments, Command, CompletionArguments, DevArguments},
@@ -40,11 +42,26 @@ pub(crate) fn run(arguments: Arguments) -> ExitCode {
             ExitCode::SUCCESS
         }
         Command::Client(client) => match logging::start_for_client(&arguments.logging) {
-            Ok(()) => ottla_cli::run(client),
+            Ok(()) => run_client(client),
             Err(error) => exit(&ExitReason::Config(format!("{error:#}"))),
         },
         Command::Completion(completion) => print_completion(&completion),
     }
+}
+
+fn run_client(command: ottla_cli::Command) -> ExitCode {
+    if let ottla_cli::Command::Quorum(quorum) = &command
+        && let Some(it) = quorum.recovery()
+    {
+        let recovered = recover_quorum(
+            it.config.clone(),
+            it.overrides.clone(),
+            it.execute,
+            it.force,
+        );
+        return recovered.map_or_else(|reason| exit(&reason), |()| ExitCode::SUCCESS);
+    }
+    ottla_cli::run(command)
 }
 
 fn print_completion(arguments: &CompletionArguments) -> ExitCode {

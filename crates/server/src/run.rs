@@ -48,7 +48,10 @@ pub fn run_dev(
     }
 }
 
-fn read_sources(file: Option<PathBuf>, overrides: Vec<String>) -> Result<Sources, ExitReason> {
+pub(crate) fn read_sources(
+    file: Option<PathBuf>,
+    overrides: Vec<String>,
+) -> Result<Sources, ExitReason> {
     let file = match file {
         None => None,
         Some(path) => {
@@ -72,7 +75,7 @@ fn read_sources(file: Option<PathBuf>, overrides: Vec<String>) -> Result<Sources
     })
 }
 
-fn load(sources: &Sources) -> Result<Arc<ServerConfig>, ExitReason> {
+pub(crate) fn load(sources: &Sources) -> Result<Arc<ServerConfig>, ExitReason> {
     let loaded = ServerConfig::load(sources)
         .map_err(|errors| ExitReason::Config(format!("invalid configuration:\n{errors}")))?;
     for warning in &loaded.warnings {

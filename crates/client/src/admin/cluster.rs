@@ -1,6 +1,6 @@
 //! Admin calls for brokers, log directories and the controller quorum.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use uuid::Uuid;
 
@@ -8,8 +8,9 @@ use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
     messages::{
-        DescribeClusterRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
-        UnregisterBrokerRequest, UnregisterBrokerResponse,
+        AddRaftVoterRequest, DescribeClusterRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
+        RemoveRaftVoterRequest, UnregisterBrokerRequest, UnregisterBrokerResponse,
+        add_raft_voter_request::Listener,
         describe_log_dirs_request::DescribableLogDirTopic,
         describe_quorum_request::{PartitionData, TopicData},
         describe_quorum_response::ReplicaState,
@@ -73,6 +74,19 @@ pub struct QuorumDescription {
     pub voters: Vec<QuorumReplica>,
     /// The nodes that replicate the metadata log without voting.
     pub observers: Vec<QuorumReplica>,
+    /// The listeners of each controller, if the broker reports them.
+    pub endpoints: BTreeMap<BrokerId, Vec<VoterEndpoint>>,
+}
+
+/// One listener of a controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VoterEndpoint {
+    /// The listener's name, such as `CONTROLLER`.
+    pub listener: String,
+    /// Host name or IP address.
+    pub host: String,
+    /// The listener's port.
+    pub port: u16,
 }
 
 /// One node's copy of the metadata log.
@@ -201,13 +215,74 @@ impl Admin {
             .and_then(|topic| topic.partitions.first());
         let partition = partition.ok_or_else(|| missing_in_response("the quorum"))?;
         check_response(partition.error_code, partition.error_message.as_ref())?;
+        let endpoints = response.nodes.iter().map(|node| {
+            let listeners = node.listeners.iter().map(|listener| VoterEndpoint {
+                listener: listener.name.to_string(),
+                host: listener.host.to_string(),
+                port: listener.port,
+            });
+            (BrokerId(node.node_id.0), listeners.collect())
+        });
         Ok(QuorumDescription {
             leader: BrokerId::new(partition.leader_id.0),
             leader_epoch: partition.leader_epoch,
             high_watermark: partition.high_watermark,
             voters: partition.current_voters.iter().map(replica).collect(),
             observers: partition.observers.iter().map(replica).collect(),
+            endpoints: endpoints.collect(),
         })
+    }
+
+    /// Makes a running controller a voter (KIP-853). Waits up to `timeout` for it to catch up. Only
+    /// Ottla accepts a request without a `directory_id`.
+    ///
+    /// # Errors
+    /// The request failed or was rejected.
+    pub async fn add_voter(
+        &self,
+        id: BrokerId,
+        directory_id: Option<Uuid>,
+        endpoint: &VoterEndpoint,
+        timeout: Duration,
+    ) -> Result<(), AdminError> {
+        let build = |_version: i16| {
+            let listener = Listener::default()
+                .with_name(endpoint.listener.clone().into())
+                .with_host(endpoint.host.clone().into())
+                .with_port(endpoint.port);
+            AddRaftVoterRequest::default()
+                .with_cluster_id(None)
+                .with_timeout_ms(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX))
+                .with_voter_id(id.get())
+                .with_voter_directory_id(directory_id.unwrap_or_default())
+                .with_listeners(vec![listener])
+        };
+        let response = self
+            .send_to_any(RetryPolicy::IfNotSent, build, |_| ErrorCode::None)
+            .await?;
+        check_response(response.error_code, response.error_message.as_ref())
+    }
+
+    /// Removes a voter from the controller quorum (KIP-853). Only Ottla accepts a request without a
+    /// `directory_id`.
+    ///
+    /// # Errors
+    /// The request failed or was rejected.
+    pub async fn remove_voter(
+        &self,
+        id: BrokerId,
+        directory_id: Option<Uuid>,
+    ) -> Result<(), AdminError> {
+        let build = |_version: i16| {
+            RemoveRaftVoterRequest::default()
+                .with_cluster_id(None)
+                .with_voter_id(id.get())
+                .with_voter_directory_id(directory_id.unwrap_or_default())
+        };
+        let response = self
+            .send_to_any(RetryPolicy::IfNotSent, build, |_| ErrorCode::None)
+            .await?;
+        check_response(response.error_code, response.error_message.as_ref())
     }
 }
 

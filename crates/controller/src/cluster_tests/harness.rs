@@ -77,6 +77,42 @@ impl TestQuorum {
             .for_each(|node| change(&mut node.config));
     }
 
+    pub(super) fn config(&self, id: i32) -> ControllerConfig {
+        self.nodes[&id].config.clone()
+    }
+
+    /// Adds the node `copy`, with the node id and a copy of the store of `id`, on another port.
+    pub(super) fn add_copy(&mut self, id: i32, copy: i32, lists_itself: bool) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, mut config) = (listener.local_addr().unwrap(), self.config(id));
+        config.data_dir = self.directory.path().join(copy.to_string());
+        std::fs::create_dir(&config.data_dir).unwrap();
+        let [store, _] = self.store_and_copy(id);
+        copy_files(&store, &config.data_dir.join(crate::STORE_DIRECTORY));
+        for voter in &mut config.voters {
+            if lists_itself && voter.node_id.get() == id {
+                voter.port = address.port();
+            }
+        }
+        let node = Node {
+            config,
+            address,
+            reserved: Some(listener),
+            running: None,
+        };
+        self.nodes.insert(copy, node);
+    }
+
+    /// Waits until node `id` has applied a membership with exactly these voters.
+    pub(super) async fn voters_become(&self, id: i32, voters: &[i32]) {
+        let expected = BTreeSet::from_iter(voters.iter().copied());
+        self.quorum_becomes(id, |state| {
+            let settled = state.settled_voters.iter().map(|key| key.node_id.get());
+            settled.eq(expected.iter().copied())
+        })
+        .await;
+    }
+
     pub(super) async fn start_all(&mut self) {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         for id in ids {

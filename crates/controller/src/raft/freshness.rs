@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use ottla_metadata::QuorumRecord;
 use ottla_types::BrokerId;
 
 use super::quorum_state::QuorumState;
@@ -29,6 +30,8 @@ pub(super) type Generations = BTreeMap<ReplicaKey, u64>;
 pub(super) struct Report {
     /// The last entry that the sender has committed.
     committed: Option<LogId>,
+    /// The sender's last entry, which `ottla quorum recover` compares with its own.
+    pub(super) last_log: Option<LogId>,
     generations: Generations,
 }
 
@@ -37,6 +40,8 @@ pub(super) struct Report {
 pub(super) enum Abstention {
     #[error("this controller is still contacting the other voters")]
     Starting,
+    #[error("this controller is stopping after an error")]
+    Halted,
     #[error("this controller's store is stale; waiting for voters {0:?}")]
     Stale(Vec<i32>),
     #[error("the candidate lacks the committed entry at index {0}")]
@@ -60,6 +65,7 @@ pub(super) struct Freshness {
     probed: bool,
     /// Whether this controller has caught up with a leader since it started.
     caught_up: bool,
+    halted: bool,
 }
 
 impl Freshness {
@@ -80,12 +86,25 @@ impl Freshness {
             unreported: configured.filter(|id| *id != me.node_id).collect(),
             probed: false,
             caught_up: false,
+            halted: false,
         }
+    }
+
+    /// Applies the requests that override the configured voters (C-17). Call it before any report.
+    pub(super) fn apply_requests(&mut self, requests: &QuorumRecord) {
+        self.unreported = requests.wanted(std::mem::take(&mut self.unreported));
+        self.unreported.remove(&self.me.node_id);
+    }
+
+    /// Makes this voter abstain until its process has exited.
+    pub(super) fn halt(&mut self) {
+        self.halted = true;
     }
 
     pub(super) fn report(&self, state: &QuorumState) -> Report {
         Report {
             committed: state.committed,
+            last_log: state.last_log,
             generations: self.known.clone(),
         }
     }
@@ -148,6 +167,9 @@ impl Freshness {
 
     /// Checks whether this voter may support a candidate whose log ends at `last_log`.
     pub(super) fn check_candidate(&self, last_log: Option<LogId>) -> Result<(), Abstention> {
+        if self.halted {
+            return Err(Abstention::Halted);
+        }
         if !self.unreported.is_empty() {
             if self.is_stale() {
                 return Err(Abstention::Stale(
@@ -180,6 +202,7 @@ mod tests {
     fn hear(voter: &mut Freshness, from: u64, committed: u64, generation: u64) {
         let report = Report {
             committed: Some(log_id(1, committed)),
+            last_log: None,
             generations: [(1.into(), generation)].into(),
         };
         voter.on_report(from.into(), report, &QuorumState::default());

@@ -2,7 +2,7 @@
 //!
 //! | column family | key | value |
 //! |---|---|---|
-//! | `meta` | `identity`, `vote`, `committed`, `purged`, `snapshot`, `generation`, `generations`, `writes` | see the types here |
+//! | `meta` | `identity`, `vote`, `committed`, `purged`, `snapshot`, `generation`, `generations`, `writes`, `superseded` | see the types here |
 //! | `log` | index, 8 bytes big-endian | entry |
 //! | `snapshot` | snapshot number and chunk number, 8 + 4 bytes big-endian | raw bytes |
 //!
@@ -27,12 +27,13 @@ pub(crate) const KEY_SNAPSHOT: &[u8] = b"snapshot";
 pub(crate) const KEY_GENERATION: &[u8] = b"generation";
 pub(crate) const KEY_GENERATIONS: &[u8] = b"generations";
 pub(crate) const KEY_WRITES: &[u8] = b"writes";
+pub(crate) const KEY_SUPERSEDED: &[u8] = b"superseded";
 
 /// The size of a stored snapshot chunk, which keeps each RocksDB write short.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// The node id and directory id of a store, written once when it is created (S-10).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The node id and directory id of a store, written when it is created (S-10) or recovered (C-16).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) node_id: BrokerId,
     pub(crate) directory_id: Uuid,

@@ -21,7 +21,7 @@ use super::freshness::Report;
 use super::message::{decode_body, split_snapshot};
 use super::quorum::Shared;
 use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
-use crate::peers::Peers;
+use crate::{config::Voter, peers::Peers};
 
 /// Pause after a call that could not be delivered.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -77,10 +77,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: ReplicaKey, node: &Address) -> Link {
         // Prefer the configured address, which may be newer than the one in the stored membership.
-        let client = self
-            .peers
-            .client(target.node_id)
-            .or_else(|| self.peers.client_at(&node.host, node.port));
+        let configured = self.peers.voters().get(&target.node_id).map(Voter::address);
+        let client = self.peers.client_at(configured.as_ref().unwrap_or(node));
         Link {
             peers: self.peers.clone(),
             shared: self.shared.clone(),

@@ -1,7 +1,8 @@
-//! Exchanges [`super::freshness`] reports with the other voters to detect restored stores. Advances
-//! this store's generation counter after each start, and periodically while the log grows.
+//! Exchanges [`super::freshness`] reports with the other voters to detect restored, copied and
+//! superseded stores. Advances this store's generation counter after each start, and periodically
+//! while the log grows.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tonic::Status;
 
@@ -10,8 +11,9 @@ use ottla_types::BrokerId;
 
 use super::message::decode_body;
 use super::quorum::Quorum;
-use super::service::key;
+use super::service::copy_refused;
 use super::store::{Store, StoreError};
+use super::types::ReplicaKey;
 use crate::peers::Peers;
 
 /// How long a voter may take to respond.
@@ -48,7 +50,8 @@ impl Probe {
     }
 
     async fn advance_generations(&self) -> Result<(), StoreError> {
-        self.catch_up(true).await?;
+        let (caught_up, ()) = tokio::join!(self.catch_up(true), self.check_former_address());
+        caught_up?;
         let mut committed = self.quorum.state().committed;
         loop {
             tokio::time::sleep(GENERATION_INTERVAL).await;
@@ -57,7 +60,23 @@ impl Probe {
             } else if self.quorum.state().committed != committed {
                 committed = self.quorum.state().committed;
                 self.advance().await?;
+            } else {
+                self.round(false).await?;
             }
+        }
+    }
+
+    /// Fails this controller if it was configured with a new address, and another process still has
+    /// its identity at the old one. A sole voter has no peer that would notice.
+    async fn check_former_address(&self) {
+        let (me, state) = (self.quorum.me(), self.quorum.state());
+        if let Some(former) = state.addresses.get(&me.node_id)
+            && self.peers.address(me.node_id).as_ref() != Some(former)
+            && let Ok(there) = self.peers.identify(former, RESPONSE_LIMIT).await
+            && there.directory_id == me.directory_id.as_bytes()[..]
+            && there.process_id != self.peers.process_id
+        {
+            self.quorum.fail(copy_refused(me, former));
         }
     }
 
@@ -99,20 +118,19 @@ impl Probe {
         }
     }
 
-    /// Exchanges reports with every other configured voter. Returns whether one of them is the
-    /// leader.
+    /// Exchanges reports with every other configured voter and member. Returns whether one of them
+    /// is the leader.
     async fn round(&self, starting: bool) -> Result<bool, StoreError> {
-        let others = self
-            .peers
-            .voters()
-            .keys()
-            .filter(|id| **id != self.quorum.me().node_id);
+        let mut others: BTreeSet<BrokerId> = self.peers.voters().keys().copied().collect();
+        others.extend(self.quorum.state().addresses.keys());
+        others.remove(&self.quorum.me().node_id);
         let calls = others
-            .map(|id| tokio::time::timeout(RESPONSE_LIMIT, self.exchange_report(*id, starting)));
+            .into_iter()
+            .map(|id| self.exchange_report(id, starting));
         let responses = futures::future::join_all(calls).await;
         self.quorum.shared.freshness.lock().on_probed();
         self.quorum.save_generations().await?;
-        Ok(responses.iter().any(|leads| matches!(leads, Ok(Ok(true)))))
+        Ok(responses.iter().any(|leads| matches!(leads, Ok(true))))
     }
 
     async fn exchange_report(&self, voter: BrokerId, starting: bool) -> Result<bool, Status> {
@@ -123,7 +141,14 @@ impl Probe {
             report: ottla_metadata::encode(&self.quorum.shared.report()).into(),
             ..self.peers.identify_request()
         };
-        let reply = client.identify(request).await?.into_inner();
+        let reply = match tokio::time::timeout(RESPONSE_LIMIT, client.identify(request)).await {
+            Ok(Ok(reply)) => reply.into_inner(),
+            Ok(Err(status)) if status.code() == tonic::Code::AlreadyExists => {
+                self.quorum.fail(status.message().to_owned());
+                return Err(status);
+            }
+            Ok(Err(_)) | Err(_) => return Ok(false),
+        };
         if reply.protocol_version != PROTOCOL_VERSION {
             let status = self.peers.incompatible(&format!("controller {voter}"));
             // Only a starting node fails on a version mismatch: one outdated node must not stop a
@@ -133,7 +158,15 @@ impl Probe {
             }
             return Err(status);
         }
-        let from = key(reply.node_id, &reply.directory_id)?;
+        let relation = self.peers.relation(&reply.lineage);
+        self.quorum
+            .give_way(reply.node_id, relation, starting)
+            .await;
+        if relation.is_separated() {
+            return Ok(false);
+        }
+        let from = ReplicaKey::parse(reply.node_id, &reply.directory_id)?;
+        self.peers.record_voter_list(from, &reply.configured_voters);
         self.quorum
             .shared
             .on_report(from, decode_body(&reply.report)?);

@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
-use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -61,6 +61,8 @@ pub(crate) enum ProposeError {
 pub(crate) enum QuorumStartError {
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error("{0}")]
+    Superseded(String),
     #[error("raft configuration: {0}")]
     Config(String),
     #[error("raft: {0}")]
@@ -120,11 +122,15 @@ impl Quorum {
     ) -> Result<Quorum, QuorumStartError> {
         let settings = raft_config(config).validate();
         let settings = settings.map_err(|error| QuorumStartError::Config(error.to_string()))?;
-        let machine = StateMachine::open(disk.clone(), cluster).await?;
+        if let Some(reason) = disk.run(|store| store.superseded()).await? {
+            return Err(QuorumStartError::Superseded(reason));
+        }
+        let machine = StateMachine::open(disk.clone(), cluster.clone()).await?;
         let me = peers.me();
         let (generation, known) = disk.run(|store| store.generations()).await?;
         let freshness = Freshness::new(me, peers.voters().keys().copied(), generation, known);
         let (publish, state) = watch::channel(Arc::new(QuorumState::default()));
+        peers.follow_membership(state.clone());
         let shared = Arc::new(Shared {
             state,
             freshness: Mutex::new(freshness),
@@ -144,6 +150,7 @@ impl Quorum {
         let running = raft.is_initialized().await;
         running.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
         publish_state(&raft, &publish);
+        cluster.read(|image, _| shared.freshness.lock().apply_requests(&image.quorum));
         let (failures, failed) = mpsc::channel(1);
         tasks.spawn(follow_metrics(raft.clone(), publish, failed, shutdown));
         Ok(Quorum {
@@ -191,6 +198,7 @@ impl Quorum {
 
     /// Reports a fatal controller error, which makes the process exit.
     pub(super) fn fail(&self, reason: String) {
+        self.shared.freshness.lock().halt();
         // If the channel is full, an earlier failure is already being reported.
         let _ = self.failures.try_send(reason);
     }
@@ -329,58 +337,6 @@ impl Quorum {
         matches!(waited, Ok(Ok(state)) if state.term == term)
     }
 
-    /// Removes a voter from the quorum without keeping it as a learner.
-    pub(crate) async fn remove_voter(&self, key: ReplicaKey) -> Result<(), ProposeError> {
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([key])), false)
-            .await
-    }
-
-    /// Adds a learner, which replicates the log without voting.
-    pub(crate) async fn add_learner(
-        &self,
-        key: ReplicaKey,
-        address: Address,
-    ) -> Result<(), ProposeError> {
-        self.change(
-            ChangeMembers::AddNodes(BTreeMap::from([(key, address)])),
-            true,
-        )
-        .await
-    }
-
-    /// Removes a learner from the quorum.
-    pub(crate) async fn remove_learner(&self, key: ReplicaKey) -> Result<(), ProposeError> {
-        self.change(ChangeMembers::RemoveNodes(BTreeSet::from([key])), true)
-            .await
-    }
-
-    /// Promotes a learner to a voter.
-    pub(crate) async fn promote(&self, key: ReplicaKey) -> Result<(), ProposeError> {
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([key])), true)
-            .await
-    }
-
-    /// Completes a joint-consensus membership change that a crash interrupted.
-    pub(crate) async fn finish_change(&self) -> Result<(), ProposeError> {
-        let Some(goal) = self.state().voters.last().cloned() else {
-            return Ok(());
-        };
-        self.change(ChangeMembers::ReplaceAllVoters(goal), false)
-            .await
-    }
-
-    async fn change(
-        &self,
-        change: ChangeMembers<ReplicaKey, Address>,
-        retain: bool,
-    ) -> Result<(), ProposeError> {
-        self.raft
-            .change_membership(change, retain)
-            .await
-            .map(|_| ())
-            .map_err(propose_error)
-    }
-
     /// Stops raft and closes the store.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
@@ -439,7 +395,9 @@ async fn follow_metrics(
     }
 }
 
-fn propose_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
+pub(super) fn propose_error(
+    error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
+) -> ProposeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => ProposeError::NotLeader {
             leader: to.leader_id.map(|key| key.node_id),

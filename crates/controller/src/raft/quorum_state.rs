@@ -8,7 +8,9 @@ use std::{
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use tokio::time::Instant;
 
-use super::types::{LogId, ReplicaKey, TypeConfig};
+use ottla_types::BrokerId;
+
+use super::types::{Address, LogId, ReplicaKey, TypeConfig};
 
 /// A controller's raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub(crate) struct QuorumState {
     /// they stop a controller.
     pub(crate) settled_voters: BTreeSet<ReplicaKey>,
     pub(crate) learners: BTreeSet<ReplicaKey>,
+    /// The address with which each voter and learner joined.
+    pub(crate) addresses: BTreeMap<BrokerId, Address>,
     /// On the leader, the last index that each member is known to have replicated.
     pub(crate) matched: BTreeMap<ReplicaKey, Option<u64>>,
     /// The fatal error that stopped this controller, if any.
@@ -77,6 +81,7 @@ impl QuorumState {
             voters: membership.get_joint_config().clone(),
             settled_voters: settled_voters(metrics, &before.settled_voters),
             learners: membership.learner_ids().collect(),
+            addresses: addresses(membership),
             matched: metrics
                 .replication
                 .as_ref()
@@ -132,6 +137,13 @@ impl QuorumState {
                 .committed
                 .is_some_and(|id| id.leader_id.term == self.term)
     }
+}
+
+pub(super) fn addresses(
+    membership: &openraft::Membership<ReplicaKey, Address>,
+) -> BTreeMap<BrokerId, Address> {
+    let nodes = membership.nodes();
+    nodes.map(|(key, at)| (key.node_id, at.clone())).collect()
 }
 
 /// Returns the voters to report. A new voter is included only once its membership change is fully

@@ -4,9 +4,15 @@
 //! * A message from another cluster, or addressed to another directory id, has no effect (C-14,
 //!   P-30).
 //! * Neither does a message with another protocol version, or one that fails [`super::guards`].
+//! * Neither does a message from another lineage (C-16).
 //! * This node never follows a leader whose log contradicts its own committed entries (C-15).
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::raft::{
@@ -14,25 +20,31 @@ use openraft::raft::{
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
+use uuid::Uuid;
 
 use ottla_rpc::{
     PROTOCOL_VERSION, convert,
     raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_server},
 };
-use ottla_types::BrokerId;
+use ottla_types::TopicId;
 
 use super::freshness::Report;
 use super::guards::{check_log, check_sender, same_history};
 use super::message::{SnapshotHeader, collect_snapshot, decode_body, next_part};
 use super::quorum::Quorum;
-use super::types::{LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
+use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::{contact::Contact, peers::Peers};
+
+/// How long to wait for the process at a caller's address. The caller waits twice as long.
+const CALL_BACK_LIMIT: Duration = Duration::from_millis(250);
 
 /// The gRPC service between controllers.
 pub(crate) struct RaftService {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) contact: Arc<Contact>,
+    /// The value of `metadata.log.dir`.
+    pub(crate) data_dir: PathBuf,
     /// A leader is considered deposed if no majority has acknowledged it for this long.
     pub(crate) quorum_limit: Duration,
     /// Deadline of one snapshot chunk.
@@ -49,18 +61,42 @@ impl RaftService {
             return Err(other_cluster(&self.peers.cluster_id()));
         }
         self.check_version(message.from_node_id, message.protocol_version)?;
-        let to = key(message.to_node_id, &message.to_directory_id)?;
+        let to = ReplicaKey::parse(message.to_node_id, &message.to_directory_id)?;
         if to != self.quorum.me() {
             let me = self.quorum.me();
             return Err(Status::not_found(format!("this is {me}, not {to}")));
         }
-        let from = key(message.from_node_id, &message.from_directory_id)?;
+        let from = ReplicaKey::parse(message.from_node_id, &message.from_directory_id)?;
         if from == to {
             return Err(Status::invalid_argument(
                 "the sender has this controller's identity",
             ));
         }
+        // Two quorums may both add an empty controller. It follows the first to reach it.
+        let adopt = || bytes::Bytes::copy_from_slice(&message.lineage);
+        if !message.lineage.is_empty() && *self.peers.lineage.get_or_init(adopt) != message.lineage
+        {
+            return Err(Status::failed_precondition("this is another quorum"));
+        }
         Ok(from)
+    }
+
+    /// Takes in a peer's report, unless the peer runs on a copy of the store of the controller at
+    /// its address: the two would vote twice under one identity (C-14).
+    async fn accept_report(&self, request: &IdentifyRequest) -> Result<(), Status> {
+        let from = ReplicaKey::parse(request.node_id, &request.directory_id)?;
+        if let Some(address) = self.peers.address(from.node_id)
+            && let Ok(there) = self.peers.identify(&address, CALL_BACK_LIMIT).await
+            && there.directory_id == request.directory_id
+            && there.process_id != request.process_id
+        {
+            return Err(Status::already_exists(copy_refused(from, &address)));
+        }
+        let report = decode_body(&request.report)?;
+        self.peers
+            .record_voter_list(from, &request.configured_voters);
+        self.quorum.shared.on_report(from, report);
+        self.quorum.save_generations().await.map_err(unavailable)
     }
 
     fn check_version(&self, node_id: i32, version: u32) -> Result<(), Status> {
@@ -119,17 +155,24 @@ impl RaftService {
     }
 }
 
+/// Returns the error of a process whose identity is in use at `address`.
+pub(super) fn copy_refused(key: ReplicaKey, address: &Address) -> String {
+    format!(
+        "controller {} is running at {address} with the same directory id: this node's \
+         __cluster_metadata is a copy of its store, and must not run beside it",
+        key.node_id
+    )
+}
+
 fn unavailable(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
 }
 
-pub(super) fn key(node_id: i32, directory_id: &[u8]) -> Result<ReplicaKey, Status> {
-    let directory_id = convert::uuid(directory_id, "directory_id")
-        .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    Ok(ReplicaKey {
-        node_id: BrokerId(node_id),
-        directory_id,
-    })
+/// Reads `directory.id` from the `meta.properties` in `directory`.
+fn log_directory_id(directory: &Path) -> Option<Uuid> {
+    let text = std::fs::read_to_string(directory.join("meta.properties")).ok()?;
+    let id = text.lines().find_map(|it| it.strip_prefix("directory.id="));
+    Some(id?.trim().parse::<TopicId>().ok()?.uuid())
 }
 
 /// Returns the error status for a request with the wrong cluster id.
@@ -150,12 +193,15 @@ impl raft_server::Raft for RaftService {
             return Err(other_cluster(&self.peers.cluster_id()));
         }
         self.check_version(request.node_id, request.protocol_version)?;
-        if !request.report.is_empty() {
-            let from = key(request.node_id, &request.directory_id)?;
-            self.quorum
-                .shared
-                .on_report(from, decode_body(&request.report)?);
-            self.quorum.save_generations().await.map_err(unavailable)?;
+        let relation = self.peers.relation(&request.lineage);
+        self.quorum.give_way(request.node_id, relation, false).await;
+        let mut directory_id = None;
+        if request.report.is_empty() {
+            let directory = self.data_dir.clone();
+            let read = tokio::task::spawn_blocking(move || log_directory_id(&directory));
+            directory_id = read.await.map_err(unavailable)?;
+        } else if !relation.is_separated() {
+            self.accept_report(&request).await?;
         }
         let blank = self.quorum.is_blank().await.map_err(unavailable)?;
         let me = self.quorum.me();
@@ -164,6 +210,10 @@ impl raft_server::Raft for RaftService {
             directory_id: convert::uuid_bytes(me.directory_id),
             cluster_id: self.peers.cluster_id(),
             blank,
+            lineage: self.peers.lineage(),
+            process_id: self.peers.process_id,
+            configured_voters: self.peers.voters().keys().map(|id| id.get()).collect(),
+            log_directory_id: directory_id.map(convert::uuid_bytes).unwrap_or_default(),
             protocol_version: PROTOCOL_VERSION,
             leads: self
                 .quorum

@@ -28,8 +28,8 @@ use crate::cluster::{ApplyError, Cluster};
 
 /// The contents of a snapshot. Its log id and membership are stored separately.
 #[derive(Serialize, Deserialize)]
-struct Body {
-    state: ClusterState,
+pub(super) struct Body {
+    pub(super) state: ClusterState,
 }
 
 /// The last applied log id and raft membership.

@@ -10,6 +10,8 @@
 //!   the batch that makes the snapshot durable (C-3).
 //! * After a failed write, all further writes fail (S-6, S-11).
 
+mod recovery;
+
 use std::{fs::File, path::Path};
 
 use rocksdb::{
@@ -79,7 +81,8 @@ pub(crate) struct LogBounds {
 /// An open raft store.
 pub(crate) struct Store {
     db: DB,
-    sequence: SequenceFile,
+    /// `None` if the store is open for reading only.
+    sequence: Option<SequenceFile>,
     writes: u64,
     identity: Identity,
     /// The last entry that openraft has purged. The purge on disk may lag behind it.
@@ -113,7 +116,7 @@ impl Store {
         let mut store = Store {
             writes: writes(&db)?,
             db,
-            sequence,
+            sequence: Some(sequence),
             identity: fresh,
             purged: None,
             snapshot: None,
@@ -400,8 +403,8 @@ impl Store {
             StoreError::Database(error)
         })?;
         self.writes += 1;
-        if sync {
-            self.sequence.record(self.writes);
+        if sync && let Some(sequence) = &self.sequence {
+            sequence.record(self.writes);
         }
         Ok(())
     }

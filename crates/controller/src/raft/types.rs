@@ -6,6 +6,7 @@ use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub(crate) use ottla_metadata::ControllerAddress as Address;
 use ottla_metadata::{Command, Outcome};
 use ottla_types::BrokerId;
 
@@ -21,17 +22,22 @@ pub(crate) struct ReplicaKey {
     pub(crate) directory_id: Uuid,
 }
 
+impl ReplicaKey {
+    /// Reads a key from the fields of a gRPC message.
+    pub(crate) fn parse(node_id: i32, directory_id: &[u8]) -> Result<ReplicaKey, tonic::Status> {
+        let directory_id = ottla_rpc::convert::uuid(directory_id, "directory_id")
+            .map_err(|error| tonic::Status::invalid_argument(error.to_string()))?;
+        Ok(ReplicaKey {
+            node_id: BrokerId(node_id),
+            directory_id,
+        })
+    }
+}
+
 impl fmt::Display for ReplicaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.node_id, self.directory_id.simple())
     }
-}
-
-/// The address of a controller's listener.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Address {
-    pub(crate) host: String,
-    pub(crate) port: u16,
 }
 
 /// The payload of a raft log entry.

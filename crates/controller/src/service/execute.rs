@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use ottla_metadata::{Command, ConfigResource};
+use ottla_metadata::{Command, ConfigResource, Outcome};
 use ottla_rpc::controller::{Applied, execute_reply};
 
 use super::ControllerService;
@@ -45,6 +45,16 @@ impl ControllerService {
                 "too many proposals are in flight; the command was not applied",
             ));
         };
+        let mut voter_request = None;
+        if let Command::Quorum(request) = &command {
+            voter_request = self.voter_request.clone().acquire_owned().await.ok();
+            if let Err(error) = self.formation.check_request(request).await {
+                return Ok(execute_reply::Result::Applied(Applied {
+                    index: self.cluster.index(),
+                    outcome: ottla_metadata::encode(&Outcome::Refused(error)).into(),
+                }));
+            }
+        }
         let may_elect = command.needs_live_brokers();
         if may_elect {
             self.sessions.settled().await;
@@ -57,7 +67,7 @@ impl ControllerService {
         let (quorum, ended) = (self.quorum.clone(), active.ended.clone());
         let sessions = self.sessions.clone();
         let proposal = self.tasks.spawn(async move {
-            let _permit = permit;
+            let _permits = (permit, voter_request);
             let proposing = quorum.propose(command, live.clone());
             let decided = tokio::select! {
                 decided = tokio::time::timeout(COMMIT_TIMEOUT, proposing) => decided.ok(),

@@ -13,9 +13,10 @@ use super::{CountErrors, File, ROUTES, Route, count, route};
 use crate::{connection::Response, context::RequestContext};
 
 /// The supported features, each with its minimum and maximum level.
-const SUPPORTED: [(&str, i16, i16); 6] = [
+const SUPPORTED: [(&str, i16, i16); 7] = [
     ("metadata.version", 7, 30),
     ("eligible.leader.replicas.version", 0, 1),
+    ("kraft.version", 0, 1),
     ("transaction.version", 0, 2),
     ("group.version", 0, 1),
     ("share.version", 0, 1),

@@ -6,7 +6,7 @@
 use ottla_config::broker_key;
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, Deletion, Image, ImportTarget,
-    QuotaAlteration, ScramChange, TopicRef,
+    QuorumCommand, QuotaAlteration, ScramChange, TopicRef,
 };
 
 /// Returns one description per item of a command, in the order of its results.
@@ -65,6 +65,12 @@ pub(super) fn describe(command: &Command, image: &Image) -> Vec<String> {
         }),
         Command::ElectLeaders { request } => vec![format!("{request:?}")],
         Command::UnregisterBroker { broker_id } => vec![format!("unregister broker {broker_id}")],
+        Command::Quorum(QuorumCommand::AddVoter {
+            node_id, address, ..
+        }) => vec![format!("add voter {node_id} at {address}")],
+        Command::Quorum(QuorumCommand::RemoveVoter { node_id, .. }) => {
+            vec![format!("remove voter {node_id}")]
+        }
         _ => vec!["change the cluster metadata".to_owned()],
     }
 }

@@ -25,6 +25,7 @@ macro_rules! top_level_error {
 
 top_level_error! {
     AddOffsetsToTxnRequest,
+    AddRaftVoterRequest with_error_message,
     AlterPartitionReassignmentsRequest with_error_message,
     ConsumerGroupHeartbeatRequest with_error_message,
     AlterShareGroupOffsetsRequest with_error_message,
@@ -40,6 +41,7 @@ top_level_error! {
     ListConfigResourcesRequest,
     ListPartitionReassignmentsRequest with_error_message,
     OffsetDeleteRequest,
+    RemoveRaftVoterRequest with_error_message,
     ShareGroupHeartbeatRequest with_error_message,
     StreamsGroupHeartbeatRequest with_error_message,
     SyncGroupRequest,

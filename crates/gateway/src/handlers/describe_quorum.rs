@@ -7,7 +7,7 @@ use ottla_wire::{
     messages::{
         BrokerId, DescribeQuorumRequest, DescribeQuorumResponse,
         describe_quorum_request::TopicData as RequestedTopic,
-        describe_quorum_response::{Node, PartitionData, ReplicaState, TopicData},
+        describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData},
     },
 };
 
@@ -35,8 +35,16 @@ pub(super) async fn handle(
         return response;
     }
     let members = quorum.voters.iter().chain(&quorum.observers);
-    // Controllers use gRPC, so they have no Kafka listeners to report.
-    let nodes = members.map(|member| Node::default().with_node_id(BrokerId(member.node_id.get())));
+    let (name, _) = &cx.config().server.listeners.controller;
+    let nodes = members.filter_map(|member| {
+        let address = member.address.as_ref()?;
+        let listener = Listener::default()
+            .with_name(name.clone().into())
+            .with_host(address.host.clone().into())
+            .with_port(address.port);
+        let node = Node::default().with_node_id(BrokerId(member.node_id.get()));
+        Some(node.with_listeners(vec![listener]))
+    });
     response.with_nodes(nodes.collect())
 }
 

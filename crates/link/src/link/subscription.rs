@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use tonic::Code;
 use tracing::{debug, info, warn};
 
-use ottla_metadata::{Image, Record, decode};
+use ottla_metadata::{CommandError, Image, Record, decode};
 use ottla_rpc::{
     controller::{MetadataUpdate, SubscribeRequest},
     convert,
@@ -109,6 +109,10 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
         let image: Image = decode(bytes).map_err(|error| format!("image: {error}"))?;
         if let Some(cluster_id) = &image.cluster_id {
             check_cluster_id(link, cluster_id)?;
+        }
+        let seen = &link.metadata().load().quorum.recoveries;
+        if !image.quorum.recoveries.starts_with(seen) {
+            return Err(CommandError::OtherRecovery.to_string());
         }
         let (index, topics) = (image.index, image.topics.len());
         if !link.replace_image(image) {
@@ -240,6 +244,23 @@ mod tests {
             assert_eq!(*delivered.lock(), [(6, true)]);
             assert!(link.is_fed());
         }
+    }
+
+    #[test]
+    fn c16_metadata_of_another_recovery_is_rejected() {
+        let recovered = |index| {
+            let mut image = image(index, "sent");
+            let id = uuid::Uuid::from_u128(index.into());
+            let recovery = ottla_metadata::Recovery { id, index };
+            image.quorum.recoveries.push(recovery);
+            MetadataUpdate {
+                image: Some(encode(&image).into()),
+                ..snapshot(index)
+            }
+        };
+        let (link, _) = link(None);
+        apply(&link, &recovered(7)).unwrap();
+        assert!(apply(&link, &recovered(8)).is_err() && apply(&link, &snapshot(9)).is_err());
     }
 
     #[test]

@@ -122,6 +122,13 @@ impl Draft<'_> {
         {
             return Err(CommandError::ForgottenByControllers);
         }
+        // A directory that has lost its identity starts afresh, whatever else it holds.
+        let recorded = registration.directory_epoch.recorded;
+        if !registration.unclean
+            && recorded.is_some_and(|epoch| !self.image.quorum.descends_from_issuer(epoch))
+        {
+            return Err(CommandError::OtherRecovery);
+        }
         if registration.broker_id.get() < 0 {
             let reason = format!("broker id {} is negative", registration.broker_id);
             return Err(CommandError::InvalidRequest(reason));
@@ -163,7 +170,15 @@ impl Draft<'_> {
                     lost_records || is_missing,
                 );
                 let unclean = end != DataState::Clean || lost_records;
-                if end == DataState::Replaced && !active(Mutant::UncleanStaysEligible) {
+                if record.awaits_all_logs() {
+                    // The replica stays a candidate: its report will show what it has.
+                    if end == DataState::Replaced {
+                        record.refilling.insert(broker_id);
+                    }
+                    if end == DataState::Replaced || registration.damaged.contains(&id) {
+                        record.lose_recovered_replica(broker_id);
+                    }
+                } else if end == DataState::Replaced && !active(Mutant::UncleanStaysEligible) {
                     absent::remember(record, former);
                     leave_blank(record, broker_id, min_isr, live);
                 } else if registration.damaged.contains(&id)

@@ -142,7 +142,8 @@ impl crate::Image {
     ///
     /// This applies to leaderless partitions with an empty ISR and ELR. All last known ELR members
     /// report if any of them acknowledged records before flushing. If the last known ELR is empty,
-    /// all replicas report, to inform an operator's unclean election.
+    /// all replicas report, to inform an operator's unclean election. They also do after a quorum
+    /// recovery.
     #[must_use]
     pub fn asks_for_log(&self, topic: &str, record: &PartitionRecord, broker_id: BrokerId) -> bool {
         let acks_before_flush = |id: &BrokerId| {
@@ -156,6 +157,7 @@ impl crate::Image {
             && record.elr.is_empty()
             && record.candidates().contains(&broker_id)
             && (record.last_known_elr.is_empty()
+                || record.awaits_all_logs()
                 || record.last_known_elr.iter().any(acks_before_flush))
     }
 }

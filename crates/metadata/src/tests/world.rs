@@ -59,8 +59,11 @@ impl World {
     }
 
     pub(super) fn apply(&mut self, command: Command) -> Outcome {
+        self.apply_at(self.state.image().index + 1, command)
+    }
+
+    pub(super) fn apply_at(&mut self, index: u64, command: Command) -> Outcome {
         let before = self.state.image().clone();
-        let index = before.index + 1;
         let Applied { outcome, records } = self.state.apply(index, &command, &self.live);
         self.folded.fold(index, &records);
         let after = self.state.image();

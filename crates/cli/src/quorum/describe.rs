@@ -1,6 +1,7 @@
-//! `cluster describe-quorum`.
+//! `quorum describe`, also known as `cluster describe-quorum`.
 
-use ottla_client::{BrokerId, QuorumReplica};
+use ottla_client::{BrokerId, QuorumDescription, QuorumReplica};
+use ottla_config::address;
 use serde::Serialize;
 
 use crate::{
@@ -25,6 +26,7 @@ struct Quorum {
 struct Replica {
     id: i32,
     directory_id: Option<String>,
+    endpoints: Vec<String>,
     log_end_offset: i64,
     lag: Option<i64>,
     last_fetch_timestamp: Option<i64>,
@@ -40,7 +42,8 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
         .map(|replica| replica.log_end_offset)
         .next();
     let rows = |replicas: &[QuorumReplica]| -> Vec<Replica> {
-        replicas.iter().map(|replica| row(replica, end)).collect()
+        let rows = replicas.iter().map(|replica| row(&quorum, replica, end));
+        rows.collect()
     };
     let quorum = Quorum {
         leader: leader.map(BrokerId::get),
@@ -65,6 +68,7 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
         "LAG#",
         "LAST-FETCH",
         "LAST-CAUGHT-UP",
+        "ENDPOINT",
     ]);
     let voters = quorum.voters.iter().map(|replica| (replica, "voter"));
     let observers = quorum.observers.iter().map(|replica| (replica, "observer"));
@@ -81,13 +85,17 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
             or_dash(replica.lag),
             or_dash(replica.last_fetch_timestamp.map(show_timestamp)),
             or_dash(replica.last_caught_up_timestamp.map(show_timestamp)),
+            or_dash(replica.endpoints.first()),
         ]);
     }
     columns.print()
 }
 
-fn row(replica: &QuorumReplica, end: Option<i64>) -> Replica {
+fn row(quorum: &QuorumDescription, replica: &QuorumReplica, end: Option<i64>) -> Replica {
+    let endpoints = quorum.endpoints.get(&replica.id).into_iter().flatten();
+    let endpoints = endpoints.map(|it| format!("{}://{}", it.listener, address(&it.host, it.port)));
     Replica {
+        endpoints: endpoints.collect(),
         id: replica.id.get(),
         directory_id: replica.directory_id.map(|id| id.to_string()),
         log_end_offset: replica.log_end_offset,

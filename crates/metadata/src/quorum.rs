@@ -1,0 +1,138 @@
+//! What the metadata records about the controller quorum: its voters, the changes that operators
+//! requested (KIP-853), and its recoveries.
+//!
+//! # Invariant (C-16)
+//! Each recovery continues the metadata log in an era of its own, a range of 2^40 indexes. A broker
+//! epoch is a log index, so it is never reissued, and it shows which recovery issued it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use ottla_types::{BrokerEpoch, BrokerId};
+
+use crate::Image;
+
+/// The number of low bits of a log index that count within its era.
+const ERA_BITS: u32 = 40;
+
+/// The address of a controller's listener.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ControllerAddress {
+    /// Host name or IP address.
+    pub host: String,
+    /// The port of the first listener in `controller.listener.names`.
+    pub port: u16,
+}
+
+impl std::fmt::Display for ControllerAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
+    }
+}
+
+/// The controller quorum as brokers and controllers see it in the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumRecord {
+    /// The voters after the last completed change. Raft's own membership is authoritative.
+    pub voters: BTreeMap<BrokerId, ControllerAddress>,
+    /// The nodes whose last request was AddRaftVoter, whatever `controller.quorum.voters` says.
+    pub added: BTreeMap<BrokerId, ControllerAddress>,
+    /// The nodes whose last request was RemoveRaftVoter, whatever `controller.quorum.voters` says.
+    pub removed: BTreeSet<BrokerId>,
+    /// Every `ottla quorum recover` that led to this metadata, oldest first.
+    pub recoveries: Vec<Recovery>,
+}
+
+/// One recovery of the quorum from a single surviving controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovery {
+    /// A random id.
+    pub id: Uuid,
+    /// The log index at which the metadata continued.
+    pub index: u64,
+}
+
+/// A change of the [`QuorumRecord`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QuorumCommand {
+    /// Requests that a node becomes a voter. The active controller validates the request before it
+    /// proposes it, and changes the raft membership afterwards.
+    AddVoter {
+        /// The controller's `node.id`.
+        node_id: BrokerId,
+        /// The directory that the node must have; `None` accepts any.
+        directory_id: Option<Uuid>,
+        /// Where the other nodes reach the controller.
+        address: ControllerAddress,
+    },
+    /// Requests that a node stops being a voter. Handled like [`QuorumCommand::AddVoter`].
+    RemoveVoter {
+        /// The controller's `node.id`.
+        node_id: BrokerId,
+        /// The directory that the voter must have; `None` accepts any.
+        directory_id: Option<Uuid>,
+    },
+    /// Publishes the voters to the brokers.
+    SetVoters(BTreeMap<BrokerId, ControllerAddress>),
+    /// Continues from the metadata of one controller, which may lack the latest changes. Applied at
+    /// [`Image::recovery_index`], and never proposed.
+    Recover {
+        /// A random id for the [`Recovery`].
+        id: Uuid,
+        /// The node id of the surviving controller.
+        survivor: BrokerId,
+    },
+}
+
+impl QuorumRecord {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == QuorumRecord::default()
+    }
+
+    /// Returns the nodes that should be voters, given those in `controller.quorum.voters` (C-17).
+    #[must_use]
+    pub fn wanted(&self, configured: impl IntoIterator<Item = BrokerId>) -> BTreeSet<BrokerId> {
+        let listed = configured.into_iter().chain(self.added.keys().copied());
+        listed.filter(|id| !self.removed.contains(id)).collect()
+    }
+
+    /// Returns whether the last request for this node was to add it; `None` if there was none.
+    #[must_use]
+    pub fn last_request(&self, node_id: BrokerId) -> Option<bool> {
+        let added = self.added.contains_key(&node_id);
+        (added || self.removed.contains(&node_id)).then_some(added)
+    }
+
+    /// Returns whether this metadata descends from the quorum that issued the broker epoch.
+    #[must_use]
+    pub fn descends_from_issuer(&self, epoch: BrokerEpoch) -> bool {
+        let era = epoch.get().unsigned_abs() >> ERA_BITS;
+        let mut recoveries = self.recoveries.iter();
+        era == 0 || recoveries.any(|recovery| recovery.index >> ERA_BITS == era)
+    }
+}
+
+impl Image {
+    /// Returns the log index at which a recovery from this image continues. Different survivors get
+    /// different eras, as a rule even if they hold the same image.
+    #[must_use]
+    pub fn recovery_index(&self, survivor: BrokerId, seed: u64) -> u64 {
+        // Small steps keep indexes exact in the 64-bit floats of Prometheus and JSON.
+        let step = 1 + u64::from(survivor.get().unsigned_abs() % 32) + 32 * (seed % 16);
+        ((self.index >> ERA_BITS) + step) << ERA_BITS
+    }
+
+    /// Returns the id of the quorum's formation, followed by those of its recoveries. Empty before
+    /// bootstrap.
+    #[must_use]
+    pub fn lineage(&self) -> Vec<Uuid> {
+        let recoveries = self.quorum.recoveries.iter().map(|recovery| recovery.id);
+        self.formation().into_iter().chain(recoveries).collect()
+    }
+}

@@ -1,0 +1,147 @@
+//! Requested voter changes (C-17), and recoveries from a survivor that lags (C-16, P-37).
+
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
+use uuid::Uuid;
+
+use super::world::{World, ids};
+use crate::{Command, CommandError, ElectionKind, LogReport, Outcome, QuorumCommand};
+
+fn recover(world: &mut World, survivor: i32) {
+    let survivor = BrokerId(survivor);
+    let index = world.state.image().recovery_index(survivor, 0);
+    let id = Uuid::from_u128(u128::from(index));
+    world.apply_at(
+        index,
+        Command::Quorum(QuorumCommand::Recover { id, survivor }),
+    );
+}
+
+fn recovered(isr: &[i32]) -> (World, PartitionId) {
+    let mut world = World::with_brokers(3);
+    let id = world.create_on(1, &[1, 2, 3]);
+    world.set_isr(id, isr).unwrap();
+    recover(&mut world, 1);
+    (world, id)
+}
+
+fn report(world: &mut World, broker: i32, id: PartitionId, epoch: Option<i32>, end: i64) {
+    world.apply(Command::ReportLogs {
+        broker_id: BrokerId(broker),
+        broker_epoch: world.epoch(broker),
+        logs: vec![LogReport {
+            id,
+            last_epoch: epoch.map(LeaderEpoch::saturating),
+            log_end_offset: Offset::saturating(end),
+            contains: Default::default(),
+        }],
+    });
+}
+
+fn start_empty(world: &mut World, broker: i32, id: PartitionId) {
+    let mut registration = world.registration(broker);
+    registration.directory_ids = vec![Uuid::max()];
+    registration.unclean = true;
+    world.register(registration);
+    world.unfence(broker);
+    report(world, broker, id, None, 0);
+}
+
+#[test]
+fn c16_counters_continue_beyond_the_lost_tail() {
+    let mut survivor = World::with_brokers(3);
+    let id = survivor.create_on(1, &[1, 2, 3]);
+    survivor.apply(Command::Activate { id: Uuid::max() });
+    let mut lost = survivor.clone();
+    for broker in [1, 2, 3, 1, 2, 3] {
+        lost.start(broker);
+        lost.apply(Command::AllocateProducerIds {
+            broker_id: BrokerId(broker),
+            broker_epoch: lost.epoch(broker),
+        });
+    }
+    recover(&mut survivor, 1);
+    let mut registration = survivor.registration(3);
+    registration.directory_epoch.recorded = Some(lost.epoch(3));
+    assert!(survivor.register(registration) > lost.epoch(3));
+    let (before, after) = (lost.state.image(), survivor.state.image());
+    assert!(!after.broker(BrokerId(3)).unwrap().directory_epoch.stale);
+    let lost_position = before.history.position(before.index).unwrap();
+    assert!(!after.history.contains(lost_position, after.index), "C-18");
+    assert!(after.next_producer_id > before.next_producer_id);
+    assert!(survivor.record(id).leader_epoch > lost.record(id).leader_epoch);
+    assert!(survivor.record(id).partition_epoch > lost.record(id).partition_epoch);
+}
+
+#[test]
+fn p37_the_longest_log_leads_even_if_the_survivor_saw_it_out_of_sync() {
+    let (mut world, id) = recovered(&[1, 2]);
+    world.start(1);
+    report(&mut world, 1, id, Some(0), 50);
+    start_empty(&mut world, 2, id);
+    assert_eq!(world.record(id).leader, None, "broker 3 may have more");
+    world.start(3);
+    report(&mut world, 3, id, Some(2), 40);
+    let record = world.record(id);
+    assert_eq!(
+        (record.leader, &record.isr),
+        (Some(BrokerId(3)), &ids(&[3]))
+    );
+    assert_eq!(record.last_unclean_epoch, None, "R-23 still applies");
+    assert!(!record.awaits_all_logs());
+}
+
+#[test]
+fn p37_without_a_replica_that_was_in_sync_only_an_operator_elects() {
+    let (mut world, id) = recovered(&[1, 2]);
+    world.start(3);
+    report(&mut world, 3, id, Some(0), 5);
+    start_empty(&mut world, 1, id);
+    start_empty(&mut world, 2, id);
+    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.elect(ElectionKind::Unclean, None), [Ok(())]);
+    assert_eq!(world.record(id).leader, Some(BrokerId(3)));
+}
+
+#[test]
+fn c16_a_broker_that_saw_a_recovery_joins_only_its_descendants() {
+    let old = World::with_brokers(1);
+    let [mut ours, mut other] = [old.clone(), old.clone()];
+    recover(&mut ours, 1);
+    recover(&mut other, 2);
+    ours.start(1);
+    let seen: BrokerEpoch = ours.epoch(1);
+    let mut again = ours.clone();
+    recover(&mut again, 2);
+    for (mut world, accepts) in [(old, false), (other, false), (ours, true), (again, true)] {
+        let mut registration = world.registration(1);
+        registration.directory_epoch.recorded = Some(seen);
+        let outcome = world.apply(Command::RegisterBroker(registration));
+        let refused = outcome == Outcome::Refused(CommandError::OtherRecovery);
+        assert_eq!(refused, !accepts, "{outcome:?}");
+    }
+}
+
+#[test]
+fn c17_the_last_request_for_a_node_overrides_the_configuration() {
+    let mut world = World::with_brokers(0);
+    let mut request = |id, add: bool| {
+        let (node_id, directory_id) = (BrokerId(id), None);
+        world.apply(Command::Quorum(if add {
+            QuorumCommand::AddVoter {
+                node_id,
+                directory_id,
+                address: Default::default(),
+            }
+        } else {
+            QuorumCommand::RemoveVoter {
+                node_id,
+                directory_id,
+            }
+        }));
+        Vec::from_iter(world.state.image().quorum.wanted(ids(&[1, 2])))
+    };
+    assert_eq!(request(2, false), ids(&[1]));
+    assert_eq!(request(4, true), ids(&[1, 4]));
+    assert_eq!(request(2, true), ids(&[1, 2, 4]));
+    assert_eq!(request(4, false), ids(&[1, 2]));
+}
