@@ -36,8 +36,6 @@ _MISSING_APIS = """\
 | AlterReplicaLogDirs | moving a replica between the disks of a broker | a broker has one log directory |
 | CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken \
 | short-lived credentials | use SCRAM or OAUTHBEARER |
-| AddRaftVoter, RemoveRaftVoter, and the feature `kraft.version` | changing the controller quorum \
-| change `controller.quorum.voters` |
 | GetTelemetrySubscriptions, PushTelemetry | client metrics (KIP-714); Kafka advertises them only with a plugin \
 | not implemented |
 

@@ -111,6 +111,8 @@ ROWS = [
     Row("UpdateFeatures", {C: Op.ALTER}, dict(timeoutMs=10_000, FeatureUpdates=[dict(Feature="none", UpgradeType=1)])),
     Row("DescribeProducers", {T: Op.READ}, dict(Topics=_INDEXES)),
     Row("UnregisterBroker", {C: Op.ALTER}, dict(BrokerId=99)),
+    Row("AddRaftVoter", {C: Op.ALTER}, dict(VoterId=99)),
+    Row("RemoveRaftVoter", {C: Op.ALTER}, dict(VoterId=99)),
     Row("DescribeTransactions", {X: Op.DESCRIBE}, dict(TransactionalIds=[TXN])),
     Row("ListTransactions", {X: Op.DESCRIBE}, dict(DurationFilter=-1, TransactionalIdPattern=None), listing=True),
     *(
