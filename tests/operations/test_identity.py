@@ -1,5 +1,6 @@
 """Copies of a running node, missing volumes, snapshots from different times, and readiness (R-25, R-26, P-36)."""
 
+import re
 import shutil
 import signal
 from collections.abc import Callable
@@ -74,7 +75,7 @@ def test_a_copy_of_a_running_node_exits_and_cannot_lead_later(begin: Begin, bina
     process = Process.spawn([binary, "server", "--config", config], log)
     try:
         assert process.wait(LIMIT_S) not in (None, 0)
-        assert "broker 1 is already running at" in log.read_text()
+        assert re.search("(broker|controller) 1 is already running at", log.read_text())
         assert (cluster.data_dir(1) / "ottla-registration").read_bytes() == registration
         run.assert_healed()
 

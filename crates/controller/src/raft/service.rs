@@ -158,7 +158,7 @@ impl RaftService {
 /// Returns the error of a process whose identity is in use at `address`.
 pub(super) fn copy_refused(key: ReplicaKey, address: &Address) -> String {
     format!(
-        "controller {} is running at {address} with the same directory id: this node's \
+        "controller {} is already running at {address} with this directory id: this node's \
          __cluster_metadata is a copy of its store, and must not run beside it",
         key.node_id
     )
