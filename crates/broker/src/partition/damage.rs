@@ -103,6 +103,9 @@ impl Partition {
         let (Some(log), Some(_)) = (self.log.as_mut(), self.replica.follower()) else {
             return;
         };
+        // Damage that was found at startup gets here before the first tick has counted it.
+        let is_new = self.damage.is_none() && self.health == Health::Healthy;
+        env.metrics.damaged_replicas_found.add(u64::from(is_new));
         let outcome = log.quarantine_damage();
         self.health = match outcome {
             Ok(()) => Health::Refilling,

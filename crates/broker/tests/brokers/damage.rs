@@ -219,10 +219,21 @@ fn lose_older_snapshots(cluster: &Cluster, broker: i32, topic: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b71_corruption_found_during_truncation_is_repaired() {
+    // Startup reads only the headers after a segment's last index entry.
+    restart_with_a_corrupt_header("200").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn s24_corruption_found_at_startup_is_counted_and_repaired() {
+    restart_with_a_corrupt_header("4096").await;
+}
+
+async fn restart_with_a_corrupt_header(index_interval_bytes: &str) {
     let mut cluster = Cluster::start(2).await;
     let alone = ("min.insync.replicas", "1");
     let unclean = ("unclean.leader.election.enable", "true");
-    let configs = [SMALL, alone, unclean];
+    let index = ("index.interval.bytes", index_interval_bytes);
+    let configs = [SMALL, alone, unclean, index];
     let topic = cluster.create_topic("rot", 1, 2, &configs).await;
     let id = partition(topic, 0);
     let mut values = fill(&cluster, id, 0, 60).await;
@@ -234,7 +245,6 @@ async fn b71_corruption_found_during_truncation_is_repaired() {
     cluster.stop(longer).await;
     cluster.start_broker(shorter).await;
     values.extend(fill(&cluster, id, 80, 90).await);
-    // Corrupt a batch header that is first read when the log is truncated.
     flip(&cluster, longer, "rot", 16);
     lose_older_snapshots(&cluster, longer, "rot");
     cluster.start_broker(longer).await;

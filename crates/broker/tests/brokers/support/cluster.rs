@@ -118,6 +118,9 @@ impl Cluster {
             if let Some(bytes) = value("segment.bytes").and_then(|value| value.parse().ok()) {
                 log.segment_bytes = bytes;
             }
+            if let Some(bytes) = value("index.interval.bytes").and_then(|it| it.parse().ok()) {
+                log.index_interval_bytes = bytes;
+            }
             if value("retention.ms").is_some_and(|value| value == "-1") {
                 log.retention_ms = None;
             }
