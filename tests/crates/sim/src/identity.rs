@@ -23,13 +23,14 @@ pub(crate) fn add_to_plan(params: &Params, plan: &mut Vec<Fault>) {
         10..25 if params.groups.is_none() => FaultKind::Unmount,
         _ => return,
     };
-    if kind == FaultKind::Unmount {
-        // So is a re-created topic. A directory that also loses records does not count as complete.
-        plan.retain(|fault| {
-            let loses_records = fault.kind.damages_disk() || params.page && fault.kind.cuts_power();
-            let copies = matches!(fault.kind, FaultKind::Snapshot | FaultKind::RestoreSnapshot);
-            !loses_records && !copies && fault.kind != FaultKind::RecreateTopic
-        });
+    // So is a re-created topic. A directory that also loses records does not count as complete.
+    let conflicts = |fault: &Fault| {
+        let loses_records = fault.kind.damages_disk() || params.page && fault.kind.cuts_power();
+        let copies = matches!(fault.kind, FaultKind::Snapshot | FaultKind::RestoreSnapshot);
+        loses_records || copies || fault.kind == FaultKind::RecreateTopic
+    };
+    if kind == FaultKind::Unmount && plan.iter().any(conflicts) {
+        return;
     }
     plan.push(Fault {
         at: rng.between(2 * SECOND, params.faults_until - SECOND),
