@@ -69,4 +69,5 @@ def test_a_public_listener_needs_an_opt_in(binary: Path, workspace: Path, opt_in
 def test_nodes_without_a_console_say_so(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=1, controllers=1, only={1: {"ottla.console.enable": "false"}})
     for node in cluster.nodes.values():
+        until(f"node {node.id} ready", 30, lambda node=node: http.is_ready(node.http))
         assert ("a broker's HTTP port" if node.is_controller else "not found") in Site(node.http).get().text
