@@ -127,3 +127,23 @@ def test_brokers_can_start_one_at_a_time_in_any_order(begin: Begin) -> None:
         run.cluster.start_node(node)
         await_ready(run, node)
     run.assert_healed()
+
+
+@pytest.mark.full
+def test_a_combined_node_votes_again_after_a_start_without_its_volume(begin: Begin) -> None:
+    run = begin(controllers=0)
+    cluster = run.cluster
+    address = (cluster.nodes[1].host, cluster.nodes[1].kafka_port)
+    voters = until("the voters", LIMIT_S, lambda: quorum.voters(address))
+    run.stop(3)
+    disk = cluster.data_dir(3).rename(cluster.directory / "disk")
+    cluster.start_node(3)
+    await_ready(run, 3)
+    run.replicate(10)
+    run.stop(3)
+    shutil.rmtree(cluster.data_dir(3))
+    disk.rename(cluster.data_dir(3))
+    cluster.start_node(3)
+    await_ready(run, 3)
+    assert quorum.voters(address) == voters
+    run.assert_healed()

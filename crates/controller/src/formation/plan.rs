@@ -20,7 +20,7 @@ const CAUGHT_UP_ENTRIES: u64 = 16;
 /// One raft membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Removes a voter whose node has come back with an empty disk.
+    /// Removes a voter whose node has come back with an empty disk, or with an earlier one.
     Replace(ReplicaKey),
     /// Removes an unwanted voter. One that responds stays as a learner, so that it can still direct
     /// brokers to the active controller.
@@ -105,7 +105,7 @@ impl View<'_> {
         }
         let same_node = |other: &&ReplicaKey| other.node_id == key.node_id && **other != key;
         if let Some(old) = voters.iter().find(same_node) {
-            return node.blank.then_some(Step::Replace(*old));
+            return Some(Step::Replace(*old));
         }
         if let Some(old) = self.state.learners.iter().find(same_node) {
             return Some(Step::RemoveLearner(*old));
@@ -120,11 +120,10 @@ impl View<'_> {
     }
 
     /// Returns whether a non-member has a store that joining could overwrite: it may belong to
-    /// another quorum. A former member's store may return if a request has named its node.
+    /// another quorum. A former member's store may return, such as a volume that was not mounted.
     pub(super) fn is_foreign_store(&self, node: Identified) -> bool {
         let is_member = self.state.learners.contains(&node.key) || self.state.is_voter(node.key);
-        let is_requested = self.requests.last_request(node.key.node_id).is_some();
-        !(node.blank || is_member || node.former_member && is_requested)
+        !(node.blank || is_member || node.former_member)
     }
 }
 
@@ -205,18 +204,13 @@ mod tests {
 
     #[test]
     fn a_disk_of_another_quorum_is_left_alone() {
-        let mut members = Members::new(&[THREE; 2]);
         let mut node = new_disk(3, false);
-        for (former_member, requested) in [(false, false), (true, false), (false, true)] {
-            node.former_member = former_member;
-            if requested {
-                members.1.added.insert(BrokerId(3), Default::default());
-            }
-            assert!(members.view().is_foreign_store(node));
-            assert_eq!(members.view().next_addition(node), None);
-        }
+        let (with, without) = (Members::new(&[THREE; 3]), Members::new(&[THREE; 2]));
+        assert!(with.view().is_foreign_store(node));
+        assert_eq!(with.view().next_addition(node), None);
         node.former_member = true;
-        let step = members.view().next_addition(node);
+        assert_eq!(with.view().next_addition(node), Some(Step::Replace(key(3))));
+        let step = without.view().next_addition(node);
         assert_eq!(step, Some(Step::AddLearner(node.key)));
     }
 

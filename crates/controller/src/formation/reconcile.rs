@@ -149,7 +149,7 @@ impl Formation {
         let postpone = |lagging| ProposeError::Membership(format!("voters {lagging:?} lag"));
         match step {
             Step::Replace(old) => {
-                tracing::warn!(%old, "a voter came back with a blank disk, removing the old one");
+                tracing::warn!(%old, "a voter came back with another disk, removing the old one");
                 self.quorum.remove_voter(old, false).await
             }
             Step::Remove(old) => {
