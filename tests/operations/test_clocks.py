@@ -1,4 +1,4 @@
-"""One node's wrong wall clock expires nothing early, and does not stop retention (P-35)."""
+"""One node's wrong wall clock or retention default expires nothing early, and does not stop retention (P-35)."""
 
 import time
 from collections.abc import Callable
@@ -85,3 +85,17 @@ def test_a_single_node_resumes_retention_after_a_forward_correction(binary: Path
     restart_with_clock(cluster, 1, -MONTH_S).clear()
     until("the jump", 20, lambda: http.metric(cluster.nodes[1].http, "ottla_broker_clock_jumps_total") == 1)
     wait_for_retention(site, "brief")
+
+
+def test_a_shorter_retention_applies_once_every_broker_has_it(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster(SETTINGS, brokers=2, controllers=1, only={1: {"log.retention.ms": "1"}})
+    site = Operator(binary, cluster)
+    site.run("topic create orders --replicas 1,2")
+    site.run("topic create brief --replicas 1,2 --config retention.ms=1000")
+    written = site.write("orders", "kept")
+    wait_for_retention(site, "brief")
+    assert site.read("orders") == written
+    cluster.stop(2)
+    cluster.reconfigure(2, {"log.retention.ms": "1"})
+    cluster.restart(2)
+    until("retention", 30, (cluster.data_dir(1) / "orders-0/log-start-20").exists)

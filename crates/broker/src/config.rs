@@ -1,6 +1,6 @@
 //! Broker settings as plain values, which the `server` crate reads from the configuration.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use ottla_metadata::{Endpoint, Image, InternalTopicSpec};
 use ottla_storage::{Files, JournalConfig, LogConfig, OsFiles};
@@ -87,6 +87,8 @@ pub struct BrokerConfig {
     pub topic_settings: TopicSettingsOf,
     /// The topics that hold the state of coordinators and of the schema registry (P-38).
     pub internal_topics: Vec<InternalTopicSpec>,
+    /// The static defaults that delete records, by broker key, for the other brokers to see (P-35).
+    pub deletion_defaults: BTreeMap<String, String>,
     /// Settings of the log cleaner, dynamic configs included.
     pub cleaner_settings: CleanerSettingsOf,
     /// Settings of the log directory's write-ahead journal.
@@ -155,6 +157,7 @@ impl BrokerConfig {
             rack: None,
             topic_settings: Arc::new(|_, _| TopicSettings::default()),
             internal_topics: Vec::new(),
+            deletion_defaults: BTreeMap::new(),
             cleaner_settings: Arc::new(|_| CleanerSettings::default()),
             journal: JournalConfig::with_size(256 << 20),
             shards: 0,

@@ -29,7 +29,9 @@ impl Changed {
                 Record::Partition { id, .. } => changed.partitions.push(*id),
                 Record::RemoveTopic { topic_id } => changed.removed_topics.push(*topic_id),
                 Record::RetainTopic(topic) => changed.removed_topics.push(topic.deletion.topic_id),
-                Record::Broker(_) | Record::RemoveBroker { .. } => changed.brokers = true,
+                Record::Broker(_) => changed.brokers = true,
+                // The static defaults of an unregistered broker no longer count.
+                Record::RemoveBroker { .. } => (changed.brokers, changed.configs) = (true, true),
                 Record::Config { .. } | Record::InternalTopic { .. } => changed.configs = true,
                 Record::Cluster { .. }
                 | Record::History(_)

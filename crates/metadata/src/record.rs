@@ -329,6 +329,8 @@ pub enum ConfigResource {
     ClusterDefault,
     /// The active controller's static configuration, which every dynamic config overrides.
     ControllerFile,
+    /// The defaults in one broker's static configuration that delete records (P-35).
+    BrokerFile(BrokerId),
     /// A group, by id.
     Group(String),
 }

@@ -83,6 +83,12 @@ impl Image {
         self.flush_mode_with(configs, broker_id, unset)
     }
 
+    /// Returns the static defaults that each registered broker has declared.
+    pub fn broker_files(&self) -> impl Iterator<Item = (BrokerId, &BTreeMap<String, String>)> {
+        let ids = self.brokers.keys();
+        ids.filter_map(|&id| Some((id, self.configs_of(&ConfigResource::BrokerFile(id))?)))
+    }
+
     /// Like [`Image::flush_mode`], for a topic with these configs.
     pub(crate) fn flush_mode_with(
         &self,

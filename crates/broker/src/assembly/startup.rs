@@ -10,7 +10,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
-use ottla_metadata::{Command, DirectoryEpoch, Image, Registration};
+use ottla_metadata::{
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, DirectoryEpoch, Image, Registration,
+};
 use ottla_storage::LogDirError;
 use ottla_types::PartitionId;
 
@@ -75,7 +77,7 @@ impl Parts {
         self.report_stale_directory();
         self.persist_cluster_id().await;
         recovered.counters.report(&self.shared).await;
-        self.declare_internal_topics().await;
+        self.declare_settings().await;
         link.set_ready();
         let unfenced = link
             .session()
@@ -87,21 +89,39 @@ impl Parts {
         }
     }
 
-    /// Declares the internal topics before any client can change them, retrying until it succeeds.
-    async fn declare_internal_topics(&self) {
+    /// Puts the static settings that other nodes need into the metadata, before any client is served.
+    /// Retries until it succeeds.
+    async fn declare_settings(&self) {
         let (shared, config) = (&self.shared, &self.shared.config);
-        let (image, specs) = (shared.image.load_full(), &config.internal_topics);
-        if specs
-            .iter()
-            .all(|spec| image.is_declared(config.broker_id, spec))
-        {
-            return;
+        let (image, broker_id) = (shared.image.load_full(), config.broker_id);
+        let (specs, defaults) = (&config.internal_topics, &config.deletion_defaults);
+        let mut commands = Vec::new();
+        if !specs.iter().all(|spec| image.is_declared(broker_id, spec)) {
+            commands.push(Command::DeclareInternalTopics(broker_id, specs.clone()));
         }
-        let command = Command::DeclareInternalTopics(config.broker_id, specs.clone());
+        let resource = ConfigResource::BrokerFile(broker_id);
+        if !defaults.is_empty() && image.configs_of(&resource) != Some(defaults) {
+            let ops = defaults.clone().into_iter();
+            let ops = ops
+                .map(|(key, value)| (key, AlterConfigOp::Set(value)))
+                .collect();
+            commands.push(Command::AlterConfigs {
+                alterations: vec![ConfigAlteration { resource, ops }],
+                validate_only: false,
+            });
+        }
+        for (other, theirs) in image.broker_files() {
+            if other != broker_id && theirs != defaults {
+                warn!(%other, ?theirs, ours = ?defaults,
+                    "another broker has other retention defaults: those that keep more apply");
+            }
+        }
         let deadline = || shared.clock.instant() + Duration::from_secs(5);
-        while let Err(error) = shared.link.execute(command.clone(), deadline()).await {
-            warn!(%error, "declare internal topics, retrying");
-            shared.clock.sleep(Duration::from_millis(200)).await;
+        for command in commands {
+            while let Err(error) = shared.link.execute(command.clone(), deadline()).await {
+                warn!(%error, "declare static settings, retrying");
+                shared.clock.sleep(Duration::from_millis(200)).await;
+            }
         }
     }
 

@@ -102,7 +102,9 @@ pub(super) fn check(
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
         }
         ConfigResource::Broker(_) => BrokerScope::One,
-        ConfigResource::ClusterDefault | ConfigResource::ControllerFile => BrokerScope::All,
+        ConfigResource::ClusterDefault
+        | ConfigResource::BrokerFile(_)
+        | ConfigResource::ControllerFile => BrokerScope::All,
         ConfigResource::Group(_) => {
             if key == DEAD_LETTER_TOPICS {
                 check_dead_letter_topics(cx, value)?;

@@ -73,7 +73,9 @@ fn delete(resource: &ConfigResource, name: &str) -> Result<AlterConfigOp, Reject
     let scope = match resource {
         ConfigResource::Topic(_) | ConfigResource::Group(_) => return Ok(AlterConfigOp::Delete),
         ConfigResource::Broker(_) => BrokerScope::One,
-        ConfigResource::ClusterDefault | ConfigResource::ControllerFile => BrokerScope::All,
+        ConfigResource::ClusterDefault
+        | ConfigResource::BrokerFile(_)
+        | ConfigResource::ControllerFile => BrokerScope::All,
     };
     check_broker_config_removal(name, scope)
         .map_err(|error| (error_code::alter_broker(&error), error.to_string()))?;
@@ -98,6 +100,7 @@ fn list_base_of(
             .map(|_| String::new()),
         ConfigResource::Broker(_)
         | ConfigResource::ClusterDefault
+        | ConfigResource::BrokerFile(_)
         | ConfigResource::ControllerFile => {
             let key = broker_key(name).filter(|key| key.kind == Kind::List)?;
             Some(key.default_text().unwrap_or_default().to_owned())

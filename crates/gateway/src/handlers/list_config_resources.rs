@@ -65,6 +65,7 @@ fn names(image: &Image, kind: i8) -> Vec<String> {
                 ConfigResource::Topic(_)
                 | ConfigResource::Broker(_)
                 | ConfigResource::ClusterDefault
+                | ConfigResource::BrokerFile(_)
                 | ConfigResource::ControllerFile => None,
             })
             .collect(),

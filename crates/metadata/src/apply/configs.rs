@@ -55,6 +55,7 @@ impl Draft<'_> {
             }
             ConfigResource::ClusterDefault => check_min_isr(&altered.values)?,
             ConfigResource::Broker(_)
+            | ConfigResource::BrokerFile(_)
             | ConfigResource::ControllerFile
             | ConfigResource::Group(_) => {}
         }
@@ -86,6 +87,7 @@ impl Draft<'_> {
             ConfigResource::Topic(_)
             | ConfigResource::Broker(_)
             | ConfigResource::ClusterDefault
+            | ConfigResource::BrokerFile(_)
             | ConfigResource::ControllerFile
             | ConfigResource::Group(_) => Ok(()),
         }

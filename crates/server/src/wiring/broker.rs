@@ -1,6 +1,6 @@
 //! Builds the broker and coordinator configurations from the node's configuration.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_broker::{
     BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
@@ -43,6 +43,7 @@ pub(crate) fn broker_config(
     config.rack.clone_from(&server.broker_rack);
     config.topic_settings = topic_settings(server);
     config.internal_topics = internal_topics(server);
+    config.deletion_defaults = deletion_defaults(server);
     config.cleaner_settings = cleaner_settings(server);
     config.journal = ottla_storage::JournalConfig::with_size(server.storage.journal_bytes);
     config.shards = server.threads.shards;
@@ -126,20 +127,48 @@ fn endpoints(bound: &BoundListeners) -> Vec<Endpoint> {
     advertised.collect()
 }
 
+fn deletion_defaults(server: &ServerConfig) -> BTreeMap<String, String> {
+    let config = TopicConfig::resolve(None, None, None, server);
+    let limit = |limit: Option<u64>| limit.map_or("-1".to_owned(), |limit| limit.to_string());
+    let policy = server.statics().value("log.cleanup.policy");
+    let defaults = [
+        ("log.cleanup.policy", policy.unwrap_or_default().to_owned()),
+        ("log.retention.bytes", limit(config.retention_bytes)),
+        ("log.retention.ms", limit(config.retention_ms)),
+    ];
+    defaults.map(|(key, value)| (key.to_owned(), value)).into()
+}
+
+/// Relaxes `config` until it deletes no record that `other` keeps.
+fn keep_more(config: &mut TopicConfig, other: &TopicConfig) {
+    let larger = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
+    config.retention_bytes = larger(config.retention_bytes, other.retention_bytes);
+    config.retention_ms = larger(config.retention_ms, other.retention_ms);
+    config.cleanup_policy.delete &= other.cleanup_policy.delete;
+    config.cleanup_policy.compact &= other.cleanup_policy.compact;
+}
+
 /// Returns a function that resolves a topic's effective settings from a metadata image.
 fn topic_settings(server: &Arc<ServerConfig>) -> TopicSettingsOf {
     let server = Arc::clone(server);
     let node_id: BrokerId = server.node_id;
+    let own_defaults = deletion_defaults(&server);
     Arc::new(move |image, topic| {
         let broker_configs = image.configs_of(&ConfigResource::Broker(node_id));
         let cluster_configs = image.configs_of(&ConfigResource::ClusterDefault);
         let topic_configs = image.topic_configs(topic);
-        let config = TopicConfig::resolve(
-            topic_configs.as_deref(),
-            broker_configs,
-            cluster_configs,
-            &server,
-        );
+        let resolve = |defaults: Option<&BTreeMap<String, String>>| {
+            TopicConfig::resolve(topic_configs.as_deref(), broker_configs, defaults, &server)
+        };
+        let mut config = resolve(cluster_configs);
+        // Followers delete what their leader deletes, so one broker's file must not decide (P-35).
+        for (id, theirs) in image.broker_files() {
+            if id != node_id && *theirs != own_defaults {
+                let mut defaults = theirs.clone();
+                defaults.extend(cluster_configs.cloned().unwrap_or_default());
+                keep_more(&mut config, &resolve(Some(&defaults)));
+            }
+        }
         let producer_id_expiration_ms =
             server.producer_id_expiration_ms(broker_configs, cluster_configs);
         TopicSettings {
