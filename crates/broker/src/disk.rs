@@ -142,17 +142,19 @@ impl Trash {
         }
     }
 
-    /// Removes the files whose deletion delay has passed. Blocks on disk I/O.
-    pub(crate) fn empty(&self, now: MonotonicMs) {
+    /// Removes the files whose deletion delay has passed, and returns their number. Blocks on disk I/O.
+    pub(crate) fn empty(&self, now: MonotonicMs) -> usize {
         let due: Vec<_> = self
             .files
             .lock()
             .extract_if(.., |(at, _)| *at <= now)
             .collect();
+        let count = due.len();
         for (_, segment) in due {
             if let Err(error) = segment.remove() {
                 tracing::warn!(%error, "could not remove a deleted segment");
             }
         }
+        count
     }
 }

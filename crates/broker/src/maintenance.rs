@@ -36,7 +36,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         // On a full disk, deleted segments do not wait for `file.delete.delay.ms`.
         let is_full = disk.space.is_blocked(Writer::Producer);
         let until = if is_full { MonotonicMs(u64::MAX) } else { now };
-        disk.io_pool.submit(move || trash.empty(until));
+        disk.io_pool.submit(move || _ = trash.empty(until));
         if now >= next_checkpoint {
             next_checkpoint = now.plus_ms(interval_ms);
             checkpoint(&shared, &disk, &mut written).await;

@@ -38,7 +38,7 @@ struct LocalLogs {
 pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let handle = BrokerHandle { shared };
     let shared = &handle.shared;
-    let mut first_seen = BTreeMap::<Deletion, MonotonicMs>::new();
+    let mut first_seen = BTreeMap::<Deletion, (MonotonicMs, String)>::new();
     loop {
         shared.clock.sleep(INTERVAL).await;
         // Before that, the image may lack the topics of the logs on disk.
@@ -61,10 +61,16 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
                 warn!(%error, "remove the logs of purged topics");
             }
         }
-        first_seen.retain(|deletion, _| image.retained(*deletion).is_some());
+        first_seen.retain(|deletion, (_, topic)| {
+            if image.deleted_topics.contains(&deletion.topic_id) {
+                info!(%topic, topic_id = %deletion.topic_id, "a deleted topic was purged");
+            }
+            image.retained(*deletion).is_some()
+        });
         let mut due = Vec::new();
         for (topic_id, topic) in &image.retained_topics {
-            let since = *first_seen.entry(topic.deletion).or_insert(now);
+            let seen = first_seen.entry(topic.deletion);
+            let since = seen.or_insert_with(|| (now, topic.name.clone())).0;
             let keep_ms_max = local
                 .get(topic_id)
                 .map_or(u64::MAX, |logs| logs.keep_ms_max);
@@ -103,15 +109,20 @@ fn local_logs(log_dir: &LogDir) -> BTreeMap<TopicId, LocalLogs> {
 /// Returns whether produce requests are rejected for lack of space, or are about to be. Measures
 /// anew, because the last purge may have freed enough.
 async fn is_short_of_space(shared: &Shared, disk: &Disk) -> bool {
-    if disk.space.is_blocked(Writer::Internal) {
-        return true; // Also after ENOSPC on a disk that reports free space.
-    }
-    let log_dir = Arc::clone(&disk.log_dir);
+    // After ENOSPC, a disk may still report free space.
+    let is_blocked = disk.space.is_blocked(Writer::Internal);
+    let (log_dir, trash) = (Arc::clone(&disk.log_dir), Arc::clone(&disk.trash));
     let wanted_bytes = with_slack(shared.config.produce_free_bytes_min);
-    let space = disk.io_pool.run(move || log_dir.space()).await;
-    space
-        .and_then(Result::ok)
-        .is_some_and(|space| space.usable_bytes < wanted_bytes)
+    let check = move || {
+        let lacks_space = || {
+            log_dir
+                .space()
+                .is_ok_and(|it| it.usable_bytes < wanted_bytes)
+        };
+        // Segments that retention has deleted go first, because nobody can get them back.
+        (is_blocked || lacks_space()) && (trash.empty(MonotonicMs(u64::MAX)) == 0 || lacks_space())
+    };
+    disk.io_pool.run(check).await == Some(true)
 }
 
 /// Chooses the topic whose purge frees the most space on this broker.

@@ -18,6 +18,8 @@ pub struct DeleteDelay {
     pub deleted_at: WallClockMs,
     /// Each broker measures this on its monotonic clock, from when it learns of the deletion.
     pub delay_ms: u64,
+    /// A hash of the principal that deleted the topic, whose share of the retained topics it is.
+    pub requester: u64,
 }
 
 /// One deletion of a topic, which may be undeleted and deleted again.

@@ -136,8 +136,9 @@ def test_an_undelete_needs_create_and_a_purge_needs_delete(node: AuthorizedNode)
     alice.succeed("DeleteTopics", 5, TopicNames=["undone"], TimeoutMs=5000)
     (deletion,) = [topic["id"] for topic in call("List")["Ok"]]
     assert {call(request)["Err"][0] for request in ({"Check": deletion}, {"Undelete": [deletion, []]})} == TOPIC_DENIED
-    node.set_acls()
+    node.set_acls(acl("alice", Op.CREATE, Kind.CLUSTER, CLUSTER))
     assert call("List") == {"Ok": []}
+    assert {call({"Check": deletion})["Err"][0]} == TOPIC_DENIED
     node.set_acls(acl("alice", Op.CREATE, Kind.TOPIC, "undone"))
     assert {call({"Purge": deletion})["Err"][0]} == TOPIC_DENIED
     assert call({"Undelete": [deletion, [call({"Check": deletion})["Ok"]]]}) == {"Ok": None}

@@ -5,11 +5,13 @@ use tracing::{error, info, warn};
 use ottla_storage::{CleanError, CleanLimits, CleanPass, CleanPlan, CleanStep};
 
 use super::{Now, Partition};
-use crate::{env::Env, mailbox::RunningPass};
+use crate::{disk::Writer, env::Env, mailbox::RunningPass};
 
 /// After a failed compaction pass, the partition is skipped for this many `log.cleaner.backoff.ms`
 /// periods.
 const RETRY_BACKOFFS: u64 = 20;
+/// The size at which a segment of an internal topic is closed while the disk is full.
+const FULL_DISK_SEGMENT_BYTES: u64 = 256 << 10;
 
 impl Partition {
     /// Returns whether the log is compacted and is either corrupt or failed its last compaction
@@ -39,7 +41,14 @@ impl Partition {
                 && now.at.ms_since(session.progressed_at) <= env.config.replica_lag_time_ms_max
         });
         let time = env.link.time().bounds;
-        let plan = log.plan_cleaning(time, self.replica.high_watermark(), keep_tombstones);
+        // Coordinators write into the disk's reserve, and only compaction gives it back (G-11).
+        let rolled = if self.metadata.is_internal && env.disk.space.is_blocked(Writer::Producer) {
+            log.roll_for_cleaning(FULL_DISK_SEGMENT_BYTES, now.wall)
+        } else {
+            Ok(())
+        };
+        let high_watermark = self.replica.high_watermark();
+        let plan = rolled.and_then(|()| log.plan_cleaning(time, high_watermark, keep_tombstones));
         if log.has_unflushed_segment() {
             self.start_flush(env);
         }

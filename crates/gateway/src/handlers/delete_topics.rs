@@ -1,6 +1,9 @@
 //! DeleteTopics: deletes topics by name or by id.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+};
 
 use ottla_access::{Operation, Resource};
 use ottla_metadata::{Command, DeleteDelay, DeleteTopic, Image, Outcome, TopicImage, TopicRef};
@@ -77,7 +80,9 @@ fn delay(cx: &RequestContext, topic: &TopicRef) -> Option<DeleteDelay> {
     let name = find(&image, topic).map_or("", |topic| &topic.name);
     let config = topic_config(&image, cx.broker().broker_id(), &cx.config().server, name);
     let (deleted_at, delay_ms) = (cx.broker().time().timestamp, config.undelete_window_ms());
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
     (delay_ms > 0).then_some(DeleteDelay {
+        requester: hasher.hash_one(cx.peer.principal.as_str()),
         deleted_at,
         delay_ms,
     })

@@ -38,9 +38,7 @@ fn list(cx: &RequestContext) -> Vec<DeletedTopic> {
     let image = cx.image();
     let is_visible = |topic: &&RetainedTopic| {
         let resource = Resource::topic(&topic.name);
-        cx.allows(Operation::Describe, resource)
-            || cx.allows_item(resource)
-            || cx.allows_item(Resource::CLUSTER)
+        cx.allows(Operation::Describe, resource) || cx.allows_item(resource)
     };
     let topics = image
         .retained_topics
@@ -64,7 +62,8 @@ fn list(cx: &RequestContext) -> Vec<DeletedTopic> {
     topics.map(row).collect()
 }
 
-/// Looks up a deletion, and requires `operation` on its topic or on the cluster.
+/// Looks up a deletion, and requires `operation` on its topic, or on the cluster with DESCRIBE on the
+/// topic.
 async fn authorize(
     cx: &RequestContext,
     id: DeletionId,
@@ -80,9 +79,9 @@ async fn authorize(
             "the deleted topic was purged or is already undeleted",
         );
     };
-    if !cx.allows(operation, Resource::CLUSTER) {
-        cx.authorize(operation, Resource::topic(&topic.name))
-            .map_err(denial)?;
+    let resource = Resource::topic(&topic.name);
+    if !(cx.allows(operation, Resource::CLUSTER) && cx.allows(Operation::Describe, resource)) {
+        cx.authorize(operation, resource).map_err(denial)?;
     }
     Ok(topic.deletion)
 }

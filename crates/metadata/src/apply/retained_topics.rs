@@ -6,7 +6,10 @@
 //! * An undeleted partition's ISR has only replicas that held all committed records at the deletion,
 //!   have lost nothing since, and have just checked their files. Without one, nothing is undeleted.
 
-use std::collections::BTreeSet;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use ottla_types::{BrokerId, FlushMode, PartitionId, PartitionIndex, TopicId};
 
@@ -17,7 +20,7 @@ use crate::{
     PartitionRecord, Record, Registration, RetainedTopic,
 };
 
-/// Limits on what the image retains. Beyond them, the oldest deletions are purged.
+/// Limits on what the image retains.
 const RETAINED_TOPICS_MAX: usize = 1_000;
 const RETAINED_PARTITIONS_MAX: usize = 50_000;
 /// A retained topic is purged if one of its partitions misses more markers than this.
@@ -39,17 +42,31 @@ impl Draft<'_> {
             configs: configs.cloned().unwrap_or_default(),
             partitions: topic.partitions.clone(),
         }));
-        loop {
-            let all = self.image.retained_topics.values();
-            let partitions: usize = all.clone().map(|topic| topic.partitions.len()).sum();
-            let is_over = all.len() > RETAINED_TOPICS_MAX || partitions > RETAINED_PARTITIONS_MAX;
-            match all.map(|topic| topic.deletion).min() {
-                Some(Deletion { topic_id, .. }) if is_over => {
-                    self.emit(Record::RemoveTopic { topic_id });
-                }
-                Some(_) | None => return,
-            }
+        while let Some(Deletion { topic_id, .. }) = self.deletion_over_limit() {
+            self.emit(Record::RemoveTopic { topic_id });
         }
+    }
+
+    /// Returns the deletion to purge while the image retains too much: the oldest of the principal
+    /// with the largest share, so that one tenant cannot end another's undelete.
+    fn deletion_over_limit(&self) -> Option<Deletion> {
+        let all = self.image.retained_topics.values();
+        let partitions: usize = all.clone().map(|topic| topic.partitions.len()).sum();
+        let by_partitions = partitions > RETAINED_PARTITIONS_MAX;
+        if all.len() <= RETAINED_TOPICS_MAX && !by_partitions {
+            return None;
+        }
+        let mut shares = BTreeMap::<u64, usize>::new();
+        for topic in all.clone() {
+            let weight = if by_partitions {
+                topic.partitions.len()
+            } else {
+                1
+            };
+            *shares.entry(topic.delay.requester).or_default() += weight;
+        }
+        let rank = all.map(|topic| (Reverse(shares[&topic.delay.requester]), topic.deletion));
+        rank.min().map(|(_, deletion)| deletion)
     }
 
     pub(super) fn purge_topics(&mut self, deletions: &[Deletion]) -> Outcome {

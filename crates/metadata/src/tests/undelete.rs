@@ -10,6 +10,8 @@ use crate::{
 
 fn delete(world: &mut World, number: u128) -> Deletion {
     let delay = Some(DeleteDelay {
+        // Topic 0 is the only one of its principal.
+        requester: u64::from(number == 0),
         deleted_at: WallClockMs(0),
         delay_ms: 1,
     });
@@ -163,12 +165,13 @@ fn p39_only_a_producers_first_marker_after_the_deletion_is_kept() {
 }
 
 #[test]
-fn the_oldest_deletions_are_purged_to_bound_the_image() {
+fn the_oldest_deletions_of_the_busiest_principal_are_purged_to_bound_the_image() {
     let mut world = World::with_brokers(1);
     for number in 0..=1_000 {
         world.create_on(number, &[1]);
         delete(&mut world, number);
     }
     assert_eq!(world.folded.retained_topics.len(), 1_000);
-    assert!(world.folded.deleted_topics.contains(&topic_id(0)));
+    assert!(world.folded.deleted_topics.contains(&topic_id(1)));
+    assert!(world.folded.retained_topics.contains_key(&topic_id(0)));
 }

@@ -108,6 +108,18 @@ impl Log {
         }))
     }
 
+    /// Rolls the active segment if it has at least `bytes`, so that the cleaner can compact it.
+    ///
+    /// # Errors
+    /// The log cannot be rolled.
+    pub fn roll_for_cleaning(&mut self, bytes: u64, now: WallClockMs) -> Result<(), LogError> {
+        self.ensure_writable()?;
+        if self.active.segment.size_bytes() >= bytes {
+            self.roll(now)?;
+        }
+        Ok(())
+    }
+
     /// Returns the milliseconds until `max.compaction.lag.ms` requires the next pass, or `None` if
     /// the log has no such deadline or nothing to compact.
     #[must_use]

@@ -169,6 +169,7 @@ impl World {
             return;
         }
         let delay = rng.chance(500).then(|| ottla_metadata::DeleteDelay {
+            requester: 0,
             deleted_at: ottla_types::WallClockMs(0),
             delay_ms: rng.between(1, 3_000),
         });
