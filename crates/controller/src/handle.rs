@@ -148,7 +148,7 @@ impl ControllerHandle {
             .contains(&self.quorum.me());
         if !self.is_active() && !self.contact.is_within(CONTACT_LIMIT) {
             Some(if is_voter {
-                "the controller has no contact with a quorum leader"
+                "the controller has no contact with a quorum leader (if most controllers have lost their disks, see `ottla quorum recover`)"
             } else {
                 "the controller is not a voter, and no quorum leader is adding it"
             })

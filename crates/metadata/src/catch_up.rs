@@ -20,23 +20,38 @@ pub struct CatchUp {
 pub struct Backlog {
     /// Replicas that are outside the ISR of a partition with a leader.
     pub fetching: Vec<PartitionId>,
-    /// Replicas that lost their log directory and have no leader to fetch from.
+    /// Replicas that lost their log and have no leader to fetch from.
     pub leaderless: Vec<PartitionId>,
+    /// Replicas with corrupt or missing records that another replica may still have.
+    pub damaged: Vec<PartitionId>,
 }
 
 impl CatchUp {
+    /// Returns whether the broker has caught up, so that [`CatchUp::backlog`] will find nothing.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
     /// Returns what the broker still lacks, or `None` from the first time that it lacks nothing.
     /// `image` must include the broker's current registration.
     ///
     /// A replica that kept its log does not wait for a leader, because brokers may be started one
     /// at a time. Neither does a partition's only replica, which has nothing to fetch.
-    pub fn backlog(&mut self, image: &Image, broker_id: BrokerId) -> Option<Backlog> {
+    pub fn backlog(
+        &mut self,
+        image: &Image,
+        broker_id: BrokerId,
+        is_damaged: impl Fn(PartitionId) -> bool,
+    ) -> Option<Backlog> {
         if self.is_complete {
             return None;
         }
         let mut backlog = Backlog::default();
         for (id, record) in image.partitions_of(broker_id) {
-            if record.isr.contains(&broker_id) {
+            if record.replicas.len() > 1 && is_damaged(id) {
+                backlog.damaged.push(id);
+            } else if record.isr.contains(&broker_id) {
                 self.joined.insert(id);
             } else if self.joined.contains(&id) || record.adding_replicas.contains(&broker_id) {
                 // No partition relies on a replica that a reassignment is still adding.

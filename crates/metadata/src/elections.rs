@@ -254,6 +254,7 @@ pub(crate) fn leave_damaged(
             FlushMode::Page => record.replicas.clone(),
             FlushMode::Ack => Vec::new(),
         };
+        record.refilling.insert(broker);
     }
 }
 

@@ -69,7 +69,9 @@ pub enum CommandError {
         present: BrokerEpoch,
     },
     /// The sender belongs to a different cluster.
-    #[error("the cluster id is {expected:?}")]
+    #[error(
+        "the cluster id is {expected:?}, but this node's cluster.id or data directory names another"
+    )]
     InconsistentClusterId {
         /// The controller's cluster id.
         expected: String,

@@ -130,8 +130,8 @@ pub struct PartitionRecord {
     /// until the next election.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub absent_logs: Vec<AbsentLog>,
-    /// Replicas whose log directory was replaced by an empty one or an older copy, and that have
-    /// not been in the ISR since (P-36).
+    /// Replicas whose log was replaced by an empty one or an older copy, or was damaged as the last
+    /// in-sync one, and that have not been in the ISR since (P-36).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub refilling: BTreeSet<BrokerId>,
     /// From a quorum recovery until the next election, the former ISR and ELR members that still
@@ -228,6 +228,8 @@ pub struct AbsentLog {
     pub recorded: Option<BrokerEpoch>,
     /// The broker epoch of the last registration on the directory.
     pub registered: BrokerEpoch,
+    /// Whether it was in sync only as far as the survivor of a quorum recovery knew (P-37).
+    pub is_recovered: bool,
 }
 
 /// The security protocol of a listener.

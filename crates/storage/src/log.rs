@@ -28,6 +28,7 @@ use crate::producers::{ActiveProducer, Producers, SequenceVerdict};
 use crate::reader::{LogReader, Shared, Snapshot};
 use crate::segment::Segment;
 
+mod active_file;
 mod append;
 mod compact;
 mod damage;
@@ -68,6 +69,7 @@ pub struct Log {
     log_start_offset: Offset,
     /// The offset in the name of the log start file, if that exists.
     recorded_start: Option<Offset>,
+    active_file: active_file::ActiveFile,
     flushed_offset: Offset,
     generation: u64,
     epochs: EpochCache,

@@ -31,6 +31,8 @@ pub(crate) const CLEANER_MARKS: &str = "cleaner-marks";
 
 /// Prefix of the Ottla-specific empty file whose name records the log start offset.
 const LOG_START_PREFIX: &str = "log-start-";
+/// Prefix of the Ottla-specific empty file whose name records the partition and its active segment.
+const LOG_ACTIVE_PREFIX: &str = "log-active-";
 const JOURNAL_PREFIX: &str = "ottla-journal.";
 const LINK_INFIX: &str = "journal.";
 
@@ -79,6 +81,22 @@ pub(crate) fn log_start_file(offset: Offset) -> String {
 pub(crate) fn parse_log_start_file(name: &str) -> Option<Offset> {
     let offset = Offset::new(name.strip_prefix(LOG_START_PREFIX)?.parse().ok()?)?;
     (log_start_file(offset) == name).then_some(offset)
+}
+
+/// Formats the name of the active segment file: `log-active-<partition>[-<base offset>]`.
+pub(crate) fn log_active_file(partition: PartitionIndex, base_offset: Option<Offset>) -> String {
+    let base = base_offset.map(|base| format!("-{base}"));
+    format!("{LOG_ACTIVE_PREFIX}{partition}{}", base.unwrap_or_default())
+}
+
+/// Parses the name that [`log_active_file`] formats.
+pub(crate) fn parse_log_active_file(name: &str) -> Option<(PartitionIndex, Option<Offset>)> {
+    let mut numbers = name.strip_prefix(LOG_ACTIVE_PREFIX)?.split('-');
+    let partition = PartitionIndex(numbers.next()?.parse().ok()?);
+    let base = numbers
+        .next()
+        .and_then(|base| Offset::new(base.parse().ok()?));
+    (log_active_file(partition, base) == name).then_some((partition, base))
 }
 
 /// Whether `name` may name a topic: the charset and length of Kafka.

@@ -141,10 +141,11 @@ impl Parts {
         link.metadata().until(is_current).await;
         let image = link.metadata().load_full();
         let has_strays = self.disk.log_dir.stray_count() > 0;
-        let mut missing = Vec::new();
+        let (mut missing, mut lost) = (Vec::new(), Vec::new());
         for (id, record) in image.partitions_of(broker_id) {
             let is_electable = record.isr.contains(&broker_id)
                 || record.elr.contains(&broker_id)
+                || record.recovered_isr.contains(&broker_id)
                 || record
                     .absent_logs
                     .iter()
@@ -155,11 +156,16 @@ impl Parts {
                 let topic = image.topic_name(id.topic_id).unwrap_or_default();
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
-                missing.push(id);
+                // Without that proof, the log may never have been created.
+                let had_records = self.disk.log_dir.has_vanished(topic, id.partition);
+                if had_records { &mut lost } else { &mut missing }.push(id);
             }
         }
         let metrics = &self.shared.metrics;
-        metrics.damaged_replicas_found.add_len(missing.len());
+        metrics
+            .damaged_replicas_found
+            .add_len(missing.len() + lost.len());
+        link.reregister_with_damage(&lost);
         link.reregister_without(&missing);
     }
 

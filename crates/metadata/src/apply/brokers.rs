@@ -100,9 +100,15 @@ impl Draft<'_> {
                 DataState::Clean
             };
             self.restart_replicas(former, registration, broker_epoch, end, live);
-            self.distrust_retained_logs(registration, end == DataState::Clean);
+            let replaced = (end == DataState::Replaced).then_some(former.as_ref());
+            self.distrust_retained_logs(
+                registration,
+                broker_epoch,
+                end == DataState::Clean,
+                replaced,
+            );
         } else {
-            self.distrust_retained_logs(registration, false);
+            self.distrust_retained_logs(registration, broker_epoch, false, None);
         }
         Outcome::Registered { broker_epoch }
     }
@@ -170,6 +176,10 @@ impl Draft<'_> {
                     lost_records || is_missing,
                 );
                 let unclean = end != DataState::Clean || lost_records;
+                let is_last = record.leader.is_none_or(|leader| leader == broker_id);
+                if end == DataState::Replaced && is_last && !active(Mutant::UncleanStaysEligible) {
+                    absent::remember(record, former);
+                }
                 if record.awaits_all_logs() {
                     // The replica stays a candidate: its report will show what it has.
                     if end == DataState::Replaced {
@@ -179,7 +189,6 @@ impl Draft<'_> {
                         record.lose_recovered_replica(broker_id);
                     }
                 } else if end == DataState::Replaced && !active(Mutant::UncleanStaysEligible) {
-                    absent::remember(record, former);
                     leave_blank(record, broker_id, min_isr, live);
                 } else if registration.damaged.contains(&id)
                     && !active(Mutant::UncleanStaysEligible)

@@ -92,8 +92,9 @@ impl PartitionRecord {
     /// Notes that a replica lost its log. Once that is true of every replica that was known to be
     /// in sync, only an unclean election remains.
     pub(super) fn lose_recovered_replica(&mut self, broker: BrokerId) {
+        let was_member = self.recovered_isr.contains(&broker);
         self.recovered_isr.retain(|member| *member != broker);
-        if !self.awaits_all_logs() {
+        if was_member && !self.awaits_all_logs() {
             self.last_known_elr.clear();
         }
     }

@@ -4,20 +4,21 @@
 //! * Brokers remove a retained log only after its purge is committed, so a purge and an undelete
 //!   cannot both take effect.
 //! * An undeleted partition's ISR has only replicas that held all committed records at the deletion,
-//!   have lost nothing since, and have just checked their files. Without one, nothing is undeleted.
+//!   have lost nothing since, and have just checked their files. Without one, nothing is undeleted,
+//!   unless the partition had none at the deletion either.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
 };
 
-use ottla_types::{BrokerId, FlushMode, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{BrokerEpoch, BrokerId, FlushMode, PartitionId, PartitionIndex, TopicId};
 
 use super::{Draft, topic_names::MetricNames};
-use crate::elections::{Electable, electable, lead};
+use crate::elections::{Electable, absent, electable, lead};
 use crate::{
-    CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs, MissedMarker, Outcome,
-    PartitionRecord, Record, Registration, RetainedTopic,
+    BrokerRecord, CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs, MissedMarker,
+    Outcome, PartitionRecord, Record, Registration, RetainedTopic,
 };
 
 /// Limits on what the image retains.
@@ -127,7 +128,13 @@ impl Draft<'_> {
                 before.is_complete_on(*id) && logs.iter().any(has_log)
             });
             let leader = electable.first_of(&state.isr);
-            let leader = leader.ok_or_else(|| no_complete_log(partition, before, &logs))?;
+            // A partition that was waiting for an election when it was deleted waits again.
+            let was_offline =
+                before.leader.is_none() && before.isr.is_empty() && before.elr.is_empty();
+            let has_log = logs.iter().any(|logs| logs.partitions.contains(&partition));
+            if leader.is_none() && !(was_offline && has_log) {
+                return Err(no_complete_log(partition, before, &logs));
+            }
             self.resume(&mut state, leader);
             let id = PartitionId {
                 topic_id,
@@ -144,8 +151,11 @@ impl Draft<'_> {
     }
 
     /// Gives an undeleted partition its leader, in a new leader epoch.
-    fn resume(&self, state: &mut PartitionRecord, leader: BrokerId) {
-        lead(state, leader);
+    fn resume(&self, state: &mut PartitionRecord, leader: Option<BrokerId>) {
+        if let Some(leader) = leader {
+            lead(state, leader);
+        }
+        state.reported_logs.clear();
         state.elr.clear();
         state.undeleted = true;
         state.leader_epoch = state.leader_epoch.next();
@@ -154,6 +164,11 @@ impl Draft<'_> {
         if !state.replicas.iter().all(is_registered) {
             state.replicas.retain(is_registered);
             state.refilling.retain(is_registered);
+            state.last_known_elr.retain(is_registered);
+            state.recovered_isr.retain(is_registered);
+            state
+                .absent_logs
+                .retain(|log| is_registered(&log.broker_id));
             state.adding_replicas.clear();
             state.removing_replicas.clear();
         }
@@ -184,7 +199,14 @@ impl Draft<'_> {
     }
 
     /// Stops relying on the retained logs that a restarted broker may have lost records of.
-    pub(super) fn distrust_retained_logs(&mut self, registration: &Registration, is_clean: bool) {
+    /// If it runs on another directory than its `replaced` registration, they may come back.
+    pub(super) fn distrust_retained_logs(
+        &mut self,
+        registration: &Registration,
+        broker_epoch: BrokerEpoch,
+        is_clean: bool,
+        replaced: Option<&BrokerRecord>,
+    ) {
         let broker_id = registration.broker_id;
         for topic in self.image.retained_topics.clone().into_values() {
             let lost_its_tail = registration.power_cut.is_some_and(|unset| {
@@ -198,11 +220,19 @@ impl Draft<'_> {
                     topic_id,
                     partition,
                 };
-                let is_lossy = !is_clean || lost_its_tail || registration.damaged.contains(&id);
-                if is_lossy && before.is_complete_on(broker_id) {
-                    let mut state = before.clone();
+                let lost_records = lost_its_tail || registration.damaged.contains(&id);
+                let mut state = before.clone();
+                if let Some(former) = replaced {
+                    absent::remember(&mut state, former);
+                }
+                if lost_records || !is_clean {
                     state.isr.retain(|member| *member != broker_id);
                     state.elr.retain(|member| *member != broker_id);
+                    state.lose_recovered_replica(broker_id);
+                }
+                absent::recognize(&mut state, registration, broker_epoch, lost_records);
+                absent::restore(&mut state, broker_id, broker_epoch);
+                if state != *before {
                     self.emit(Record::RetainedPartition { id, state });
                 }
             }

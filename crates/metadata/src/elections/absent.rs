@@ -6,7 +6,7 @@
 //!   replaced, and the partition has had no leader since.
 //! * A broker has at most one absent log per partition, because only a leader adds to the ISR.
 
-use ottla_types::BrokerEpoch;
+use ottla_types::{BrokerEpoch, BrokerId};
 
 use super::sort_by_assignment;
 use crate::{AbsentLog, BrokerRecord, PartitionRecord, Registration};
@@ -23,16 +23,17 @@ impl AbsentLog {
 }
 
 /// Remembers the directory of the `former` registration, if it had all committed records. Call it
-/// before the replica leaves the ISR and ELR.
+/// before the replica leaves the ISR and ELR, and only if no other replica can append.
 pub(crate) fn remember(record: &mut PartitionRecord, former: &BrokerRecord) {
     let broker_id = former.broker_id;
-    let is_complete = record.isr.contains(&broker_id) || record.elr.contains(&broker_id);
-    if is_complete && record.leader.is_none_or(|leader| leader == broker_id) {
+    let is_recovered = record.recovered_isr.contains(&broker_id);
+    if record.is_complete_on(broker_id) || is_recovered {
         record.absent_logs.push(AbsentLog {
             broker_id,
             directory_ids: former.directory_ids.clone(),
             recorded: former.directory_epoch.recorded,
             registered: former.epoch,
+            is_recovered,
         });
     }
 }
@@ -58,12 +59,22 @@ pub(crate) fn recognize(
 /// Returns a recognized log to the ELR when its broker is unfenced. Only then has the directory
 /// recorded an epoch that marks the directory used in between as an older copy.
 pub(crate) fn reinstate(record: &mut PartitionRecord, broker: &BrokerRecord) {
-    let broker_id = broker.broker_id;
-    let is_back = |log: &AbsentLog| log.broker_id == broker_id && log.registered == broker.epoch;
-    let is_usable = broker.in_service() && broker.directory_epoch.will_record;
-    if is_usable && record.absent_logs.iter().any(is_back) {
-        record.absent_logs.retain(|log| !is_back(log));
-        record.refilling.remove(&broker_id);
+    if broker.in_service() && broker.directory_epoch.will_record {
+        restore(record, broker.broker_id, broker.epoch);
+    }
+}
+
+/// Gives a log that was recognized in this broker epoch the standing that it had.
+pub(crate) fn restore(record: &mut PartitionRecord, broker_id: BrokerId, epoch: BrokerEpoch) {
+    let is_back = |log: &AbsentLog| log.broker_id == broker_id && log.registered == epoch;
+    let Some(at) = record.absent_logs.iter().position(is_back) else {
+        return;
+    };
+    record.refilling.remove(&broker_id);
+    if record.absent_logs.remove(at).is_recovered {
+        record.recovered_isr.push(broker_id);
+        record.last_known_elr.clone_from(&record.replicas);
+    } else {
         record.elr.push(broker_id);
         sort_by_assignment(&record.replicas, &mut record.elr);
     }

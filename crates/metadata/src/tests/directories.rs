@@ -3,8 +3,10 @@
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, PartitionId};
 use uuid::Uuid;
 
+use super::quorum::{recover, report};
+use super::undelete::{delete, undelete};
 use super::world::{World, ids};
-use crate::{Backlog, CatchUp, ElectionKind, Registration};
+use crate::{Backlog, CatchUp, ElectionKind, Outcome, Registration};
 
 /// What identifies a log directory: its id and the broker epoch recorded in it.
 #[derive(Clone, Copy)]
@@ -117,7 +119,7 @@ fn r26_a_directory_that_returns_without_some_records_is_not_elected() {
 }
 
 fn backlog(world: &World, broker: i32) -> Option<Backlog> {
-    CatchUp::default().backlog(world.state.image(), BrokerId(broker))
+    CatchUp::default().backlog(world.state.image(), BrokerId(broker), |_| false)
 }
 
 #[test]
@@ -145,7 +147,7 @@ fn p36_a_broker_waits_once_and_only_for_what_it_can_fetch() {
     start(&mut world, 2, empty(10));
     let mut catch_up = CatchUp::default();
     let mut fetching = |world: &World| {
-        let backlog = catch_up.backlog(world.state.image(), BrokerId(2));
+        let backlog = catch_up.backlog(world.state.image(), BrokerId(2), |_| false);
         backlog.map(|backlog| backlog.fetching)
     };
     assert_eq!(fetching(&world), Some(vec![first, second]));
@@ -156,4 +158,45 @@ fn p36_a_broker_waits_once_and_only_for_what_it_can_fetch() {
     assert_eq!(fetching(&world), None);
     world.set_isr(second, &[1]).unwrap();
     assert_eq!(fetching(&world), None, "a ready broker stays ready");
+}
+
+#[test]
+fn p36_a_damaged_log_is_a_backlog_while_another_replica_may_have_its_records() {
+    let mut world = World::with_brokers(2);
+    let [shared, alone] = [world.create_on(1, &[1, 2]), world.create_on(2, &[1])];
+    world.fence(2);
+    let found = CatchUp::default().backlog(world.state.image(), BrokerId(1), |_| true);
+    assert_eq!(found.unwrap().damaged, [shared], "not {alone}");
+    world.restart_damaged(1, shared);
+    assert_eq!(backlog(&world, 1).unwrap().leaderless, [shared]);
+}
+
+#[test]
+fn r26_a_deleted_topic_can_be_undeleted_once_its_directory_is_back() {
+    let mut world = World::with_brokers(1);
+    let disk = start(&mut world, 1, empty(1));
+    let id = world.create_on(1, &[1]);
+    let deletion = delete(&mut world, 1);
+    start(&mut world, 1, empty(2));
+    assert_ne!(undelete(&mut world, deletion, &[1]), Outcome::Done);
+    start(&mut world, 1, disk);
+    assert_eq!(undelete(&mut world, deletion, &[1]), Outcome::Done);
+    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+}
+
+#[test]
+fn r26_a_directory_counts_again_after_a_quorum_recovery() {
+    let mut world = World::with_brokers(1);
+    let disk = start(&mut world, 1, empty(1));
+    let id = world.create_on(1, &[1]);
+    recover(&mut world, 1);
+    let deletion = delete(&mut world, 1);
+    let disk = start(&mut world, 1, disk);
+    assert_eq!(undelete(&mut world, deletion, &[1]), Outcome::Done);
+    start(&mut world, 1, empty(2));
+    report(&mut world, 1, id, None, 0);
+    assert_eq!(world.record(id).leader, None);
+    start(&mut world, 1, disk);
+    report(&mut world, 1, id, Some(0), 5);
+    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
 }

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::world::{World, ids};
 use crate::{Command, CommandError, ElectionKind, LogReport, Outcome, QuorumCommand};
 
-fn recover(world: &mut World, survivor: i32) {
+pub(super) fn recover(world: &mut World, survivor: i32) {
     let survivor = BrokerId(survivor);
     let index = world.state.image().recovery_index(survivor, 0);
     let id = Uuid::from_u128(u128::from(index));
@@ -24,7 +24,13 @@ fn recovered(isr: &[i32]) -> (World, PartitionId) {
     (world, id)
 }
 
-fn report(world: &mut World, broker: i32, id: PartitionId, epoch: Option<i32>, end: i64) {
+pub(super) fn report(
+    world: &mut World,
+    broker: i32,
+    id: PartitionId,
+    epoch: Option<i32>,
+    end: i64,
+) {
     world.apply(Command::ReportLogs {
         broker_id: BrokerId(broker),
         broker_epoch: world.epoch(broker),

@@ -8,7 +8,7 @@ use crate::{
     MissedMarker, Outcome, TopicRef,
 };
 
-fn delete(world: &mut World, number: u128) -> Deletion {
+pub(super) fn delete(world: &mut World, number: u128) -> Deletion {
     let delay = Some(DeleteDelay {
         // Topic 0 is the only one of its principal.
         requester: u64::from(number == 0),
@@ -32,7 +32,7 @@ fn checks(world: &World, brokers: &[i32]) -> Vec<IntactLogs> {
     brokers.iter().map(check).collect()
 }
 
-fn undelete(world: &mut World, deletion: Deletion, brokers: &[i32]) -> Outcome {
+pub(super) fn undelete(world: &mut World, deletion: Deletion, brokers: &[i32]) -> Outcome {
     world.apply(Command::UndeleteTopic(deletion, checks(world, brokers)))
 }
 

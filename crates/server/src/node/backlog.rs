@@ -12,8 +12,9 @@ pub(super) fn describe(backlog: &Backlog, image: &Image, with_names: bool) -> St
         (&backlog.fetching, "replicas that are not in the ISR yet"),
         (
             &backlog.leaderless,
-            "replicas that lost their log directory and have no leader to fetch from",
+            "replicas that lost their log and have no leader to fetch from",
         ),
+        (&backlog.damaged, "replicas with corrupt or missing records"),
     ];
     let reasons = kinds.iter().filter(|(ids, _)| !ids.is_empty());
     let reasons = reasons.map(|(ids, problem)| {
@@ -24,7 +25,10 @@ pub(super) fn describe(backlog: &Backlog, image: &Image, with_names: bool) -> St
         };
         format!("{problem}: {}{names}", ids.len())
     });
-    reasons.collect::<Vec<_>>().join("; ")
+    let remedy = (!backlog.leaderless.is_empty()).then(|| {
+        "if no other disk will return, see `ottla topic elect-leaders --unclean`".to_owned()
+    });
+    reasons.chain(remedy).collect::<Vec<_>>().join("; ")
 }
 
 fn list(ids: &[PartitionId], image: &Image) -> String {

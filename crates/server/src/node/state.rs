@@ -16,6 +16,7 @@ use ottla_gateway::GatewayMetrics;
 use ottla_metadata::CatchUp;
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
+use ottla_types::PartitionId;
 use parking_lot::Mutex;
 
 use super::backlog;
@@ -116,7 +117,17 @@ impl NodeState {
         if !own.is_some_and(|own| !own.fenced && Some(own.epoch) == broker.broker_epoch()) {
             return Some("broker's metadata is behind its registration".to_owned());
         }
-        let backlog = self.catch_up.lock().backlog(&image, broker_id)?;
+        let mut catch_up = self.catch_up.lock();
+        if catch_up.is_complete() {
+            return None;
+        }
+        let damaged = broker.scrub_status().damaged;
+        let is_damaged = |id: PartitionId| {
+            damaged.iter().any(|it| {
+                image.topic_name(id.topic_id) == Some(&*it.topic) && it.partition == id.partition
+            })
+        };
+        let backlog = catch_up.backlog(&image, broker_id, is_damaged)?;
         Some(backlog::describe(&backlog, &image, !self.is_secured))
     }
 
@@ -186,7 +197,17 @@ impl NodeStatus for NodeState {
         // A serving broker is in contact with the active controller, so it does not depend on the
         // controller role of the same node.
         if self.has_broker {
-            self.broker_not_serving_reason()
+            let reason = self.broker_not_serving_reason()?;
+            let controller = self.controller.lock().clone();
+            Some(
+                match controller
+                    .as_ref()
+                    .and_then(ControllerHandle::not_ready_reason)
+                {
+                    Some(cause) => format!("{reason}; {cause}"),
+                    None => reason,
+                },
+            )
         } else {
             self.controller_not_serving_reason()
         }

@@ -320,6 +320,7 @@ impl Log {
         self.dir_changes += 1;
         let sealed = self.active.seal();
         self.active = next;
+        self.record_active_segment();
         self.journaling.retire_link();
         self.unsynced.push(std::sync::Arc::clone(&sealed));
         self.sealed.push(sealed);

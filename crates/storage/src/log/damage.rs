@@ -59,6 +59,7 @@ impl Log {
         let end = damage.segment.max(self.log_start_offset);
         write_damage_marker(&self.state, &self.dir, damage.segment)?;
         self.prepare_truncation(end)?;
+        self.active_file.record(&self.state, &self.dir, None)?;
         self.detached = true;
         self.quarantine(self.active.base_offset())?;
         let valid = self
@@ -69,6 +70,7 @@ impl Log {
         }
         let created = self.active.created();
         self.active = ActiveSegment::create(&self.state, &self.dir, end, created)?;
+        self.record_active_segment();
         self.sealed.truncate(valid);
         self.enter_new_generation();
         self.detached = false;

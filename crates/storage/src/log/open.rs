@@ -19,6 +19,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_types::{Offset, PartitionId, WallClockMs};
 
 use super::Log;
+use super::active_file::ActiveFile;
 use super::damage::write_damage_marker;
 use super::journaling::Journaling;
 use super::recover::{Recovered, recover_segments};
@@ -31,7 +32,7 @@ use crate::derived::DerivedFiles;
 use crate::dir_state::{DirState, check_partition_read};
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
-use crate::files::{is_unreadable, read_small_file};
+use crate::files::{Entry, is_unreadable, read_small_file};
 use crate::journal::{Journal, Link};
 use crate::names;
 use crate::producers::Producers;
@@ -133,11 +134,19 @@ impl OpenLog {
 
     fn open_once(mut self) -> Result<(Log, Recovery), LogError> {
         self.state.ensure_online()?;
-        self.remove_leftovers()?;
+        let entries = check_partition_read("list", &self.dir, self.state.files.list(&self.dir))?;
+        let mut active_file =
+            ActiveFile::find(&self.state, &self.dir, &entries, self.id.partition)?;
+        self.remove_leftovers(&entries)?;
         let links = self.replay_journal()?;
-        let listing = self.list()?;
+        let mut listing = self.list()?;
+        if !self.clean {
+            self.check_last_segment(&mut active_file, &mut listing)?;
+        }
         // The checkpoint has no checksum and is keyed by topic name, so it is only the fallback.
-        self.marks.log_start_offset = listing.log_start.or(self.marks.log_start_offset);
+        let recorded = listing.log_start.or(self.marks.log_start_offset);
+        // A log that Ottla wrote and that has lost both cannot show that anything was deleted.
+        self.marks.log_start_offset = recorded.or(active_file.exists().then_some(Offset::ZERO));
         let floor_path = self.dir.join(names::RECOVERY_FLOOR);
         let floor = read_small_file(&*self.state.files, &floor_path, 64);
         let floor =
@@ -158,7 +167,7 @@ impl OpenLog {
             indexes_rebuilt: recovered.indexes_rebuilt,
             ..Recovery::default()
         };
-        self.assemble(recovered, listing, floor.is_some(), recovery)
+        self.assemble(recovered, listing, active_file, floor.is_some(), recovery)
     }
 
     /// Marks the log as damaged if it ends below an offset that was durable, as after the removal of
@@ -183,6 +192,24 @@ impl OpenLog {
         }
     }
 
+    /// Marks the log as damaged if its last segment is gone. After a crash, the checkpoints may
+    /// predate all of that segment's records.
+    fn check_last_segment(
+        &self,
+        file: &mut ActiveFile,
+        listing: &mut Listing,
+    ) -> Result<(), LogError> {
+        let last = listing.logs.last().copied();
+        if let Some(base) = file.base_offset().filter(|base| last < Some(*base)) {
+            tracing::error!(dir = %self.dir.display(), from = %base,
+                "log is damaged: its last segment is missing");
+            listing.damaged = true;
+            write_damage_marker(&self.state, &self.dir, base)?;
+        }
+        // Recovery may remove torn segments.
+        Ok(file.record(&self.state, &self.dir, None)?)
+    }
+
     /// Restores the batches that were durable only in the journal, and returns the log's links.
     fn replay_journal(&mut self) -> Result<Vec<Link>, LogError> {
         let replayed = self.journal.replay(&self.dir)?;
@@ -196,16 +223,15 @@ impl OpenLog {
 
     /// Removes files left by interrupted deletions, compactions and writes, and completes segment
     /// swaps.
-    fn remove_leftovers(&self) -> Result<(), LogError> {
+    fn remove_leftovers(&self, entries: &[Entry]) -> Result<(), LogError> {
         let mut changed = false;
-        let entries = check_partition_read("list", &self.dir, self.state.files.list(&self.dir))?;
         let cleaned = entries
             .iter()
             .filter(|entry| entry.name.ends_with(names::CLEANED))
             .filter_map(|entry| names::parse_segment_file(&entry.name))
             .map(|(base, _)| base)
             .min();
-        for entry in &entries {
+        for entry in entries {
             let name = entry.name.as_str();
             let swap_of = name
                 .strip_suffix(names::SWAP)
@@ -273,6 +299,7 @@ impl OpenLog {
         self,
         mut recovered: Recovered,
         mut listing: Listing,
+        active_file: ActiveFile,
         floor: bool,
         mut recovery: Recovery,
     ) -> Result<(Log, Recovery), LogError> {
@@ -306,6 +333,7 @@ impl OpenLog {
             active: recovered.active,
             log_start_offset,
             recorded_start: listing.log_start,
+            active_file,
             flushed_offset: log_end_offset,
             generation,
             epochs: EpochCache::default(),
@@ -332,6 +360,7 @@ impl OpenLog {
         // file.
         log.floor = floor.then(|| log.state.checkpoints_begun());
         log.record_log_start(log_start_offset)?;
+        log.record_active_segment();
         log.report_damage_at_open(recovered.bad_header);
         log.restore_derived(self.clean)?;
         recovery.replayed_bytes = log.unsnapshotted_bytes;

@@ -143,6 +143,7 @@ impl Log {
         self.state
             .check_write("truncate", &path, segment.file.set_size(position))?;
         self.state.check_sync("sync", &path, segment.file.sync())?;
+        self.record_active_segment();
         self.active.truncate_index_files()?;
         self.truncate_derived_state(self.log_end_offset())?;
         Ok(true)
@@ -157,6 +158,7 @@ impl Log {
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.state.ensure_online()?;
         self.prepare_truncation(offset.min(self.log_start_offset))?;
+        self.active_file.record(&self.state, &self.dir, None)?;
         self.detached = true;
         self.enter_new_generation();
         self.remove_segment(self.active.base_offset())?;
@@ -167,6 +169,7 @@ impl Log {
         let created = self.active.created();
         self.active = ActiveSegment::create(&self.state, &self.dir, offset, created)?;
         self.detached = false;
+        self.record_active_segment();
         self.log_start_offset = offset;
         self.flushed_offset = offset;
         self.mark.set(offset);
@@ -268,6 +271,9 @@ impl Log {
     /// entries, and caps the checkpointed offsets with the `recovery-floor` file.
     pub(super) fn prepare_truncation(&mut self, offset: Offset) -> Result<(), LogError> {
         self.invalidate_journal_from(offset)?;
+        if Some(offset) <= self.active_file.base_offset() {
+            self.active_file.record(&self.state, &self.dir, None)?;
+        }
         if self.flushed_offset <= offset {
             // No checkpoint exceeds the flushed offset, so no file is needed. This lets a failed
             // append roll back on a full disk.

@@ -59,6 +59,8 @@ pub(super) struct Checkpoints {
     /// Deleted partitions that the checkpoint files may still list. The files must be rewritten
     /// before a new partition reuses the name.
     pub(super) stale_on_disk: BTreeSet<Key>,
+    /// Partitions that the checkpoint files list with records, but that had no directory at startup.
+    vanished: BTreeSet<Key>,
 }
 
 impl Checkpoints {
@@ -79,6 +81,7 @@ impl Checkpoints {
             owners: BTreeMap::new(),
             opened: BTreeSet::new(),
             stale_on_disk: BTreeSet::new(),
+            vanished: BTreeSet::new(),
             recovery_points: read_checkpoint(state, RECOVERY_POINTS)?,
             log_starts: read_checkpoint(state, LOG_STARTS)?,
             high_watermarks,
@@ -106,6 +109,9 @@ impl Checkpoints {
             marked.filter(|(topic, partition)| !existing.contains(&(topic.as_str(), *partition)));
         let deleted: BTreeSet<Key> = deleted.cloned().collect();
         for key in &deleted {
+            if self.recovery_points.get(key) > Some(&Offset::ZERO) {
+                self.vanished.insert(key.clone());
+            }
             self.forget(key);
         }
         self.stale_on_disk = deleted;
@@ -141,6 +147,14 @@ impl Checkpoints {
 }
 
 impl LogDir {
+    /// Returns whether a partition had records at a clean shutdown and no directory at this startup.
+    /// After a crash the checkpoints prove nothing, because they may list a deleted topic.
+    #[must_use]
+    pub fn has_vanished(&self, topic: &str, partition: PartitionIndex) -> bool {
+        let key = (topic.to_owned(), partition);
+        self.clean && self.checkpoints.lock().vanished.contains(&key)
+    }
+
     /// Writes the checkpoint files. Partitions not in `marks` keep their entries. Each recovery
     /// point is capped at the log's current flushed offset.
     ///

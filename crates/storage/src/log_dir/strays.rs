@@ -233,6 +233,12 @@ impl LogDir {
         self.state
             .replace_file(&from.join(names::PARTITION_METADATA), &owner)?;
         self.state.remove_file(&from.join(READDED))?;
+        // The log may come from elsewhere, with only some of its segments or as another partition.
+        for entry in check_partition_read("list", &from, self.state.files.list(&from))? {
+            if names::parse_log_active_file(&entry.name).is_some() {
+                self.state.remove_file(&from.join(entry.name))?;
+            }
+        }
         self.state.sync_dir(&from)?;
 
         let key = (topic.to_owned(), id.partition);

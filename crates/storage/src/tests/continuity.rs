@@ -126,11 +126,17 @@ fn s24_the_start_file_and_the_checkpoint_each_prove_a_missing_first_segment() {
     stopped.files.lose(&stopped.segment(0));
     stopped.files.lose(&stopped.dir.join("log-start-0"));
     assert_missing(&stopped, 0, stopped.bases[1]);
+    let stopped = Stopped::new(true);
+    stopped.files.lose(&stopped.segment(0));
+    stopped.files.lose(&stopped.dir.join("log-start-0"));
+    stopped.lose_checkpoints();
+    assert_missing(&stopped, 0, stopped.bases[1]);
 }
 
 #[test]
 fn s24_missing_last_segments_are_damage_until_the_controller_knows() {
-    for (is_clean, has_checkpoints) in [(true, true), (true, false), (false, true)] {
+    for (is_clean, has_checkpoints) in [(true, true), (true, false), (false, true), (false, false)]
+    {
         for is_all in [false, true] {
             let stopped = Stopped::new(is_clean);
             let count = stopped.bases.len();

@@ -1,0 +1,114 @@
+//! Records the partition index and the active segment in the name of an empty file (ADR 31).
+//!
+//! After a crash nothing else shows that the last segment was removed, and nothing else in a
+//! directory shows which partition of its topic it holds.
+//!
+//! # Invariant (S-24)
+//! If the name has a base offset, a segment begins at or above it. The offset is dropped from the
+//! name before such a segment is removed.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ottla_types::{Offset, PartitionIndex};
+
+use crate::dir_state::DirState;
+use crate::error::DiskError;
+use crate::files::{Access, Entry, is_no_space};
+use crate::names;
+
+/// The state of one partition's active segment file.
+#[derive(Debug)]
+pub(super) struct ActiveFile {
+    partition: PartitionIndex,
+    /// The base offset in the file's name, or `None` without a file.
+    recorded: Option<Option<Offset>>,
+}
+
+impl ActiveFile {
+    /// Finds the file among the `entries` of a partition directory.
+    ///
+    /// # Errors
+    /// The directory holds another partition's log.
+    pub(super) fn find(
+        state: &DirState,
+        dir: &Path,
+        entries: &[Entry],
+        partition: PartitionIndex,
+    ) -> Result<ActiveFile, DiskError> {
+        let names = entries.iter().map(|entry| entry.name.as_str());
+        let mut found: Vec<_> = names.filter_map(names::parse_log_active_file).collect();
+        if let Some((other, _)) = found.iter().find(|(index, _)| *index != partition) {
+            let reason = format!("it holds the log of partition {other}: put that directory back");
+            return Err(DiskError::Io {
+                operation: "open",
+                path: dir.to_owned(),
+                source: io::Error::other(reason),
+            });
+        }
+        found.sort_unstable();
+        let recorded = found.pop().map(|(_, base)| base);
+        let file = ActiveFile {
+            partition,
+            recorded,
+        };
+        // There are several if a backup was copied over the directory.
+        for (_, outdated) in found {
+            state.remove_file(&file.path(dir, outdated))?;
+        }
+        Ok(file)
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.recorded.is_some()
+    }
+
+    pub(super) fn base_offset(&self) -> Option<Offset> {
+        self.recorded.flatten()
+    }
+
+    /// Renames or creates the file. On a full disk the log goes without it.
+    pub(super) fn record(
+        &mut self,
+        state: &DirState,
+        dir: &Path,
+        base_offset: Option<Offset>,
+    ) -> Result<(), DiskError> {
+        if self.recorded == Some(base_offset) {
+            return Ok(());
+        }
+        let to = self.path(dir, base_offset);
+        if let Some(recorded) = self.recorded {
+            let from = self.path(dir, recorded);
+            match state.files.rename(&from, &to) {
+                Ok(()) => {
+                    self.recorded = Some(base_offset);
+                    return Ok(());
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) if is_no_space(&error) => state.remove_file(&from)?,
+                failed => state.check_write("rename", &from, failed)?,
+            }
+            self.recorded = None;
+        }
+        match state.check_read("create", &to, state.files.open(&to, Access::Create)) {
+            Ok(_) => self.recorded = Some(base_offset),
+            Err(error) if error.is_transient() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn path(&self, dir: &Path, base_offset: Option<Offset>) -> PathBuf {
+        dir.join(names::log_active_file(self.partition, base_offset))
+    }
+}
+
+impl super::Log {
+    /// Names the active segment in the file.
+    pub(super) fn record_active_segment(&mut self) {
+        let base_offset = Some(self.active.base_offset());
+        // An earlier name stays true, and a failed disk has marked itself.
+        let _ = self.active_file.record(&self.state, &self.dir, base_offset);
+    }
+}
