@@ -4,6 +4,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer, TopicPartition
 
 from harness import topics
 from harness.disks import SmallDisk
@@ -84,3 +85,17 @@ def test_groups_and_transactions_work_on_a_full_disk(start_cluster: Start, works
     assert (offset.fetch(), partition.read()) == (1, ["pending"])
     disk.fill(leave_mib=20)
     until("the end of the reserve", 10, lambda: "internal_blocked=true" in cluster.log_tail(1, 200))
+
+
+@pytest.mark.isolated("mount")
+def test_superseded_commits_give_the_reserve_back(binary: Path, start_cluster: Start, workspace: Path) -> None:
+    disk = SmallDisk(workspace, "log", 256)
+    cluster = start_cluster({**SETTINGS, "log.dirs": str(disk.path), "log.cleaner.backoff.ms": "100"}, brokers=1)
+    Operator(binary, cluster).run("topic create orders -p 10")
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "large", "log_level": 2})
+    offsets = [TopicPartition("orders", index, 1, "x" * 4000) for index in range(10)]
+    for _ in range(100):
+        consumer.commit(offsets=offsets, asynchronous=False)
+    consumer.close()
+    disk.fill(leave_mib=40)
+    until("compaction", 20, lambda: disk.free_bytes > 43 << 20)

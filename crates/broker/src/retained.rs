@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use ottla_metadata::{Command, Deletion, Image, IntactLogs};
 use ottla_storage::{Disposal, LogDir, LogDirError};
-use ottla_types::{BrokerId, MonotonicMs, PartitionId, TopicId};
+use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex, TopicId};
 
 use crate::{
     api::BrokerState,
@@ -183,24 +183,44 @@ impl BrokerHandle {
                 partition,
             })
             .collect();
-        let is_open = || ids.iter().any(|id| shared.registry.contains(*id));
-        while self.state() != BrokerState::Running || is_open() {
-            shared
-                .clock
-                .timeout_at(deadline, shared.clock.sleep(CLOSE_POLL))
-                .await
-                .ok()?;
+        loop {
+            let is_open = ids.iter().any(|id| shared.registry.contains(*id));
+            if self.state() == BrokerState::Running && !is_open {
+                let _permit = shared.lookup_permits.acquire().await;
+                let (log_dir, name, ids) =
+                    (shared.log_dir.upgrade()?, topic.name.clone(), ids.clone());
+                let check = move || check_logs(&log_dir, &name, &ids);
+                if let Some(partitions) = shared.io_pool.run(check).await? {
+                    let broker_id = self.broker_id();
+                    return Some(IntactLogs {
+                        broker_id,
+                        broker_epoch,
+                        partitions,
+                    });
+                }
+            }
+            let pause = shared.clock.sleep(CLOSE_POLL);
+            shared.clock.timeout_at(deadline, pause).await.ok()?;
         }
-        let _permit = shared.lookup_permits.acquire().await;
-        let log_dir = shared.log_dir.upgrade()?;
-        let check = move || {
-            let intact = ids.into_iter().filter(|id| log_dir.is_retained_intact(*id));
-            intact.map(|id| id.partition).collect::<BTreeSet<_>>()
-        };
-        Some(IntactLogs {
-            broker_id: self.broker_id(),
-            broker_epoch,
-            partitions: shared.io_pool.run(check).await?,
-        })
     }
+}
+
+/// Returns the partitions whose retained log is intact, or `None` while a shard has yet to set one
+/// aside.
+fn check_logs(
+    log_dir: &LogDir,
+    topic: &str,
+    ids: &[PartitionId],
+) -> Option<BTreeSet<PartitionIndex>> {
+    let mut intact = BTreeSet::new();
+    for &id in ids {
+        let is_pending = || log_dir.has_partition(topic, id).unwrap_or(true);
+        let was_pending = is_pending();
+        if log_dir.is_retained_intact(id) {
+            intact.insert(id.partition);
+        } else if was_pending || is_pending() {
+            return None;
+        }
+    }
+    Some(intact)
 }

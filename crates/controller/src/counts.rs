@@ -51,6 +51,7 @@ impl PartitionCounts {
             Record::Cluster { .. }
             | Record::InternalTopic { .. }
             | Record::RetainedPartition { .. }
+            | Record::MissedMarker(..)
             | Record::Quorum(_)
             | Record::Topic { .. }
             | Record::Broker(_)

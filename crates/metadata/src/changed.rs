@@ -38,6 +38,7 @@ impl Changed {
                 | Record::Quorum(_)
                 | Record::Topic { .. }
                 | Record::RetainedPartition { .. }
+                | Record::MissedMarker(..)
                 | Record::ScramUser(..)
                 | Record::ScramDecoyKey(_)
                 | Record::Acl(_)

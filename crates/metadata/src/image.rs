@@ -110,6 +110,17 @@ impl Image {
                 self.retained_topics
                     .insert(topic_id, Arc::new(topic.clone()));
             }
+            Record::MissedMarker(id, marker) => {
+                let topic = self
+                    .retained_topics
+                    .get_mut(&id.topic_id)
+                    .map(Arc::make_mut);
+                if let Some(state) = topic.and_then(|it| it.partitions.get_mut(&id.partition))
+                    && !state.missed_markers.contains(marker)
+                {
+                    state.missed_markers.push(*marker);
+                }
+            }
             Record::RetainedPartition { id, state } => {
                 if let Some(topic) = self.retained_topics.get_mut(&id.topic_id) {
                     Arc::make_mut(topic)

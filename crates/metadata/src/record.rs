@@ -51,6 +51,8 @@ pub enum Record {
         /// The partition's complete new state.
         state: PartitionRecord,
     },
+    /// A transaction ended while this partition was deleted.
+    MissedMarker(PartitionId, MissedMarker),
     /// A topic was deleted for good, with its partitions and configs.
     RemoveTopic {
         /// The id of the deleted topic.

@@ -19,8 +19,9 @@ Examples:
   ottla topic undelete orders --topic-id 3Kx0nTqBQ0mYw1V8h2c9dA
       choose among several deleted topics of this name
 
-A deleted topic is kept for log.segment.delete.delay.ms. It comes back with its id, records, configs \
-and committed offsets, or not at all.";
+A deleted topic is kept for the file.delete.delay.ms that it had. It comes back with its id, records, \
+configs and committed offsets. A group that has since committed to a new topic of the \
+same name has no offset: set one with `ottla group reset-offsets`.";
 
 pub(super) const PURGE_EXAMPLES: &str = "\
 Examples:
@@ -117,7 +118,7 @@ async fn find(session: &Session, arguments: &DeletedArguments) -> Outcome<Delete
                 .hint("choose one with --topic-id; `ottla topic list --deleted` shows the ids"),
         ),
         None => Err(Failure::not_found(format!(
-            "no deleted topic {name} is kept: it was purged, or never deleted"
+            "no deleted topic {name} is kept: it was purged, undeleted or never deleted"
         ))
         .hint("`ottla topic list --deleted` shows what can be undeleted")),
     }

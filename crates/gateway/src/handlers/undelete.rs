@@ -13,6 +13,9 @@ use tokio::time::Instant;
 use super::controller_call::{Rejection, denial, execute_one, reject};
 use crate::context::RequestContext;
 
+/// How long a request waits for a deletion that this broker has not seen yet.
+const METADATA_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// Serves the tagged field of a CreateTopics request, and returns that of the response.
 pub(super) async fn handle(
     cx: &RequestContext,
@@ -70,6 +73,7 @@ async fn authorize(
     operation: Operation,
     deadline: Instant,
 ) -> Result<Deletion, Rejection> {
+    let deadline = deadline.min(cx.broker().clock().instant() + METADATA_WAIT);
     cx.broker().wait_for_image(id.index, deadline).await;
     let (image, index) = (cx.image(), id.index);
     let deletion = TopicId::new(id.topic_id).map(|topic_id| Deletion { index, topic_id });
@@ -112,13 +116,24 @@ async fn undelete(
     deadline: Instant,
 ) -> Result<(), Rejection> {
     let deletion = authorize(cx, id, Operation::Create, deadline).await?;
+    let image = cx.image();
+    let exists = |index: &PartitionIndex| {
+        image
+            .retained(deletion)
+            .is_some_and(|topic| topic.partitions.contains_key(index))
+    };
     let logs = checked
         .into_iter()
-        .take(cx.image().brokers.len())
+        .take(image.brokers.len())
         .map(|logs| IntactLogs {
             broker_id: BrokerId(logs.broker),
             broker_epoch: BrokerEpoch::saturating(logs.broker_epoch),
-            partitions: logs.partitions.into_iter().map(PartitionIndex).collect(),
+            partitions: logs
+                .partitions
+                .into_iter()
+                .map(PartitionIndex)
+                .filter(exists)
+                .collect(),
         });
     execute_one(
         cx,

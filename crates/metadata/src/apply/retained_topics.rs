@@ -24,8 +24,11 @@ use crate::{
 /// Limits on what the image retains.
 const RETAINED_TOPICS_MAX: usize = 1_000;
 const RETAINED_PARTITIONS_MAX: usize = 50_000;
-/// A retained topic is purged if one of its partitions misses more markers than this.
+/// Each retained topic of a name costs the transactions on that name a metadata write.
+const RETAINED_PER_NAME_MAX: usize = 8;
+/// A retained topic is purged if one of its partitions, or all together, miss more markers than this.
 const MISSED_MARKERS_MAX: usize = 1_000;
+const MISSED_MARKERS_PER_TOPIC_MAX: usize = 10_000;
 
 impl Draft<'_> {
     /// Deletes a topic, and keeps what an undelete needs.
@@ -33,9 +36,8 @@ impl Draft<'_> {
         let Some(topic) = self.image.topics.get(&deletion.topic_id) else {
             return;
         };
-        let configs = self
-            .image
-            .configs_of(&ConfigResource::Topic(topic.name.clone()));
+        let name = topic.name.clone();
+        let configs = self.image.configs_of(&ConfigResource::Topic(name.clone()));
         self.emit(Record::RetainTopic(RetainedTopic {
             deletion,
             name: topic.name.clone(),
@@ -43,15 +45,19 @@ impl Draft<'_> {
             configs: configs.cloned().unwrap_or_default(),
             partitions: topic.partitions.clone(),
         }));
-        while let Some(Deletion { topic_id, .. }) = self.deletion_over_limit() {
+        while let Some(Deletion { topic_id, .. }) = self.deletion_over_limit(&name) {
             self.emit(Record::RemoveTopic { topic_id });
         }
     }
 
     /// Returns the deletion to purge while the image retains too much: the oldest of the principal
     /// with the largest share, so that one tenant cannot end another's undelete.
-    fn deletion_over_limit(&self) -> Option<Deletion> {
+    fn deletion_over_limit(&self, name: &str) -> Option<Deletion> {
         let all = self.image.retained_topics.values();
+        let namesakes = all.clone().filter(|topic| topic.name == name);
+        if namesakes.clone().count() > RETAINED_PER_NAME_MAX {
+            return namesakes.map(|topic| topic.deletion).min();
+        }
         let partitions: usize = all.clone().map(|topic| topic.partitions.len()).sum();
         let by_partitions = partitions > RETAINED_PARTITIONS_MAX;
         if all.len() <= RETAINED_TOPICS_MAX && !by_partitions {
@@ -180,6 +186,7 @@ impl Draft<'_> {
         &mut self,
         markers: &[(PartitionId, MissedMarker)],
     ) -> Outcome {
+        let mut totals = BTreeMap::<TopicId, usize>::new();
         for &(id, marker) in markers {
             let Some(before) = self.image.retained_partition(id).filter(|before| {
                 before.leader_epoch == marker.leader_epoch
@@ -187,12 +194,17 @@ impl Draft<'_> {
             }) else {
                 continue;
             };
-            let mut state = before.clone();
-            state.missed_markers.push(marker);
-            let topic_id: TopicId = id.topic_id;
-            self.emit(match state.missed_markers.len() > MISSED_MARKERS_MAX {
+            let topic_id = id.topic_id;
+            let total = totals.entry(topic_id).or_insert_with(|| {
+                let partitions = self.image.retained_topics[&topic_id].partitions.values();
+                partitions.map(|state| state.missed_markers.len()).sum()
+            });
+            *total += 1;
+            let is_over = before.missed_markers.len() >= MISSED_MARKERS_MAX
+                || *total > MISSED_MARKERS_PER_TOPIC_MAX;
+            self.emit(match is_over {
                 true => Record::RemoveTopic { topic_id },
-                false => Record::RetainedPartition { id, state },
+                false => Record::MissedMarker(id, marker),
             });
         }
         Outcome::Done

@@ -175,3 +175,35 @@ fn the_oldest_deletions_of_the_busiest_principal_are_purged_to_bound_the_image()
     assert!(world.folded.deleted_topics.contains(&topic_id(1)));
     assert!(world.folded.retained_topics.contains_key(&topic_id(0)));
 }
+
+#[test]
+fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() {
+    let mut world = World::with_brokers(1);
+    let partitions = Some(100);
+    world.create(vec![crate::CreateTopic {
+        partitions,
+        ..new_topic(1)
+    }]);
+    delete(&mut world, 1);
+    let (mut state, mut bytes) = (world.state.clone(), 0);
+    for producer in 0..=100 {
+        assert_eq!(state.image().retained_topics.len(), 1);
+        let marker = MissedMarker {
+            producer_id: ottla_types::ProducerId(producer),
+            producer_epoch: ottla_types::ProducerEpoch::saturating(0),
+            commit: true,
+            coordinator_epoch: ottla_types::LeaderEpoch::ZERO,
+            leader_epoch: ottla_types::LeaderEpoch::ZERO,
+        };
+        let markers = (0..100).map(|index| (part(1, index), marker)).collect();
+        let (index, command) = (
+            state.image().index + 1,
+            Command::RecordMissedMarkers(markers),
+        );
+        bytes += crate::encode(&state.apply(index, &command, &Default::default()).records).len();
+    }
+    assert!(
+        state.image().retained_topics.is_empty() && bytes < 2 << 20,
+        "{bytes}"
+    );
+}
