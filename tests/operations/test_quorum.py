@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import topics
+from harness import http, topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 from operations.steps import Operator
@@ -134,3 +134,11 @@ def test_voters_change_online_and_brokers_follow(binary: Path, start_cluster: St
     voters = operator.json("quorum describe")["voters"]
     assert [voter["endpoints"] for voter in voters] == [
         [f"CONTROLLER://{address[node].partition('@')[2]}"] for node in (102, 103)]
+
+
+@pytest.mark.full
+def test_a_leader_without_a_majority_is_not_reported(binary: Path, cluster: OttlaProcesses) -> None:
+    active = until("a leader", 30, cluster.active_controller)
+    cluster.kill(*(node for node in cluster.node_ids if node != active))
+    until("the reason", 30, lambda: "ottla quorum recover" in http.get(cluster.nodes[active].http, "/readyz")[1])
+    Operator(binary, cluster).run("quorum describe --timeout 3s", code=1)

@@ -217,7 +217,12 @@ impl controller_server::Controller for ControllerService {
         request: Request<DescribeQuorumRequest>,
     ) -> Result<Response<DescribeQuorumReply>, Status> {
         self.check_cluster(&request.into_inner().cluster_id)?;
+        let is_active = self.active().await.is_some();
         let state = self.quorum.state();
+        // Raft's leader stays one after it has lost its majority.
+        let leader = state
+            .leader
+            .filter(|leader| is_active || *leader != self.quorum.me());
         let members = &(&state.all_voters() | &state.learners) | &state.settled_voters;
         let learners = members.difference(&state.settled_voters);
         let mut observers: Vec<_> = learners.map(|key| self.replica(*key)).collect();
@@ -229,7 +234,7 @@ impl controller_server::Controller for ControllerService {
             cluster_id: cluster_id.unwrap_or_default(),
             formation_id: convert::uuid_bytes(formation_id),
             node_id: self.quorum.me().node_id.get(),
-            leader_id: state.leader.map_or(-1, |leader| leader.node_id.get()),
+            leader_id: leader.map_or(-1, |leader| leader.node_id.get()),
             term: state.term,
             committed_index: state.applied.unwrap_or(0),
             voters: state

@@ -40,6 +40,8 @@ use crate::{
 use state::NodeState;
 
 const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a node whose controller failed waits for the answer to its broker's registration.
+const REGISTRATION_GRACE: Duration = Duration::from_secs(5);
 /// Timeout for stopping the roles that are already running after another role fails to start.
 const FAILED_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of accepted replication connections queued between the gateway and the broker.
@@ -323,10 +325,17 @@ impl Node {
     /// Waits until the broker or controller fails permanently, and returns the reason.
     pub(crate) async fn failure(&self) -> String {
         let controller = async {
-            match &self.controller {
-                Some(controller) => controller.handle().failure().await,
-                None => std::future::pending().await,
+            let Some(controller) = &self.controller else {
+                return std::future::pending().await;
+            };
+            let reason = controller.handle().failure().await;
+            // In a copy of a running node the controller is rejected first. The broker's own
+            // rejection marks the log directories as a copy, so it must arrive before the exit.
+            if (self.broker.as_ref()).is_some_and(|broker| broker.handle().broker_epoch().is_none())
+            {
+                tokio::time::sleep(REGISTRATION_GRACE).await;
             }
+            reason
         };
         let broker = async {
             match &self.broker {
