@@ -73,3 +73,38 @@ def test_the_only_replica_reports_a_gap_and_serves_the_rest(binary: Path, start_
     site.run("topic delete-records orders --before-offset 2")
     assert site.read("orders") == {place: value for place, value in written.items() if place[1] >= 2}
     until("the damage to end", 20, lambda: damaged() == 0)
+
+
+def test_the_only_in_sync_replica_does_not_lead_without_its_directory(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1)
+    site = Operator(binary, cluster)
+    written = fill(site, "orders", 2)
+    cluster.stop(2)
+    cluster.stop(1)
+    shutil.rmtree(cluster.data_dir(1) / "orders-0")
+    cluster.restart(1)
+    assert "elect-leaders --unclean" in http.get(cluster.nodes[1].http, "/readyz")[1]
+    cluster.restart(2)
+    until("both reports", 20, lambda: all("reported logs" in cluster.log_path(n).read_text() for n in (1, 2)))
+    site.run("topic elect-leaders --all --unclean")
+    assert site.read("orders") == written
+
+
+def test_swapped_partition_directories_are_not_served(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1)
+    site = Operator(binary, cluster)
+    site.run("topic create orders -p 2 -r 2")
+    written = site.write("orders", "a")
+
+    def swap() -> None:
+        cluster.stop(1)
+        first, second, spare = (cluster.data_dir(1) / name for name in ("orders-0", "orders-1", "spare"))
+        for source, target in ((first, spare), (second, first), (spare, second)):
+            source.rename(target)
+        cluster.restart(1)
+
+    swap()
+    assert "holds the log of partition 1" in cluster.log_path(1).read_text()
+    assert not http.is_ready(cluster.nodes[1].http)
+    swap()
+    assert site.read("orders") == written

@@ -40,6 +40,7 @@ impl ActiveFile {
         let mut found: Vec<_> = names.filter_map(names::parse_log_active_file).collect();
         if let Some((other, _)) = found.iter().find(|(index, _)| *index != partition) {
             let reason = format!("it holds the log of partition {other}: put that directory back");
+            tracing::error!(dir = %dir.display(), "cannot open the partition directory: {reason}");
             return Err(DiskError::Io {
                 operation: "open",
                 path: dir.to_owned(),
