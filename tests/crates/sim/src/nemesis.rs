@@ -316,7 +316,9 @@ impl World {
                 .and_then(|broker| broker.link().broker_epoch());
             if full && node.degraded && own.is_some() && own == registered {
                 node.degraded = degraded;
-                node.lost_files.take_if(|_| !degraded);
+                // The log of a deleted topic is never repaired, and may not have been opened yet.
+                let exists = |id| image.partition(id).is_some();
+                node.lost_files.take_if(|id| !degraded && exists(*id));
             }
         }
         self.net.hidden.take_if(|node| !self.nodes[*node].degraded);
