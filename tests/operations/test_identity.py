@@ -3,32 +3,18 @@
 import re
 import shutil
 import signal
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness import http, quorum, topics
-from harness.ottla import OttlaProcesses
 from harness.ports import free_block
 from harness.process import Process
 from harness.properties import PORTS_PER_NODE, Node, render
 from harness.waiting import until
-from operations.test_restore import LIMIT_S, NO_LEADER, TOPIC, Scenario
+from operations.scenario import LIMIT_S, NO_LEADER, TOPIC, Begin, Scenario
 
 UNCLEAN = "kafka_controller_controllerstats_uncleanleaderelections_total"
-Begin = Callable[..., Scenario]
-
-
-@pytest.fixture
-def begin(start_cluster: Callable[..., OttlaProcesses], binary: Path) -> Begin:
-    """Starts a scenario with ten records; without dedicated controllers the nodes are combined."""
-
-    def start(controllers: int = 1, min_isr: int = 2) -> Scenario:
-        settings = {"replica.high.watermark.checkpoint.interval.ms": "100"}
-        return Scenario(start_cluster(settings, controllers=controllers), binary, min_isr)
-
-    return start
 
 
 def readiness(run: Scenario, node: int) -> str:
