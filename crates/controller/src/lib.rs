@@ -37,5 +37,5 @@ pub use config::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 pub use controller::{Controller, STORE_DIRECTORY, StartError};
 pub use handle::{ControllerHandle, ControllerMetrics};
 pub use listener::ControllerListener;
-pub use raft::{RaftTraffic, has_store};
+pub use raft::{RaftTraffic, has_store, is_copy_refusal};
 pub use recovery::{RecoveryError, Survivor};

@@ -40,6 +40,7 @@ pub(crate) use quorum::{ProposeError, Quorum, QuorumStartError, open_disk};
 pub(crate) use quorum_state::{QuorumState, Role};
 pub(crate) use salvage::Salvage;
 pub use sequence::has_store;
+pub use service::is_copy_refusal;
 pub(crate) use service::{RaftService, other_cluster};
 pub(crate) use store::StoreError;
 pub use traffic::RaftTraffic;

@@ -19,6 +19,7 @@ use ottla_coordinator_runtime::{
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, Loggers};
 use ottla_monitor::Monitor;
 use ottla_security::{Principal, Stream};
+use ottla_storage::{LogDir, OsFiles};
 use tokio::{net::TcpListener, runtime::Handle, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::info;
@@ -40,8 +41,6 @@ use crate::{
 use state::NodeState;
 
 const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a node whose controller failed waits for the answer to its broker's registration.
-const REGISTRATION_GRACE: Duration = Duration::from_secs(5);
 /// Timeout for stopping the roles that are already running after another role fails to start.
 const FAILED_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of accepted replication connections queued between the gateway and the broker.
@@ -329,11 +328,8 @@ impl Node {
                 return std::future::pending().await;
             };
             let reason = controller.handle().failure().await;
-            // In a copy of a running node the controller is rejected first. The broker's own
-            // rejection marks the log directories as a copy, so it must arrive before the exit.
-            if (self.broker.as_ref()).is_some_and(|broker| broker.handle().broker_epoch().is_none())
-            {
-                tokio::time::sleep(REGISTRATION_GRACE).await;
+            if ottla_controller::is_copy_refusal(&reason) {
+                self.mark_logs_as_copy().await;
             }
             reason
         };
@@ -346,6 +342,20 @@ impl Node {
         tokio::select! {
             reason = controller => format!("the controller failed: {reason}"),
             reason = broker => format!("the quorum rejected this broker: {reason}"),
+        }
+    }
+
+    /// Does what the broker's own rejection would have done: in a copy of a combined node,
+    /// the controller is rejected first.
+    async fn mark_logs_as_copy(&self) {
+        let epoch = self.broker.as_ref().map(|it| it.handle().broker_epoch());
+        if !self.config.roles.broker || epoch.flatten().is_some() {
+            return;
+        }
+        let dir = self.config.log_dir.clone();
+        let mark = move || LogDir::mark_as_copy(Arc::new(OsFiles), &dir);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(mark).await {
+            tracing::warn!(%error, "failed to mark the log directory as a copy");
         }
     }
 

@@ -3,12 +3,14 @@
 //!
 //! Unlike the clean-shutdown marker it is never removed, so it also identifies a crashed broker.
 
+use std::{path::Path, sync::Arc};
+
 use ottla_types::BrokerEpoch;
 
 use super::{LogDir, SMALL_BYTES_MAX};
 use crate::dir_state::DirState;
 use crate::error::DiskError;
-use crate::files::read_small_file;
+use crate::files::{Files, read_small_file};
 
 const FILE: &str = "ottla-registration";
 /// Magic string at the start of the file. The broker epoch and its CRC follow.
@@ -20,10 +22,22 @@ impl LogDir {
     /// # Errors
     /// The directory cannot be written; it then holds this epoch or the previous one.
     pub fn record_registration(&self, epoch: BrokerEpoch) -> Result<(), DiskError> {
-        let path = self.path().join(FILE);
-        self.state.replace_file(&path, encode(epoch).as_bytes())?;
-        self.state.sync_dir(self.path())
+        write(&self.state, epoch)
     }
+
+    /// Makes a directory count as an older copy at its next registration, without opening it.
+    ///
+    /// # Errors
+    /// The directory cannot be read or written.
+    pub fn mark_as_copy(files: Arc<dyn Files>, path: &Path) -> Result<(), DiskError> {
+        let state = DirState::new(files, path.to_owned());
+        read(&state)?.map_or(Ok(()), |_| write(&state, BrokerEpoch::ZERO))
+    }
+}
+
+fn write(state: &DirState, epoch: BrokerEpoch) -> Result<(), DiskError> {
+    state.replace_file(&state.path.join(FILE), encode(epoch).as_bytes())?;
+    state.sync_dir(&state.path)
 }
 
 /// Reads the recorded broker epoch. A corrupt file counts as missing, which at worst makes the
@@ -50,8 +64,6 @@ fn decode(bytes: &[u8]) -> Option<BrokerEpoch> {
 
 #[cfg(test)]
 mod tests {
-    use std::{path::Path, sync::Arc};
-
     use ottla_types::BrokerId;
 
     use super::*;
