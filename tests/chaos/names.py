@@ -11,6 +11,7 @@ from chaos.rig import Rig
 from harness import raw
 from harness.history import History
 
+PREFIX = "name-"
 _PAUSE_S = 0.4
 _LIMIT_S = 5.0
 #: Operations per topic name and client. A small number keeps the linearizability search cheap.
@@ -42,7 +43,7 @@ class TopicChurn:
         for number in itertools.count():
             if self._stopping.wait(_PAUSE_S):
                 return
-            self._change(process, random, f"name-{number // _OPERATIONS}", random.choice(("create", "delete")))
+            self._change(process, random, f"{PREFIX}{number // _OPERATIONS}", random.choice(("create", "delete")))
 
     def _change(self, process: str, random: Random, name: str, action: str) -> None:
         address = self._rig.kafka(random.choice(self._rig.cluster.node_ids))

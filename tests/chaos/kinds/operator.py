@@ -8,7 +8,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from chaos.fault import Injection, Resource, fault
-from harness.waiting import LimitExceeded
+from chaos.names import PREFIX
+from harness import topics
+from harness.waiting import LimitExceeded, until
 
 _REFUSAL_LIMIT_S = 30.0
 _MONTH_S = 30 * 86_400
@@ -134,3 +136,10 @@ def unmounted(act: Injection) -> None:
 def unmounted_all(act: Injection) -> None:
     """all nodes run once without their log volumes, and then get them back"""
     _start_without(act, [act.rig.disks[node].log.path for node in act.nodes])
+    # A topic created meanwhile had all its logs on the discarded directories, so it rightly waits for an operator.
+    # Only the empty topics of `TopicChurn` get one: the topics with records must recover by themselves.
+    client = topics.admin(act.rig.cluster.bootstrap)
+    for name, partitions in until("the topics", _REFUSAL_LIMIT_S, lambda: topics.describe_all(client)).items():
+        if name.startswith(PREFIX) and partitions[0].leader < 0:
+            elect = [act.rig.binary, "topic", "elect-leaders", "--unclean", name, "-b", act.rig.cluster.bootstrap]
+            subprocess.run(elect, capture_output=True, check=False)
