@@ -7,6 +7,7 @@
 //! `metrics/names.txt`, and regenerate that file when `OTTLA_WRITE_DOCS=1` is set.
 
 mod broker;
+mod budgets;
 mod controller;
 mod encode;
 mod exporter;
@@ -41,6 +42,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) started_at_seconds: f64,
     /// The certificate expiry of each TLS listener, in Unix seconds.
     pub(crate) certificate_expiries: Vec<(String, i64)>,
+    pub(crate) budgets: Vec<ottla_budget::Usage>,
     pub(crate) recent: recent::Window,
     pub(crate) named: Option<NamedMetrics>,
     pub(crate) health: Option<(BrokerState, LogDirInfo)>,
@@ -65,6 +67,7 @@ impl Collector for NodeMetrics {
                 .iter()
                 .map(|(name, expiry)| ([("listener", name.as_str())], *expiry)),
         )?;
+        budgets::encode(encoder, &self.budgets)?;
         if let Some(stats) = &self.broker {
             broker::encode(encoder, stats)?;
             self.recent.broker(encoder)?;

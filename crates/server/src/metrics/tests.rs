@@ -44,6 +44,7 @@ fn page(api: &'static str) -> String {
         usable_bytes: Some(1),
     };
     let metrics = NodeMetrics {
+        budgets: vec![Default::default()],
         recent: Default::default(),
         named: Some(NamedMetrics {
             config,

@@ -149,7 +149,9 @@ impl NodeStatus for NodeState {
             .as_ref()
             .map(ControllerHandle::metrics);
         let broker = self.broker.lock().clone();
+        let budgets = Vec::new();
         NodeMetrics {
+            budgets,
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),
             named: self.monitored_broker().map(|(broker, monitor)| {
                 NamedMetrics::local(self.metrics_config.clone(), &broker, &monitor)

@@ -17,17 +17,21 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
     ("ottla-access", &[]),
     ("ottla-stats", &[]),
+    ("ottla-budget", &[]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
     ("ottla-records", &["types"]),
     ("ottla-replication", &["types", "mutants", "records"]),
     ("ottla-metadata", &["types", "access", "mutants", "records"]),
-    ("ottla-coordinator", &["types", "mutants", "records"]),
+    (
+        "ottla-coordinator",
+        &["budget", "types", "mutants", "records"],
+    ),
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
     ("ottla-security", &["types"]),
     ("ottla-storage", &["types", "mutants", "records"]),
-    ("ottla-rpc", &["types", "records", "security"]),
+    ("ottla-rpc", &["budget", "types", "records", "security"]),
     ("ottla-wire", &["types", "records"]),
     ("ottla-config", &["types", "security", "access", "records"]),
     ("ottla-link", &["types", "replication", "metadata", "rpc"]),
@@ -49,6 +53,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-coordinator-runtime",
         &[
+            "budget",
             "types",
             "mutants",
             "records",
@@ -97,7 +102,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("ottla-bench", &["client"]),
     ("ottla-schema", &[]),
-    ("ottla-registry", &["access", "schema", "client"]),
+    ("ottla-registry", &["budget", "access", "schema", "client"]),
     (
         "ottla-console",
         &[
@@ -110,6 +115,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-sim",
         &[
+            "budget",
             "types",
             "mutants",
             "records",
@@ -127,6 +133,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-gateway",
         &[
+            "budget",
             "types",
             "security",
             "access",
@@ -142,6 +149,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-server",
         &[
+            "budget",
             "types",
             "security",
             "records",
@@ -187,6 +195,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
     (
         "tokio",
         &[
+            "ottla-budget",
             "ottla-rpc",
             "ottla-security",
             "ottla-sim",

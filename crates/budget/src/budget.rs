@@ -1,0 +1,316 @@
+//! Leases on a [`Ledger`], and a fair queue for those who wait.
+//!
+//! # Invariants
+//! * A tenant's waiters are served in order, and tenants take turns.
+//! * No tenant waits behind a request of another that the rule does not admit.
+
+use std::{collections::VecDeque, pin::pin, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use crate::{Exhausted, Ledger, Tenant, Usage};
+
+/// A handle to one resource that requests or connections hold for a while. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Budget(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    state: Mutex<State>,
+    /// Notified when a tenant starts to wait.
+    contended: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    ledger: Ledger,
+    /// The tenants that wait, in the order of their turns. No queue is empty.
+    queues: VecDeque<(Tenant, VecDeque<Waiter>)>,
+    next_id: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    id: u64,
+    amount: usize,
+    granted: oneshot::Sender<()>,
+}
+
+/// An amount that is charged to a tenant until it is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct Lease {
+    budget: Budget,
+    tenant: Tenant,
+    amount: usize,
+    /// Set while the amount may not be granted yet.
+    waiter: Option<u64>,
+}
+
+impl Budget {
+    /// See [`Ledger::new`].
+    #[must_use]
+    pub fn new(resource: &'static str, capacity: usize) -> Budget {
+        Budget(Arc::new(Shared {
+            state: Mutex::new(State {
+                ledger: Ledger::new(resource, capacity),
+                queues: VecDeque::new(),
+                next_id: 0,
+            }),
+            contended: Notify::new(),
+        }))
+    }
+
+    /// Never waits.
+    ///
+    /// # Errors
+    /// If the tenant would exceed its share, or is already waiting.
+    pub fn try_acquire(&self, tenant: &Tenant, amount: usize) -> Result<Lease, Exhausted> {
+        let mut state = self.0.state.lock();
+        if amount > 0 && state.position(tenant).is_some() {
+            return Err(state.ledger.refuse(tenant, amount));
+        }
+        state.ledger.check(tenant, amount)?;
+        state.ledger.charge(tenant, amount);
+        Ok(self.lease(tenant, amount))
+    }
+
+    /// Waits for the tenant's turn. `amount` is capped at [`Budget::share_max`]. Cancel safe.
+    pub async fn acquire(&self, tenant: &Tenant, amount: usize) -> Lease {
+        let (granted, grant) = oneshot::channel();
+        let mut lease = {
+            let mut state = self.0.state.lock();
+            let amount = amount.min(state.ledger.share_max());
+            let mut lease = self.lease(tenant, amount);
+            if state.position(tenant).is_none() && state.ledger.admits(tenant, amount) {
+                state.ledger.charge(tenant, amount);
+                return lease;
+            }
+            lease.waiter = Some(state.enqueue(tenant, amount, granted));
+            lease
+        };
+        self.0.contended.notify_waiters();
+        // The sender is dropped only by a grant, or with the lease.
+        let _ = grant.await;
+        lease.waiter = None;
+        lease
+    }
+
+    /// Accounts for something that exists already, even beyond the tenant's share.
+    pub fn charge(&self, tenant: &Tenant, amount: usize) -> Lease {
+        self.0.state.lock().ledger.charge(tenant, amount);
+        self.lease(tenant, amount)
+    }
+
+    /// Returns whether `tenant` should give back what it holds without using it, such as a long
+    /// poll or an unread response: someone waits who holds no more than it does.
+    #[must_use]
+    pub fn is_reclaiming(&self, tenant: &Tenant) -> bool {
+        let State { ledger, queues, .. } = &*self.0.state.lock();
+        let is_poorer = |(other, _): &(Tenant, _)| ledger.held(other) <= ledger.held(tenant);
+        queues.iter().any(is_poorer)
+    }
+
+    /// Waits until [`Budget::is_reclaiming`], which it checks whenever a request starts to wait.
+    pub async fn reclaiming(&self, tenant: &Tenant) {
+        loop {
+            let contended = pin!(self.0.contended.notified());
+            if self.is_reclaiming(tenant) {
+                return;
+            }
+            contended.await;
+        }
+    }
+
+    /// See [`Ledger::share_max`].
+    #[must_use]
+    pub fn share_max(&self) -> usize {
+        self.0.state.lock().ledger.share_max()
+    }
+
+    /// See [`Ledger::usage`].
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        self.0.state.lock().ledger.usage()
+    }
+
+    fn lease(&self, tenant: &Tenant, amount: usize) -> Lease {
+        Lease {
+            budget: self.clone(),
+            tenant: tenant.clone(),
+            amount,
+            waiter: None,
+        }
+    }
+}
+
+impl Lease {
+    /// In the budget's unit.
+    #[must_use]
+    pub fn amount(&self) -> usize {
+        self.amount
+    }
+
+    /// Who is charged.
+    #[must_use]
+    pub fn tenant(&self) -> &Tenant {
+        &self.tenant
+    }
+
+    /// Gives back the surplus, or charges the difference as [`Budget::charge`] does.
+    pub fn resize(&mut self, amount: usize) {
+        let held = std::mem::replace(&mut self.amount, amount);
+        if held != amount {
+            let mut state = self.budget.0.state.lock();
+            (state.ledger).charge(&self.tenant, amount.saturating_sub(held));
+            state.release(&self.tenant, held.saturating_sub(amount));
+        }
+    }
+
+    /// Takes over another lease of the same budget and tenant.
+    pub fn merge(&mut self, mut other: Lease) {
+        debug_assert!(Arc::ptr_eq(&self.budget.0, &other.budget.0) && self.tenant == other.tenant);
+        self.amount += std::mem::take(&mut other.amount);
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if self.amount == 0 && self.waiter.is_none() {
+            return;
+        }
+        let mut state = self.budget.0.state.lock();
+        let was_waiting = (self.waiter).is_some_and(|id| state.dequeue(&self.tenant, id));
+        state.release(&self.tenant, if was_waiting { 0 } else { self.amount });
+    }
+}
+
+impl State {
+    fn position(&self, tenant: &Tenant) -> Option<usize> {
+        self.queues.iter().position(|(other, _)| other == tenant)
+    }
+
+    fn enqueue(&mut self, tenant: &Tenant, amount: usize, granted: oneshot::Sender<()>) -> u64 {
+        self.ledger.refuse(tenant, amount);
+        let id = self.next_id;
+        self.next_id += 1;
+        let position = self.position(tenant).unwrap_or_else(|| {
+            self.queues.push_back((tenant.clone(), VecDeque::new()));
+            self.queues.len() - 1
+        });
+        self.queues[position].1.push_back(Waiter {
+            id,
+            amount,
+            granted,
+        });
+        id
+    }
+
+    /// Returns `false` if the waiter has been granted meanwhile.
+    fn dequeue(&mut self, tenant: &Tenant, id: u64) -> bool {
+        let Some(position) = self.position(tenant) else {
+            return false;
+        };
+        let queue = &mut self.queues[position].1;
+        let found = queue.binary_search_by_key(&id, |waiter| waiter.id);
+        let removed = found.ok().and_then(|index| queue.remove(index));
+        if queue.is_empty() {
+            self.queues.remove(position);
+        }
+        removed.is_some()
+    }
+
+    fn release(&mut self, tenant: &Tenant, amount: usize) {
+        self.ledger.release(tenant, amount);
+        while let Some((tenant, mut queue)) = self.take_next_turn() {
+            if let Some(waiter) = queue.pop_front() {
+                self.ledger.charge(&tenant, waiter.amount);
+                // If the receiver is gone, its lease is about to release the amount.
+                let _ = waiter.granted.send(());
+            }
+            if !queue.is_empty() {
+                self.queues.push_back((tenant, queue));
+            }
+        }
+    }
+
+    /// Removes the first queue whose oldest waiter the rule admits.
+    fn take_next_turn(&mut self) -> Option<(Tenant, VecDeque<Waiter>)> {
+        let mut queues = self.queues.iter();
+        let position = queues.position(|(tenant, queue)| {
+            let oldest = queue.front();
+            oldest.is_some_and(|waiter| self.ledger.admits(tenant, waiter.amount))
+        })?;
+        self.queues.remove(position)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        pin::Pin,
+        task::{Context, Poll, Waker},
+    };
+
+    use super::*;
+
+    fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Option<F::Output> {
+        match (future.as_mut()).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(output) => Some(output),
+            Poll::Pending => None,
+        }
+    }
+
+    #[test]
+    fn x20_tenants_take_turns_for_a_single_slot() {
+        let budget = Budget::new("slots", 1);
+        let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
+        let mut held = budget.try_acquire(&greedy, 1).unwrap();
+        let mut waiting = Vec::from([&greedy, &greedy, &greedy, &modest].map(|tenant| {
+            let mut future = Box::pin(budget.acquire(tenant, 1));
+            assert!(poll(&mut future).is_none());
+            future
+        }));
+        let mut order = Vec::new();
+        while !waiting.is_empty() {
+            drop(held);
+            let mut polled = waiting.iter_mut().map(poll).enumerate();
+            let (index, lease) = polled.find(|(_, lease)| lease.is_some()).unwrap();
+            drop(waiting.remove(index));
+            held = lease.unwrap();
+            order.push(held.tenant().to_string());
+        }
+        assert_eq!(order, ["greedy", "modest", "greedy", "greedy"]);
+    }
+
+    #[test]
+    fn x20_a_waiting_tenant_delays_no_other_and_is_asked_to_give_back() {
+        let budget = Budget::new("bytes", 100);
+        let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
+        let mut held = budget.try_acquire(&greedy, 75).unwrap();
+        let mut reclaiming = Box::pin(budget.reclaiming(&greedy));
+        assert!(poll(&mut reclaiming).is_none());
+        let mut more = Box::pin(budget.acquire(&greedy, 10));
+        assert!(poll(&mut more).is_none());
+        let _small = budget.try_acquire(&modest, 10).unwrap();
+        assert!(poll(&mut reclaiming).is_some() && !budget.is_reclaiming(&modest));
+        held.resize(20);
+        assert_eq!(poll(&mut more).unwrap().amount(), 10);
+    }
+
+    #[test]
+    fn a_cancelled_wait_keeps_nothing_whether_or_not_it_was_granted() {
+        let (budget, tenant) = (Budget::new("slots", 1), Tenant::named("a"));
+        let held = budget.try_acquire(&tenant, 1).unwrap();
+        let mut waiting = [(); 2].map(|()| Box::pin(budget.acquire(&tenant, 1)));
+        assert!(waiting.iter_mut().all(|future| poll(future).is_none()));
+        drop(held);
+        let [granted, queued] = waiting;
+        drop(queued);
+        assert_eq!(budget.usage().used, 1);
+        drop(granted);
+        assert_eq!(budget.usage().used, 0);
+        assert!(!budget.is_reclaiming(&tenant));
+    }
+}

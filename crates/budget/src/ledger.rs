@@ -1,0 +1,192 @@
+//! The fairness rule: a tenant may hold at most three times what remains free.
+//!
+//! One tenant alone gets three quarters of the capacity. Whatever the others hold, a newcomer gets
+//! three quarters of the rest. These are the dynamic thresholds of Choudhury and Hahne, "Dynamic
+//! queue length thresholds for shared-memory packet switches" (1998), with alpha = 3.
+
+use std::collections::BTreeMap;
+
+use crate::Tenant;
+
+const ALPHA: usize = 3;
+
+/// What each tenant holds of one resource, in the resource's unit (bytes or slots).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ledger {
+    resource: &'static str,
+    capacity: usize,
+    used: usize,
+    held: BTreeMap<Tenant, usize>,
+    refusals: u64,
+}
+
+/// A charge that would exceed the tenant's share. The text is safe to show to that tenant.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{tenant} has used its share of {resource}: it holds {held} and asked for {amount} more")]
+pub struct Exhausted {
+    /// The resource's row in `docs/reference/limits.md`.
+    pub resource: &'static str,
+    /// Who was refused.
+    pub tenant: Tenant,
+    /// What the tenant holds.
+    pub held: usize,
+    /// What it asked for.
+    pub amount: usize,
+}
+
+/// A snapshot of one resource, for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The resource's row in `docs/reference/limits.md`.
+    pub resource: &'static str,
+    /// The configured limit.
+    pub capacity: usize,
+    /// The sum over all tenants. [`Ledger::charge`] can take it beyond the capacity.
+    pub used: usize,
+    /// What the largest tenant holds.
+    pub largest: usize,
+    /// Charges that were refused or had to wait.
+    pub refusals: u64,
+}
+
+impl Ledger {
+    /// `resource` names the row in `docs/reference/limits.md`, such as `request_bytes`.
+    #[must_use]
+    pub fn new(resource: &'static str, capacity: usize) -> Ledger {
+        Ledger {
+            resource,
+            capacity,
+            used: 0,
+            held: BTreeMap::new(),
+            refusals: 0,
+        }
+    }
+
+    /// Takes nothing from tenants that are over their new share: they can only shrink.
+    pub fn set_capacity(&mut self, capacity: usize) {
+        self.capacity = capacity;
+    }
+
+    /// The most that one tenant can hold while the others hold nothing.
+    #[must_use]
+    pub fn share_max(&self) -> usize {
+        (self.capacity - self.capacity.div_ceil(ALPHA + 1)).max(1)
+    }
+
+    /// Returns whether the rule allows `amount` more. A tenant's first unit only has to be free, so
+    /// that a pool of one or two slots is usable.
+    #[must_use]
+    pub fn admits(&self, tenant: &Tenant, amount: usize) -> bool {
+        let held = self.held(tenant).saturating_add(amount);
+        let free = self.capacity.checked_sub(self.used.saturating_add(amount));
+        amount == 0 || free.is_some_and(|free| held == 1 || held <= free.saturating_mul(ALPHA))
+    }
+
+    /// Like [`Ledger::admits`], but counts a refusal. Charges nothing.
+    ///
+    /// # Errors
+    /// If the tenant would exceed its share.
+    pub fn check(&mut self, tenant: &Tenant, amount: usize) -> Result<(), Exhausted> {
+        match self.admits(tenant, amount) {
+            true => Ok(()),
+            false => Err(self.refuse(tenant, amount)),
+        }
+    }
+
+    pub(crate) fn refuse(&mut self, tenant: &Tenant, amount: usize) -> Exhausted {
+        self.refusals += 1;
+        Exhausted {
+            resource: self.resource,
+            tenant: tenant.clone(),
+            held: self.held(tenant),
+            amount,
+        }
+    }
+
+    /// Never fails, so that state that was accepted once can always be loaded again.
+    pub fn charge(&mut self, tenant: &Tenant, amount: usize) {
+        if let Some(held) = self.held.get_mut(tenant) {
+            *held += amount;
+        } else if amount > 0 {
+            self.held.insert(tenant.clone(), amount);
+        }
+        self.used += amount;
+    }
+
+    /// Gives back `amount`, or all that the tenant holds if that is less.
+    pub fn release(&mut self, tenant: &Tenant, amount: usize) {
+        let Some(held) = self.held.get_mut(tenant) else {
+            return;
+        };
+        let amount = amount.min(*held);
+        *held -= amount;
+        self.used -= amount;
+        if *held == 0 {
+            self.held.remove(tenant);
+        }
+    }
+
+    /// Zero for an unknown tenant.
+    #[must_use]
+    pub fn held(&self, tenant: &Tenant) -> usize {
+        self.held.get(tenant).copied().unwrap_or(0)
+    }
+
+    /// The tenant that holds the most, which a cache evicts from. Linear in the number of tenants.
+    #[must_use]
+    pub fn largest(&self) -> Option<(&Tenant, usize)> {
+        let all = self.held.iter().map(|(tenant, held)| (tenant, *held));
+        all.max_by_key(|(_, held)| *held)
+    }
+
+    /// Linear in the number of tenants.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        Usage {
+            resource: self.resource,
+            capacity: self.capacity,
+            used: self.used,
+            largest: self.largest().map_or(0, |(_, held)| held),
+            refusals: self.refusals,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fill(ledger: &mut Ledger, tenant: &str) -> usize {
+        let tenant = Tenant::named(tenant);
+        while ledger.check(&tenant, 1).is_ok() {
+            ledger.charge(&tenant, 1);
+        }
+        ledger.held(&tenant)
+    }
+
+    #[test]
+    fn x20_each_tenant_leaves_a_quarter_of_what_it_found() {
+        let mut ledger = Ledger::new("bytes", 6400);
+        assert_eq!(ledger.share_max(), 4800);
+        let shares = ["a", "b", "c"].map(|tenant| fill(&mut ledger, tenant));
+        assert_eq!(shares, [4800, 1200, 300]);
+        ledger.release(&Tenant::named("a"), usize::MAX);
+        assert_eq!((ledger.usage().used, ledger.usage().refusals), (1500, 3));
+    }
+
+    #[test]
+    fn x20_a_small_pool_is_usable_and_keeps_a_slot_for_another_tenant() {
+        for (capacity, expected) in [(1, [1, 0]), (2, [1, 1]), (4, [3, 1])] {
+            let mut ledger = Ledger::new("slots", capacity);
+            assert_eq!(ledger.share_max(), expected[0]);
+            assert_eq!(["a", "b"].map(|name| fill(&mut ledger, name)), expected);
+        }
+    }
+
+    #[test]
+    fn x20_stored_state_loads_beyond_the_capacity() {
+        let (mut ledger, tenant) = (Ledger::new("bytes", 10), Tenant::named("a"));
+        ledger.charge(&tenant, 50);
+        assert!(ledger.admits(&tenant, 0) && !ledger.admits(&tenant, 1));
+    }
+}

@@ -1,0 +1,13 @@
+//! Shares a limited resource between tenants, so that none can take it from the others.
+//!
+//! Everything that a client can make a node hold is charged to a [`Tenant`]. [`Ledger`] has the
+//! rule and no I/O, for state machines and for state that is stored. [`Budget`] adds leases and
+//! waiting, for what a request or connection holds. `docs/reference/limits.md` lists the resources.
+
+mod budget;
+mod ledger;
+mod tenant;
+
+pub use budget::{Budget, Lease};
+pub use ledger::{Exhausted, Ledger, Usage};
+pub use tenant::Tenant;
