@@ -50,11 +50,9 @@ pub(crate) fn check(
         None => return Err("the forwarded identity is malformed"),
     };
     Ok(Some(Arc::new(Peer {
-        listener: cx.peer.listener.clone(),
         forwarded_by: Some(Arc::clone(&cx.peer)),
-        address,
-        principal,
         is_node,
+        ..Peer::new(cx.peer.listener.clone(), address, principal)
     })))
 }
 

@@ -430,13 +430,8 @@ impl Acceptor {
     }
 
     fn peer(&self, address: SocketAddr, principal: Principal) -> Peer {
-        Peer {
-            principal,
-            listener: self.listener.clone(),
-            address: address.ip().to_canonical(),
-            is_node: false,
-            forwarded_by: None,
-        }
+        let address = address.ip().to_canonical();
+        Peer::new(self.listener.clone(), address, principal)
     }
 }
 

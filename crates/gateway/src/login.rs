@@ -118,10 +118,13 @@ impl LoginGate {
                 };
                 self.deadline = None;
                 self.context.mechanism = Some(exchange.mechanism());
-                self.context.peer = Arc::new(Peer {
-                    principal,
-                    ..Peer::clone(&self.context.peer)
-                });
+                let peer = &self.context.peer;
+                let peer = Peer {
+                    is_node: peer.is_node,
+                    forwarded_by: peer.forwarded_by.clone(),
+                    ..Peer::new(peer.listener.clone(), peer.address, principal)
+                };
+                self.context.peer = Arc::new(peer);
                 return Some(Arc::clone(&self.context.peer));
             }
             Ok((exchange, None)) => {

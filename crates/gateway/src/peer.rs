@@ -2,6 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use ottla_budget::Tenant;
 use ottla_security::Principal;
 
 /// The client at the other end of a connection.
@@ -14,6 +15,8 @@ pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     /// The identity from the client certificate or the SASL login; otherwise anonymous.
     pub(crate) principal: Principal,
+    /// Who is charged for what the client makes this node hold.
+    pub(crate) tenant: Tenant,
     /// Whether this is a node's internal client, to which no ACLs or quotas apply.
     pub(crate) is_node: bool,
     /// The node that opened the connection, if it has declared this identity.
@@ -21,6 +24,18 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// A client that is neither a node nor forwarded by one.
+    pub(crate) fn new(listener: String, address: IpAddr, principal: Principal) -> Peer {
+        Peer {
+            tenant: Tenant::of(principal.as_str(), address),
+            listener,
+            address,
+            principal,
+            is_node: false,
+            forwarded_by: None,
+        }
+    }
+
     /// Describes the forwarding node for the audit log, as `principal@address`.
     pub(crate) fn forwarder(&self) -> Option<String> {
         let node = self.forwarded_by.as_ref()?;

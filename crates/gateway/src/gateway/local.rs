@@ -18,18 +18,11 @@ impl Gateway {
     /// have the node's authority, and get the broker addresses of the inter-broker listener.
     pub fn serve_local(&self, mut sockets: mpsc::Receiver<UnixStream>) {
         let (shared, shutdown) = (Arc::clone(&self.shared), self.shutdown.clone());
+        let listener = shared.config.server.listeners.inter_broker.clone();
+        let (address, principal) = (Ipv4Addr::LOCALHOST.into(), Principal::user("ottla-node"));
         let peer = Peer {
-            listener: shared
-                .config
-                .server
-                .listeners
-                .inter_broker
-                .clone()
-                .unwrap_or_default(),
-            address: Ipv4Addr::LOCALHOST.into(),
-            principal: Principal::user("ottla-node"),
             is_node: true,
-            forwarded_by: None,
+            ..Peer::new(listener.unwrap_or_default(), address, principal)
         };
         let security = ListenerSecurity::plaintext(&peer.listener);
         let serving = async move {
