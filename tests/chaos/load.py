@@ -8,7 +8,7 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -24,7 +24,7 @@ from harness.load import SteadyLoad, number_in
 from harness.recorded import Polls
 from harness.target import default_binary
 from harness.topics import CLIENT
-from harness.waiting import until
+from harness.waiting import LimitExceeded, until
 
 THEIRS, OURS, GROUP = "chaos-librdkafka", "chaos-ottla", "chaos-group"
 PARTITIONS = 6
@@ -125,6 +125,7 @@ class Load:
         found += [f"librdkafka: {error}" for error in self._steady.acks.errors]
         found += self.group.drain(len(self._steady.acks.places()))
         found += self.group.leave()
+        found += self._tail.catch_up(self._steady.acks.places().values())
         self._tail.stop()
         for log, process in self._ours.items():
             try:
@@ -153,12 +154,22 @@ class Tail:
             "isolation.level": "read_committed", **CLIENT, **SHORT_TIMEOUTS, **debug,
         }
         self._consumer = Consumer(settings)
+        self._read = dict.fromkeys(range(PARTITIONS), -1)
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tail", daemon=True)
 
     def start(self) -> None:
         """Starts consuming every partition from offset 0."""
         self._thread.start()
+
+    def catch_up(self, places: Iterable[tuple[int, int]]) -> list[str]:
+        """Waits until these partitions and offsets are read. The verifier judges from the history how long that took."""
+        ends = dict(sorted(places)).items()
+        try:
+            until("the reader catches up", _FINISH_LIMIT_S, lambda: all(self._read[at] >= end for at, end in ends))
+        except LimitExceeded as error:
+            return [f"K-26: {error}"]
+        return []
 
     def stop(self) -> None:
         """Stops the consumer. Its polls are already in the history, so the wait for `close` can time out safely."""
@@ -171,5 +182,7 @@ class Tail:
         self._polls.assign(dict.fromkeys(range(PARTITIONS), 0))
         while not self._stopping.is_set():
             self._polls.begin_poll()
-            self._polls.end_poll(self._consumer.consume(500, timeout=0.3))
+            messages = self._consumer.consume(500, timeout=0.3)
+            self._polls.end_poll(messages)
+            self._read |= {it.partition(): it.offset() for it in messages if it.error() is None}
         self._consumer.close()
