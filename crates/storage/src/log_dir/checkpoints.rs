@@ -59,7 +59,8 @@ pub(super) struct Checkpoints {
     /// Deleted partitions that the checkpoint files may still list. The files must be rewritten
     /// before a new partition reuses the name.
     pub(super) stale_on_disk: BTreeSet<Key>,
-    /// Partitions that the checkpoint files list with records, but that had no directory at startup.
+    /// Partitions that the checkpoint files list with records, but that had no directory at startup,
+    /// not even a renamed one.
     vanished: BTreeSet<Key>,
 }
 
@@ -96,8 +97,10 @@ impl Checkpoints {
     /// shutdown.
     fn forget_deleted(&mut self, state: &DirState) -> Result<(), DiskError> {
         let entries = state.check_read("list", &state.path, state.files.list(&state.path))?;
-        let existing = entries.iter().filter(|entry| entry.is_directory);
-        let existing = existing.filter_map(|entry| names::parse_partition_dir(&entry.name));
+        let directories = || entries.iter().filter(|entry| entry.is_directory);
+        let renamed = directories().filter_map(|entry| names::parse_renamed_dir(&entry.name));
+        let renamed: BTreeSet<(&str, PartitionIndex)> = renamed.collect();
+        let existing = directories().filter_map(|entry| names::parse_partition_dir(&entry.name));
         let existing: BTreeSet<(&str, PartitionIndex)> = existing.collect();
         let marks = [
             &self.recovery_points,
@@ -109,7 +112,9 @@ impl Checkpoints {
             marked.filter(|(topic, partition)| !existing.contains(&(topic.as_str(), *partition)));
         let deleted: BTreeSet<Key> = deleted.cloned().collect();
         for key in &deleted {
-            if self.recovery_points.get(key) > Some(&Offset::ZERO) {
+            let marks = [&self.recovery_points, &self.high_watermarks];
+            let had_records = marks.iter().any(|it| it.get(key) > Some(&Offset::ZERO));
+            if had_records && !renamed.contains(&(names::topic_prefix(&key.0), key.1)) {
                 self.vanished.insert(key.clone());
             }
             self.forget(key);
@@ -147,12 +152,12 @@ impl Checkpoints {
 }
 
 impl LogDir {
-    /// Returns whether a partition had records at a clean shutdown and no directory at this startup.
-    /// After a crash the checkpoints prove nothing, because they may list a deleted topic.
+    /// Returns whether a partition had records at the last checkpoint and no directory at this
+    /// startup. A deleted partition leaves the checkpoints before its renamed directory is removed.
     #[must_use]
     pub fn has_vanished(&self, topic: &str, partition: PartitionIndex) -> bool {
         let key = (topic.to_owned(), partition);
-        self.clean && self.checkpoints.lock().vanished.contains(&key)
+        self.checkpoints.lock().vanished.contains(&key)
     }
 
     /// Writes the checkpoint files. Partitions not in `marks` keep their entries. Each recovery
@@ -208,6 +213,15 @@ impl LogDir {
         let path = self.path().join(LOG_STARTS);
         self.state.replace_file(&path, &text)?;
         self.state.sync_dir(self.path())
+    }
+
+    /// Rewrites the checkpoint files if they still list a deleted partition.
+    pub(super) fn drop_stale_checkpoints(&self) -> Result<(), DiskError> {
+        let mut checkpoints = self.checkpoints.lock();
+        if checkpoints.stale_on_disk.is_empty() {
+            return Ok(());
+        }
+        self.replace_checkpoints(&mut checkpoints)
     }
 
     pub(super) fn replace_checkpoints(
