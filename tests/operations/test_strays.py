@@ -91,12 +91,16 @@ def test_deletions_and_moves_free_the_space_of_a_broker_that_was_down(site: Site
 
 
 @pytest.mark.full
-def test_a_forgotten_undelete_leaves_a_stray(site: Site) -> None:
+@pytest.mark.parametrize("is_written_again", [True, False])
+def test_a_forgotten_undelete_leaves_a_stray(site: Site, is_written_again: bool) -> None:
     site.run("topic create orders --replicas 1 --config file.delete.delay.ms=3600000")
+    written = site.write("orders", "before")
     site.run("topic delete orders")
     site.back_up_controller()
     site.run("topic undelete orders")
-    written = site.write("orders", "after")
+    assert site.read("orders") == written
+    if is_written_again:
+        written |= site.write("orders", "after")
     site.restore_controller()
 
     site.wait_for_strays(1)

@@ -43,8 +43,14 @@ impl Shard {
         let marks = partition.marks().filter(|_| is_retained);
         if let Some(mut log) = partition.end(&self.env, &error) {
             let last_state = self.image.retained_partition(id);
-            outlived_deletion =
-                last_state.is_some_and(|last| log.latest_epoch() > Some(last.leader_epoch));
+            outlived_deletion = last_state.is_some_and(|last| {
+                let log_dir = &self.env.disk.log_dir;
+                // A deletion counts as a removal in the epoch that an undelete begins.
+                let removal = last.leader_epoch.next();
+                let disposal = log_dir.disposal_after(log.topic(), id.partition, removal);
+                log.latest_epoch() > Some(last.leader_epoch)
+                    || disposal.is_ok_and(|it| it == Disposal::KeepAsStray)
+            });
             let final_state = marks.map(|marks| FinalState {
                 high_watermark: marks.high_watermark,
                 keep_ms_max: log.ms_until_overdue(now.wall).unwrap_or(u64::MAX),

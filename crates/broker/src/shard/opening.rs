@@ -50,10 +50,12 @@ impl Shard {
             move |number: usize| {
                 let (id, topic, settings) = &missing[number];
                 let relied_on = is_relied_on(&image, *id, broker_id);
-                let stray = image.partition(*id).and_then(|record| record.imported_from);
+                let record = image.partition(*id);
+                let stray = record.and_then(|record| record.imported_from);
+                let epoch = record.map(|record| record.leader_epoch).unwrap_or_default();
                 let opened = stray
                     .map_or(Ok(()), |stray| log_dir.import_stray(stray, topic, *id))
-                    .and_then(|()| log_dir.restore_retained(topic, *id))
+                    .and_then(|()| log_dir.restore_retained(topic, *id, epoch))
                     .and_then(|()| {
                         let must_be_complete = must_be_complete(&image, *id, broker_id);
                         if must_be_complete && !log_dir.has_partition(topic, *id)? {

@@ -1,7 +1,7 @@
-//! Decides whether a reassignment away from this broker applies to the log on disk (S-20).
+//! Decides whether a reassignment or a topic deletion applies to the log on disk (S-20).
 //!
-//! A partition can move away and back. Controllers restored from a backup taken in between report a
-//! removal that predates the current log, so the log records the last removal before its creation.
+//! A partition can move away and back, or be deleted and undeleted. Controllers restored from a
+//! backup taken in between report that removal again, so the log records the last one it outlived.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use super::{FinalState, LogDir};
 use crate::error::DiskError;
 use crate::{meta, names};
 
-/// Marker file in the directory of a partition that was reassigned away from this broker and back.
+/// Marker file in the directory of a partition that was removed from this broker and came back.
 pub(super) const READDED: &str = "ottla-readded";
 const READDED_MAGIC: &str = "ottla-readded-1";
 
@@ -44,7 +44,8 @@ impl LogDir {
             dir.join(READDED),
             meta::encode_line(READDED_MAGIC, &removal.to_string()),
         );
-        if self.read_partition_file(&path)?.as_ref() != Some(&line) {
+        let known = self.read_partition_file(&path)?;
+        if known.as_deref().and_then(decode) < Some(removal.get()) {
             self.state.replace_file(&path, &line)?;
             self.state.sync_dir(&dir)?;
         }
@@ -63,11 +64,9 @@ impl LogDir {
         removal: LeaderEpoch,
     ) -> Result<Disposal, DiskError> {
         let path = self.partition_path(topic, partition).join(READDED);
-        let applies = self.read_partition_file(&path)?.is_none_or(|bytes| {
-            let outlived =
-                meta::decode_line(READDED_MAGIC, &bytes).and_then(|text| text.parse().ok());
-            outlived.is_some_and(|outlived: i32| outlived < removal.get())
-        });
+        let applies = self
+            .read_partition_file(&path)?
+            .is_none_or(|bytes| decode(&bytes).is_some_and(|outlived| outlived < removal.get()));
         Ok(if applies {
             Disposal::Delete
         } else {
@@ -78,4 +77,8 @@ impl LogDir {
     pub(super) fn partition_path(&self, topic: &str, partition: PartitionIndex) -> PathBuf {
         self.path().join(names::partition_dir(topic, partition))
     }
+}
+
+fn decode(bytes: &[u8]) -> Option<i32> {
+    meta::decode_line(READDED_MAGIC, bytes)?.parse().ok()
 }

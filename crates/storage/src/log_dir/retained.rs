@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use ottla_types::{Offset, PartitionId};
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use parking_lot::Mutex;
 
 use super::{Disposal, LogDir};
@@ -98,10 +98,16 @@ impl LogDir {
 
     /// Makes a retained log the partition's directory again. Call it before [`LogDir::open_log`].
     /// Does nothing if there is none. A log that is not intact is left out, and becomes a stray.
+    /// The log records that no removal up to leader epoch `current` applies to it.
     ///
     /// # Errors
     /// Another topic has the directory name, or the disk fails. The log must not be opened then.
-    pub fn restore_retained(&self, topic: &str, id: PartitionId) -> Result<(), LogError> {
+    pub fn restore_retained(
+        &self,
+        topic: &str,
+        id: PartitionId,
+        current: LeaderEpoch,
+    ) -> Result<(), LogError> {
         let Some(directory) = self.retained_directory(id) else {
             return Ok(());
         };
@@ -114,7 +120,7 @@ impl LogDir {
             };
             if is_intact && self.adopt_directory(&directory, topic, id)? {
                 self.retained.lock().remove(&id);
-                return Ok(());
+                return Ok(self.record_readded(topic, id.partition, current)?);
             }
             Ok(self.dispose_retained(id, Disposal::KeepAsStray)?)
         })

@@ -197,13 +197,35 @@ fn p39_a_retained_log_returns_with_its_offsets_after_a_restart() {
         (0, 0)
     );
     assert!(dir.is_retained_intact(id()));
-    dir.restore_retained(TOPIC, id()).unwrap();
+    dir.restore_retained(TOPIC, id(), epoch(5)).unwrap();
     let (log, recovery) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
     assert_eq!(
         (log.log_start_offset(), recovery.high_watermark),
         (offset(4), offset(50))
     );
     assert_eq!(read_all(&log).unwrap(), batches);
+    let after = |n| dir.disposal_after(TOPIC, id().partition, epoch(n)).unwrap();
+    assert_eq!([5, 6].map(after), [Disposal::KeepAsStray, Disposal::Delete]);
+}
+
+#[test]
+fn p34_after_a_crash_a_removed_directory_differs_from_a_deleted_partition() {
+    for (deleted, purged) in [(false, false), (true, false), (true, true)] {
+        let mut rig = TestLog::new(config());
+        fill(&mut rig, 3);
+        rig.flush();
+        rig.checkpoint();
+        if deleted {
+            rig.dir.delete_log(rig.log).unwrap();
+        } else {
+            crate::Files::remove_dir_all(&rig.files, &rig.partition_dir()).unwrap();
+        }
+        if purged {
+            rig.dir.purge_deleted().unwrap();
+        }
+        let dir = open(&rig.files.after_kill());
+        assert_eq!(dir.has_vanished(TOPIC, id().partition), !deleted);
+    }
 }
 
 #[test]
@@ -213,7 +235,7 @@ fn p39_a_retained_log_that_lost_a_segment_is_not_restored() {
     let segment = files.paths(&root()).into_iter().rfind(is_segment).unwrap();
     crate::Files::remove_file(&files, &segment).unwrap();
     assert!(!dir.is_retained_intact(id()));
-    dir.restore_retained(TOPIC, id()).unwrap();
+    dir.restore_retained(TOPIC, id(), epoch(5)).unwrap();
     assert!(!dir.has_partition(TOPIC, id()).unwrap());
     assert_eq!(dir.stray_count(), 1);
 }
