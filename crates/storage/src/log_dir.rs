@@ -97,6 +97,10 @@ impl LogDir {
     ) -> Result<(LogDir, OpenedDir), LogDirError> {
         let state = Arc::new(DirState::new(files, path.to_owned()));
         state.check_read("create", path, state.files.create_dir(path))?;
+        for parent in path.ancestors().skip(1) {
+            // A parent that this user may not open was not created by it.
+            let _ = state.files.sync_dir(parent);
+        }
         let lock_path = path.join(meta::LOCK);
         let lock = match state.files.lock(&lock_path) {
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {

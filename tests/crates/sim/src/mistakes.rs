@@ -113,8 +113,6 @@ fn remove(files: &MemFiles, paths: &[PathBuf]) -> String {
     for path in paths {
         let removed = files.remove_dir_all(path);
         let parent = path.parent().unwrap_or(Path::new("/"));
-        // A simulated power loss can drop the log directory's own entry and keep its files.
-        let removed = removed.and_then(|()| files.create_dir(parent));
         let synced = removed.and_then(|()| files.sync_dir(parent));
         synced.expect("a disk has no faults while its broker is down");
     }
