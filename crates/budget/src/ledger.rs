@@ -62,6 +62,18 @@ impl Ledger {
         }
     }
 
+    /// Charges one unit per item, for a table that evicts from the tenant that holds the most.
+    #[must_use]
+    pub fn counting<'a>(
+        resource: &'static str,
+        capacity: usize,
+        owners: impl IntoIterator<Item = &'a Tenant>,
+    ) -> Ledger {
+        let mut ledger = Ledger::new(resource, capacity);
+        owners.into_iter().for_each(|owner| ledger.charge(owner, 1));
+        ledger
+    }
+
     /// Takes nothing from tenants that are over their new share: they can only shrink.
     pub fn set_capacity(&mut self, capacity: usize) {
         self.capacity = capacity;
