@@ -2,6 +2,7 @@
 
 import pytest
 
+from harness.waiting import until
 from security.access import requests
 from security.access.authorized import AuthorizedNode
 from security.access.protocol import errors
@@ -21,6 +22,29 @@ def test_a_dead_letter_topic_needs_read_on_its_source_and_write(node: Authorized
     for granted, expected in ([read], _TOPIC_DENIED), ([write], _TOPIC_DENIED), ([read, write], set()):
         node.set_acls(acl("allow", Op.ALTER_CONFIGS, Kind.GROUP, "jobs"), *granted)
         assert errors(node.connect("allow").call("IncrementalAlterConfigs", 1, **request)) == expected
+
+
+def test_dead_letters_wait_while_their_owner_lacks_write(node: AuthorizedNode) -> None:
+    def copies() -> bytes:
+        return node.admin.succeed("Fetch", 12, **requests.fetch("dead"))["Responses"][0]["Partitions"][0]["Records"]
+
+    topic_id, _ = node.ensure_topic("failing"), node.ensure_topic("dead")
+    kept = acl("allow", Op.ALL, Kind.GROUP, "owned"), acl("allow", Op.READ, Kind.TOPIC, "failing")
+    node.set_acls(*kept, acl("allow", Op.WRITE, Kind.TOPIC, "dead"))
+    client, member = node.connect("allow"), dict(GroupId="owned", MemberId="m")
+    for key, value in ("topics", "failing:dead"), ("owner.failing:dead", None):
+        request = requests.set_config(32, "owned", f"ottla.share.dead.letter.{key}", value)
+        client.succeed("IncrementalAlterConfigs", 1, **request)
+    node.set_acls(*kept)
+    node.admin.succeed("Produce", 12, **requests.produce("failing"))
+    node.retry("AlterShareGroupOffsets", 0, dict(GroupId="owned", Topics=[dict(TopicName="failing", Partitions=[{}])]))
+    client.succeed("ShareFetch", 2, **member, MaxRecords=1, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
+    reject = [dict(TopicId=topic_id, Partitions=[dict(AcknowledgementBatches=[dict(AcknowledgeTypes=[3])])])]
+    client.succeed("ShareAcknowledge", 2, **member, ShareSessionEpoch=1, Topics=reject)
+    until("a decision", 20, lambda: copies() or "lacks READ on the source or WRITE" in node.log_path(1).read_text())
+    assert not copies()
+    node.admin.succeed("CreateAcls", 3, Creations=[acl("allow", Op.WRITE, Kind.TOPIC, "dead")])
+    until("the copy", 20, copies)
 
 
 def test_a_session_is_throttled_and_loses_a_revoked_topic(node: AuthorizedNode) -> None:

@@ -69,6 +69,10 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
     stored.map_err(|_| "the coordinator has not stored the share state")?;
     let mut end = Offset::saturating(i64::MAX);
     if let Some(target) = group.config().dead_letter_topics.get(&id.topic_id) {
+        let target = target.as_ref().ok_or(
+            "whoever set ottla.share.dead.letter.topics lacks READ on the source or WRITE on the \
+             target; grant them or set it again",
+        )?;
         let image = broker.image();
         let target = image
             .topic(target)

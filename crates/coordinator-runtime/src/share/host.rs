@@ -41,8 +41,9 @@ pub struct ShareConfig {
     pub isolation: Isolation,
     /// `share.auto.offset.reset`.
     pub offset_reset: OffsetReset,
-    /// The name of the dead-letter topic for each source topic that has one.
-    pub dead_letter_topics: BTreeMap<TopicId, String>,
+    /// The name of the dead-letter topic for each source topic that has one. It is `None` while
+    /// the principal that configured the pair lacks the permissions, and the records then wait.
+    pub dead_letter_topics: BTreeMap<TopicId, Option<String>>,
 }
 
 impl ShareConfig {

@@ -23,7 +23,7 @@ use crate::{
     config_layers::topic_config,
     context::RequestContext,
     error_code,
-    share_config::{DEAD_LETTER_TOPICS, dead_letter_routes},
+    share_config::{DEAD_LETTER_TOPICS, dead_letter_routes, record_owners},
 };
 
 /// Returns the ACL resource that protects a config resource.
@@ -202,7 +202,10 @@ pub(super) async fn alter(
         .map_err(denial)?;
         plan(resource)
     }));
-    let alterations: Vec<_> = plans.iter().flatten().flatten().cloned().collect();
+    let mut alterations: Vec<_> = plans.iter().flatten().flatten().cloned().collect();
+    for alteration in &mut alterations {
+        record_owners(&cx.image(), &cx.peer, alteration);
+    }
     let call = Call {
         items: alterations.len(),
         deadline: cx.default_deadline(),

@@ -75,7 +75,10 @@ fn config(image: &Image, _group_id: &str) -> ShareConfig {
         },
         isolation: Isolation::ReadCommitted,
         offset_reset: OffsetReset::Earliest,
-        dead_letter_topics: route.into_iter().collect(),
+        dead_letter_topics: (route
+            .into_iter()
+            .map(|(source, target)| (source, Some(target))))
+        .collect(),
     }
 }
 
