@@ -117,6 +117,9 @@ impl Loggers for ProcessLoggers {
         let mut changed = self.changed();
         let mut after = changed.clone();
         for (name, level) in changes {
+            if name == "audit" && level.is_some_and(|level| level < LogLevel::Info) {
+                return Err("the audit log can be turned off only at startup".to_owned());
+            }
             match level {
                 Some(level) => after.insert(name.clone(), *level),
                 None => after.remove(name),
@@ -285,5 +288,13 @@ mod tests {
         ] {
             assert!(!loggers.exists(name), "{name}");
         }
+    }
+
+    #[test]
+    fn no_level_change_silences_the_audit_log() {
+        let (loggers, _) = loggers("audit=info,info");
+        let silence = |name: &str| loggers.change(&[(name.to_owned(), Some(LogLevel::Fatal))]);
+        assert!(silence("audit").is_err() && silence(ROOT_LOGGER).is_ok());
+        assert_eq!(level_of(&loggers, "audit"), LogLevel::Info);
     }
 }

@@ -21,8 +21,9 @@ use crate::{
     loggers::ProcessLoggers,
 };
 
-/// Default log levels for verbose libraries. Levels given by the user override them.
-const QUIET: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn";
+/// The levels that the root level does not change: of the audit log and of verbose libraries. Levels
+/// that the user gives for these targets override them.
+const FIXED: &str = "audit=info,openraft=off,h2=warn,hyper=warn,tonic=warn";
 
 /// Initializes server logging and the panic hook. Returns a handle for changing log levels.
 pub(crate) fn start(logging: &Logging) -> Result<Arc<ProcessLoggers>> {
@@ -38,7 +39,7 @@ pub(crate) fn start_for_client(logging: &Logging) -> Result<()> {
 
 fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
     let level = logging.log_level.as_deref().unwrap_or(default_level);
-    let directives = format!("{QUIET},{level}");
+    let directives = format!("{FIXED},{level}");
     let filter =
         EnvFilter::try_new(&directives).with_context(|| format!("invalid log level {level:?}"))?;
     let (filter, handle) = reload::Layer::new(filter);

@@ -25,12 +25,10 @@ pub(super) fn alter(
     if validate_only || changes.is_empty() {
         return Ok(());
     }
-    // Log first, because the change may silence the audit log.
-    cx.audit(format!("change log levels: {changes:?}"))
-        .finish(None);
-    loggers
-        .change(&changes)
-        .map_err(|reason| (ErrorCode::InvalidConfig, reason))
+    let audit = cx.audit(format!("change log levels: {changes:?}"));
+    let changed = loggers.change(&changes);
+    audit.finish(changed.is_err().then_some(ErrorCode::InvalidConfig));
+    changed.map_err(|reason| (ErrorCode::InvalidConfig, reason))
 }
 
 fn checked(
