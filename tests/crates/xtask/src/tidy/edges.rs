@@ -29,7 +29,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
-    ("ottla-security", &["types"]),
+    ("ottla-security", &["budget", "types"]),
     ("ottla-storage", &["types", "mutants", "records"]),
     ("ottla-rpc", &["budget", "types", "records", "security"]),
     ("ottla-wire", &["types", "records"]),
@@ -106,7 +106,8 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-console",
         &[
-            "access", "schema", "client", "registry", "metadata", "records", "security", "stats",
+            "budget", "access", "schema", "client", "registry", "metadata", "records", "security",
+            "stats",
         ],
     ),
     // Checks operation histories independently of the implementation. Shipped crates must not
