@@ -141,6 +141,21 @@ def test_scram_credentials_are_created_replaced_and_deleted(listeners: Listeners
         admin.describe_user_scram_credentials(["carol"])["carol"].result(20)
 
 
+def test_a_connection_outlives_a_password_change_but_not_a_deletion(listeners: Listeners) -> None:
+    def set_password(password: str) -> None:
+        listeners.alter_user(upsertion("erin", "SCRAM-SHA-256", password))
+        until("a login", 10, lambda: listeners.connect("SASL_PLAINTEXT").login("SCRAM-SHA-256", "erin", password) == 0)
+
+    set_password("first")
+    with listeners.connect("SASL_PLAINTEXT") as session:
+        assert session.login("SCRAM-SHA-256", "erin", "first") == 0
+        set_password("second")
+        assert session.is_served()
+        listeners.alter_user(UserScramCredentialDeletion("erin", ScramMechanism.SCRAM_SHA_256))
+        set_password("third")
+        assert not session.is_served()
+
+
 def test_invalid_scram_changes_are_rejected(listeners: Listeners) -> None:
     for iterations in (4095, 16385):
         with pytest.raises(KafkaException, match="UNACCEPTABLE_CREDENTIAL"):

@@ -82,7 +82,8 @@ def test_a_peer_needs_a_trusted_certificate(
 def test_transactions_replicate_after_a_cold_start(
     binary: Path, credentials: Credentials, protocol: str, mechanism: str
 ) -> None:
-    cluster = OttlaProcesses(binary, extra=settings(credentials, protocol, mechanism) | _MUTUAL_TLS)
+    extra = settings(credentials, protocol, mechanism) | _MUTUAL_TLS | {"ottla.http.metrics.public": "true"}
+    cluster = OttlaProcesses(binary, extra=extra)
     servers = ",".join(f"127.0.0.1:{node.controller_port}" for node in cluster.nodes.values())
     for node in cluster.node_ids:
         cluster.reconfigure(node, {"controller.quorum.voters": "", "controller.quorum.bootstrap.servers": servers})
@@ -166,7 +167,8 @@ def test_sessions_expire_unless_the_node_renews_them(
 
 @pytest.mark.full
 def test_connections_are_limited_without_locking_out_nodes(credentials: Credentials, start_cluster: Start) -> None:
-    cluster = start_cluster(settings(credentials, "SASL_PLAINTEXT") | {"ottla.peer.connections.max": "8"}, brokers=1)
+    # One address gets eight of eleven.
+    cluster = start_cluster(settings(credentials, "SASL_PLAINTEXT") | {"ottla.peer.connections.max": "11"}, brokers=1)
     for port in _ports(cluster):
         with ExitStack() as stack:
             idle = []
@@ -183,7 +185,7 @@ def test_connections_are_limited_without_locking_out_nodes(credentials: Credenti
 def test_plaintext_between_nodes_starts_with_a_warning(credentials: Credentials, start_cluster: Start) -> None:
     cluster = start_cluster(settings(credentials) | {
         "listener.security.protocol.map": "PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT",
-        "allow.everyone.if.no.acl.found": "true",
+        "super.users": "User:node;User:ANONYMOUS",
     }, brokers=1)
     assert re.search("WARN.*does not authenticate its peers.*CONTROLLER", _log(cluster))
 

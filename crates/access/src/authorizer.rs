@@ -40,6 +40,9 @@ pub enum Decision<'a> {
         /// The value of `allow.everyone.if.no.acl.found`.
         allowed: bool,
     },
+    /// Denied despite `allow.everyone.if.no.acl.found`, because the operation lets a client act as
+    /// a node or as another user.
+    NeedsAcl,
     /// Denied, because none of the resource's ACLs applies to this client and operation.
     NoMatch,
 }
@@ -75,6 +78,9 @@ impl Authorizer {
                     Permission::Allow => allowed_by = allowed_by.or(Some(acl)),
                 }
             }
+        }
+        if operation == Operation::ClusterAction {
+            fallback = fallback.without_fallback();
         }
         allowed_by.map_or(fallback, Decision::Rule)
     }
@@ -127,7 +133,16 @@ impl Decision<'_> {
             Decision::SuperUser => true,
             Decision::Rule(acl) => acl.permission == Permission::Allow,
             Decision::NoAcl { allowed } => *allowed,
-            Decision::NoMatch => false,
+            Decision::NeedsAcl | Decision::NoMatch => false,
+        }
+    }
+
+    /// Turns a permission that comes only from `allow.everyone.if.no.acl.found` into a denial.
+    #[must_use]
+    pub fn without_fallback(self) -> Self {
+        match self {
+            Decision::NoAcl { allowed: true } => Decision::NeedsAcl,
+            other => other,
         }
     }
 }
@@ -140,6 +155,9 @@ impl fmt::Display for Decision<'_> {
             Decision::NoAcl { allowed } => write!(
                 f,
                 "the resource has no ACL and allow.everyone.if.no.acl.found is {allowed}"
+            ),
+            Decision::NeedsAcl => f.write_str(
+                "this needs an ACL or super.users; allow.everyone.if.no.acl.found does not grant it",
             ),
             Decision::NoMatch => f.write_str("no ACL allows the operation"),
         }
@@ -250,5 +268,17 @@ mod tests {
                 Authorizer::default().allows_any(&acls, ALICE, Write, ResourceType::Topic);
             assert_eq!(allowed, expected, "{allow}, {deny}");
         }
+    }
+
+    #[test]
+    fn x10_open_access_excludes_cluster_action() {
+        let open = Authorizer {
+            allow_if_no_acl: true,
+            ..Authorizer::default()
+        };
+        let none = acls(&[]);
+        let decide = |operation| open.authorize(&none, ALICE, operation, Resource::CLUSTER);
+        assert!(decide(Describe).is_allowed());
+        assert_eq!(decide(Operation::ClusterAction), Decision::NeedsAcl);
     }
 }

@@ -5,11 +5,11 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use ottla_access::{Authorizer, Operation, Resource, ResourceType, Subject};
+use ottla_access::{Authorizer, Decision, Operation, Resource, ResourceType, Subject};
 use ottla_metadata::{Image, TopicImage};
 use ottla_wire::{ErrorCode, TopicKey};
 
-use crate::{context::RequestContext, error_code, lookup};
+use crate::{audit, context::RequestContext, error_code, lookup};
 
 /// The authorized-operations value reported when the client did not request the field.
 pub(crate) const NOT_REQUESTED: i32 = i32::MIN;
@@ -23,18 +23,34 @@ impl RequestContext {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
+        self.enforce(operation, resource, |decision| decision)
+    }
+
+    /// Requires ALTER on the cluster from an ACL or `super.users`, for a change with which the client
+    /// could act as a node or as another user.
+    pub(crate) fn authorize_delegation(&self) -> Result<(), ErrorCode> {
+        self.enforce(Operation::Alter, Resource::CLUSTER, |decision| {
+            decision.without_fallback()
+        })
+    }
+
+    fn enforce(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+        narrow: impl FnOnce(Decision<'_>) -> Decision<'_>,
+    ) -> Result<(), ErrorCode> {
         let Some(authorizer) = self.authorizer() else {
             return Ok(());
         };
         let image = self.image();
-        let decision = authorizer.authorize(&image.acls, self.subject(), operation, resource);
+        let decision =
+            narrow(authorizer.authorize(&image.acls, self.subject(), operation, resource));
         if decision.is_allowed() {
             return Ok(());
         }
         self.shared.metrics.denials.fetch_add(1, Relaxed);
-        self.shared
-            .audit
-            .denied(&self.peer, &self.header, operation, resource, decision);
+        audit::denied(&self.peer, &self.header, operation, resource, decision);
         Err(error_code::denied(resource.kind))
     }
 

@@ -16,7 +16,7 @@ use ottla_wire::{Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
-    audit::{AuditLog, AuditedChange},
+    audit::AuditedChange,
     connection::{MemoryBudget, Response},
     fetch_session::FetchSessions,
     metrics::{CountErrors, GatewayMetrics},
@@ -24,6 +24,7 @@ use crate::{
     peer::Peer,
     quotas::{QuotaManager, Throttle},
     rejection_log::RejectionLog,
+    revocations::Revocations,
     share_connection::ShareConnection,
     topic_rules::TopicRulesCache,
 };
@@ -46,7 +47,7 @@ pub(crate) struct Shared {
     /// Limits the number of Produce requests that wait for a metadata update.
     pub(crate) metadata_waits: Semaphore,
     pub(crate) rejections: RejectionLog,
-    pub(crate) audit: Arc<AuditLog>,
+    pub(crate) revocations: Revocations,
     pub(crate) quotas: Arc<QuotaManager>,
     pub(crate) tasks: TaskTracker,
     /// Limits the number of Produce requests that are decompressed concurrently.
@@ -138,7 +139,7 @@ impl RequestContext {
 
     /// Starts the audit log entry of an administrative change.
     pub(crate) fn audit(&self, change: String) -> AuditedChange {
-        AuditedChange::new(&self.shared.audit, &self.peer, &self.header, change)
+        AuditedChange::new(&self.peer, &self.header, change)
     }
 
     /// Mutes the connection if the client is over a quota, and returns `throttle_time_ms`.

@@ -3,7 +3,7 @@
 //! # Invariants
 //! * Only a peer that could replicate may declare an identity: it is logged in on the inter-broker
 //!   listener and has CLUSTER_ACTION. The permission is checked again for every request.
-//! * A connection declares its identity at most once. A refusal closes the connection.
+//! * A connection declares its identity at most once, which is audited. A refusal closes it.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use ottla_access::{Operation, Resource};
 use ottla_security::Principal;
 use ottla_wire::{Api, decode_request, forwarding::Identity, messages::ApiVersionsRequest};
 
-use crate::{context::RequestContext, peer::Peer};
+use crate::{audit, context::RequestContext, peer::Peer};
 
 /// Checks a request against the rules above. Returns the connection's new peer if the request
 /// declares an identity, or the reason to close the connection.
@@ -49,11 +49,16 @@ pub(crate) fn check(
         }
         None => return Err("the forwarded identity is malformed"),
     };
-    Ok(Some(Arc::new(Peer {
+    let peer = Peer {
         forwarded_by: Some(Arc::clone(&cx.peer)),
         is_node,
         ..Peer::new(cx.peer.listener.clone(), address, principal)
-    })))
+    };
+    // The node's own clients gain nothing by declaring what they are.
+    if !(is_node && cx.peer.is_node) {
+        audit::declared(&peer, &cx.header);
+    }
+    Ok(Some(Arc::new(peer)))
 }
 
 fn authorize(cx: &RequestContext) -> Result<(), &'static str> {

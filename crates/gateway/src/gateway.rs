@@ -99,6 +99,7 @@ impl Gateway {
             config.server.quotas,
             Arc::clone(&metrics),
         ));
+        let revocations = crate::revocations::Revocations::new(broker.clone());
         let shared = Arc::new(Shared {
             shares: start_shares(
                 transactions.peers(),
@@ -111,7 +112,7 @@ impl Gateway {
             config,
             metrics,
             quotas,
-            audit: Arc::default(),
+            revocations,
             sessions: FetchSessions::new(slots),
             rules: TopicRulesCache::default(),
             auto_creating: parking_lot::Mutex::default(),
@@ -138,6 +139,7 @@ impl Gateway {
             };
             shared.tasks.spawn(Arc::new(accept).run(listener.socket));
         }
+        (shared.tasks).spawn(shared.revocations.clone().run(shutdown.clone()));
         Gateway { shared, shutdown }
     }
 

@@ -35,6 +35,7 @@ mod pattern;
 mod peer;
 mod quotas;
 mod rejection_log;
+mod revocations;
 mod schema_source;
 mod share_config;
 mod share_connection;

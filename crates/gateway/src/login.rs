@@ -5,7 +5,13 @@
 //! * Re-authentication changes neither the mechanism nor the principal.
 //! * A connection gets one attempt: a failure is reported after a delay and closes it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use tokio::{sync::oneshot, time::Instant};
@@ -38,6 +44,8 @@ pub(crate) struct LoginGate {
     /// The time by which the login in progress must finish.
     deadline: Option<Instant>,
     state: State,
+    /// Set once the credential of the session has been deleted.
+    revoked: Option<Arc<AtomicBool>>,
 }
 
 /// The data needed to verify a SASL message and to report the result.
@@ -87,6 +95,7 @@ impl LoginGate {
             timeout: security.login_timeout(),
             deadline: Some(Instant::now() + security.login_timeout()),
             state: State::AwaitingHandshake { api_versions: 0 },
+            revoked: None,
         })
     }
 
@@ -106,13 +115,9 @@ impl LoginGate {
             return None;
         };
         match result.try_recv() {
-            Ok((
-                exchange,
-                Some(Login {
-                    principal,
-                    lifetime,
-                }),
-            )) => {
+            Ok((exchange, Some(login))) => {
+                self.revoked = self.context.shared.revocations.watch(&login);
+                let (principal, lifetime) = (login.principal, login.lifetime);
                 self.state = State::Authenticated {
                     expires: lifetime.map(|lifetime| Instant::now() + lifetime),
                 };
@@ -169,10 +174,13 @@ impl LoginGate {
             ) => decode_request(version, body.split().freeze())
                 .map(|request| self.handshake(cx, &request)),
             (State::Authenticated { expires }, _) => {
-                expires.filter(|expires| *expires <= cx.arrived)?;
+                let is_revoked = (self.revoked.as_ref()).is_some_and(|flag| flag.load(Relaxed));
+                if !is_revoked {
+                    expires.filter(|expires| *expires <= cx.arrived)?;
+                }
                 cx.shared.metrics.logins.record_expiry();
                 let peer = &cx.peer;
-                tracing::info!(target: "audit", listener = peer.listener, address = %peer.address, principal = peer.principal.as_str(), "session expired");
+                tracing::info!(target: "audit", listener = peer.listener, address = %peer.address, principal = peer.principal.as_str(), is_revoked, "session expired");
                 Ok(Call::Rejected)
             }
             (State::Exchanging { .. }, Api::SaslAuthenticate) => {

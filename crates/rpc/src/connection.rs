@@ -11,12 +11,12 @@ use std::{
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    sync::OwnedSemaphorePermit,
     time::Instant,
 };
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use ottla_security::{Principal, Stream};
+use ottla_budget::Lease;
+use ottla_security::{AuthError, ListenerSecurity, Login, Principal, Stream, audit_login};
 use ottla_types::ScramUsers;
 
 use crate::{login::PREFACE, sessions::Session};
@@ -30,8 +30,43 @@ pub trait PeerAccess: fmt::Debug + Send + Sync + 'static {
     /// node is starting and cannot read that copy yet.
     fn scram_users(&self) -> Option<Arc<ScramUsers>>;
 
+    /// Returns whether that copy has caught up at least once.
+    fn is_loaded(&self) -> bool;
+
     /// Returns whether the principal has CLUSTER_ACTION on the cluster, and logs a denial.
     fn allows(&self, principal: &Principal, address: IpAddr) -> bool;
+}
+
+/// What a peer was admitted with.
+#[derive(Debug)]
+pub(crate) struct Grant {
+    pub(crate) login: Login,
+    pub(crate) session: Arc<Session>,
+    pub(crate) security: Arc<ListenerSecurity>,
+    pub(crate) access: Option<Arc<dyn PeerAccess>>,
+}
+
+impl Grant {
+    /// Returns whether the SASL session, the credential and the permission are still valid.
+    fn is_valid(&mut self) -> bool {
+        let Session {
+            principal, address, ..
+        } = &*self.session;
+        if self.session.is_expired() {
+            return false;
+        }
+        let Some(access) = &self.access else {
+            return true;
+        };
+        if let Some((sasl, users)) = self.security.sasl().zip(access.scram_users())
+            && !sasl.is_current(&mut self.login, &users)
+        {
+            let error = AuthError::new(format!("the credential of {principal} was revoked"));
+            audit_login(self.security.name(), *address, "SCRAM", Err(&error));
+            return false;
+        }
+        access.allows(principal, *address)
+    }
 }
 
 /// A connection from an authenticated and authorized node. Only a [`crate::Gate`] creates one.
@@ -40,41 +75,28 @@ pub struct Connection {
     stream: Stream,
     /// The part of the HTTP/2 preface, consumed by the gate, that the server has yet to read.
     preface: &'static [u8],
-    session: Arc<Session>,
-    access: Option<Arc<dyn PeerAccess>>,
+    grant: Grant,
     checked_at: Instant,
-    _slot: OwnedSemaphorePermit,
+    _slot: Lease,
 }
 
 impl Connection {
-    pub(crate) fn new(
-        stream: Stream,
-        session: Arc<Session>,
-        access: Option<Arc<dyn PeerAccess>>,
-        slot: OwnedSemaphorePermit,
-    ) -> Connection {
+    pub(crate) fn new(stream: Stream, grant: Grant, slot: Lease) -> Connection {
         Connection {
             stream,
             preface: PREFACE,
-            session,
-            access,
-
+            grant,
             checked_at: Instant::now(),
             _slot: slot,
         }
     }
 
-    /// Returns whether the SASL session and the peer's permission are still valid. Checking on
-    /// reads is sufficient, because a peer must respond to keep-alive pings.
+    /// Checking on reads is sufficient, because a peer must respond to keep-alive pings.
     fn is_authorized(&mut self) -> bool {
         if self.checked_at.elapsed() < CHECK_INTERVAL {
             return true;
         }
-        let authorized = !self.session.is_expired()
-            && self
-                .access
-                .as_ref()
-                .is_none_or(|access| access.allows(&self.session.principal, self.session.address));
+        let authorized = self.grant.is_valid();
         if authorized {
             self.checked_at = Instant::now();
         }

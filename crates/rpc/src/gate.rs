@@ -12,21 +12,22 @@ mod tests;
 use std::{future::ready, io, net::IpAddr, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::BoxStream};
+use parking_lot::Mutex;
 use tokio::{
     net::TcpListener,
-    sync::Semaphore,
     time::{sleep, timeout},
 };
 use tonic::transport::server::TcpIncoming;
 
+use ottla_budget::{Budget, Tenant, Usage};
 use ottla_security::{
     AuthError, ListenerSecurity, Login, Principal, SaslServer, Step, Stream, audit_login,
 };
 
 use crate::{
-    connection::{Connection, PeerAccess},
+    connection::{Connection, Grant, PeerAccess},
     login::{self, Kind, rejected},
-    sessions::{Session, Sessions},
+    sessions::Sessions,
 };
 use pending::{PENDING_MAX, Pending};
 
@@ -43,7 +44,8 @@ const REJECTION_DELAY: Duration = Duration::from_millis(100);
 pub struct Gate {
     security: Arc<ListenerSecurity>,
     access: Option<Arc<dyn PeerAccess>>,
-    slots: Arc<Semaphore>,
+    slots: Budget,
+    pending: Arc<Mutex<Pending>>,
     sessions: Arc<Sessions>,
 }
 
@@ -66,13 +68,19 @@ impl Gate {
         access: Option<Arc<dyn PeerAccess>>,
         connections_max: usize,
     ) -> Gate {
-        let slots = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
         Gate {
             security,
             access,
-            slots,
+            slots: Budget::new("peer_connections", connections_max),
+            pending: Arc::default(),
             sessions: Arc::default(),
         }
+    }
+
+    /// Returns a function that reads the gate's budgets, and does not keep its `access` alive.
+    pub fn usage(&self) -> impl Fn() -> Vec<Usage> + use<> {
+        let (slots, pending) = (self.slots.clone(), Arc::clone(&self.pending));
+        move || vec![slots.usage(), pending.lock().ledger().usage()]
     }
 
     /// Returns the admitted connections of a dedicated listener.
@@ -106,10 +114,10 @@ impl Gate {
     where
         F: Future<Output = io::Result<(Stream, Principal)>> + Send + 'static,
     {
-        let mut pending = Pending::default();
         let handshakes = attempts.map(move |(address, tls)| {
             let address = address.ok().map(|address| address.ip().to_canonical());
-            let registered = address.map(|address| (address, pending.register(address)));
+            let registered =
+                address.map(|address| (address, self.pending.lock().register(address)));
             let gate = self.clone();
             async move {
                 let (address, evicted) = registered?;
@@ -136,8 +144,8 @@ impl Gate {
             .await
             .inspect_err(|error| self.log_failure(address, error))
             .ok()?;
-        let session = match self.handshake(&mut stream, principal, address).await {
-            Ok(session) => session,
+        let grant = match self.handshake(&mut stream, principal, address).await {
+            Ok(grant) => grant,
             Err(error) => {
                 self.log_failure(address, &error);
                 if matches!(
@@ -149,12 +157,13 @@ impl Gate {
                 return None;
             }
         };
-        let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else {
-            tracing::warn!(listener, %address, "rejected a node: ottla.peer.connections.max reached");
+        // Nodes commonly share a principal, so their addresses tell them apart.
+        let Ok(slot) = self.slots.try_acquire(&Tenant::address(address), 1) else {
+            tracing::warn!(listener, %address, "rejected a node that has used its share of ottla.peer.connections.max");
             sleep(REJECTION_DELAY).await;
             return None;
         };
-        Some(Connection::new(stream, session, self.access.clone(), slot))
+        Some(Connection::new(stream, grant, slot))
     }
 
     /// Runs everything between the TLS handshake and the first HTTP/2 frame.
@@ -163,21 +172,19 @@ impl Gate {
         stream: &mut Stream,
         principal: Principal,
         address: IpAddr,
-    ) -> io::Result<Arc<Session>> {
+    ) -> io::Result<Grant> {
         let Some(sasl) = self.security.sasl() else {
             login::receive_preface(stream).await?;
             if self.security.protocol().uses_tls() {
                 audit_login(self.security.name(), address, "SSL", Ok(&principal));
             }
             self.authorize(&principal, address)?;
-            let lifetime = None;
-            return Ok(self.sessions.open(
-                Login {
-                    principal,
-                    lifetime,
-                },
-                address,
-            ));
+            let login = Login {
+                principal,
+                lifetime: None,
+                scram: None,
+            };
+            return Ok(self.grant(login, address));
         };
         let (response, login) = self.authenticate(stream, sasl, address).await?;
         self.authorize(&login.principal, address)?;
@@ -185,11 +192,20 @@ impl Gate {
             .lifetime
             .map(|lifetime| lifetime.as_millis().to_string())
             .unwrap_or_default();
-        let session = self.sessions.open(login, address);
+        let grant = self.grant(login, address);
         login::send(stream, Kind::Message, &response).await?;
         login::send(stream, Kind::Lifetime, lifetime.as_bytes()).await?;
         login::receive_preface(stream).await?;
-        Ok(session)
+        Ok(grant)
+    }
+
+    fn grant(&self, login: Login, address: IpAddr) -> Grant {
+        Grant {
+            session: self.sessions.open(login.clone(), address),
+            security: Arc::clone(&self.security),
+            access: self.access.clone(),
+            login,
+        }
     }
 
     /// Runs a SASL exchange. Returns the login and the final response, which is not sent yet.
@@ -205,6 +221,7 @@ impl Gate {
             .and_then(|mechanism| sasl.start(mechanism))
             .ok_or_else(|| rejected("the mechanism is not in sasl.enabled.mechanisms"))?;
         let (listener, mechanism) = (self.security.name(), exchange.mechanism());
+        let was_loaded = self.access.as_ref().is_none_or(|access| access.is_loaded());
         // Wait for the stored users, or an initial password would work after it was changed.
         let users = loop {
             match self.access.as_ref().map(|access| access.scram_users()) {
@@ -217,6 +234,12 @@ impl Gate {
             match exchange.step(&message, &users) {
                 Ok(Step::Challenge(challenge)) => {
                     login::send(stream, Kind::Message, &challenge).await?
+                }
+                Ok(Step::Done(_, login)) if !was_loaded && sasl.is_unconfirmed(&login) => {
+                    return Err(rejected(format!(
+                        "until this node has the metadata, it admits only its own SCRAM user, not {}",
+                        login.principal
+                    )));
                 }
                 Ok(Step::Done(response, login)) => {
                     audit_login(listener, address, mechanism.name(), Ok(&login.principal));

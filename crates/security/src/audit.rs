@@ -1,64 +1,107 @@
-//! Audit log lines for logins.
+//! Audit log lines for logins, and the rules that all audit lines follow.
+//!
+//! # Invariants
+//! * The description of a change is never truncated: see [`audit_parts`].
+//! * Only failures are rate-limited, and no tenant can use up the lines of another.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
+    hash::{BuildHasher as _, Hash},
     net::IpAddr,
-    sync::{LazyLock, Mutex, PoisonError},
+    sync::{
+        LazyLock, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
+use ottla_budget::Tenant;
 use tokio::time::Instant;
 
 use crate::{error::AuthError, principal::Principal};
 
-/// Maximum length of a client-supplied string in the log.
+/// Maximum length of a client-supplied name in the log.
 const FIELD_BYTES_MAX: usize = 256;
+/// Escaping can make text six times as long, and the logger cuts a line at 16 KiB.
+const PART_BYTES_MAX: usize = 1024;
 /// The period to which the limits on logged failures apply.
 const WINDOW: Duration = Duration::from_secs(10);
-/// Failures logged per address and window, so that one host cannot hide another's.
-const FAILURES_PER_ADDRESS_MAX: usize = 200;
+const FAILURES_PER_TENANT_MAX: usize = 200;
+/// Beyond this many lines in a window, each tenant gets only its first.
 const FAILURES_MAX: usize = 2_000;
 
 /// Process-wide, like the log that it protects.
 static FAILURES: LazyLock<Mutex<FailureLimit>> = LazyLock::new(Mutex::default);
 
-/// Limits the log lines that clients without credentials can cause.
+/// Limits the log lines that clients without permissions can cause.
 #[derive(Default)]
 struct FailureLimit {
     window_ends: Option<Instant>,
-    per_address: HashMap<IpAddr, usize>,
+    tenants: HashMap<Tenant, Failures>,
+    /// Hashes of the failures that are logged once per window.
+    seen: HashSet<u64>,
+    logged: usize,
+}
+
+#[derive(Default)]
+struct Failures {
     logged: usize,
     suppressed: u64,
 }
 
 impl FailureLimit {
-    /// Returns the number of failures suppressed since the last line, or `None` to suppress this one.
-    fn admit(&mut self, address: IpAddr, now: Instant) -> Option<u64> {
+    fn admit(&mut self, tenant: &Tenant, identity: Option<impl Hash>, now: Instant) -> bool {
         if self.window_ends.is_none_or(|ends| now >= ends) {
-            self.window_ends = Some(now + WINDOW);
-            self.per_address.clear();
-            self.logged = 0;
-        }
-        if self.logged < FAILURES_MAX {
-            let count = self.per_address.entry(address).or_default();
-            if *count < FAILURES_PER_ADDRESS_MAX {
-                *count += 1;
-                self.logged += 1;
-                return Some(std::mem::take(&mut self.suppressed));
+            for (tenant, Failures { suppressed, .. }) in std::mem::take(self).tenants {
+                if suppressed > 0 {
+                    let tenant = truncate(tenant.as_str());
+                    tracing::warn!(target: "audit", tenant, suppressed, "failures were not logged");
+                }
             }
+            self.window_ends = Some(now + WINDOW);
         }
-        self.suppressed += 1;
-        None
+        let identity = identity.map(|identity| self.seen.hasher().hash_one((tenant, identity)));
+        if identity.is_some_and(|identity| self.seen.contains(&identity)) {
+            return false;
+        }
+        let own = self.tenants.entry(tenant.clone()).or_default();
+        if own.logged >= FAILURES_PER_TENANT_MAX || (own.logged > 0 && self.logged >= FAILURES_MAX)
+        {
+            if own.suppressed == 0 {
+                let tenant = truncate(tenant.as_str());
+                tracing::warn!(target: "audit", tenant, "too many failures; counting the rest");
+            }
+            own.suppressed += 1;
+            return false;
+        }
+        own.logged += 1;
+        self.logged += 1;
+        self.seen.extend(identity);
+        true
     }
 }
 
-/// Applies the rate limit on logged failures. Returns `None` if this failure must not be logged,
-/// or else the number of failures that were suppressed before it.
-pub fn admit_audit_failure(address: IpAddr) -> Option<u64> {
-    FAILURES
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .admit(address, Instant::now())
+/// Returns whether to log an attempt that had no effect. Those with the same `identity` are logged
+/// once in ten seconds. The log names a tenant that exceeds its lines, and later gives the count.
+pub fn admit_audit_failure(tenant: &Tenant, identity: Option<impl Hash>) -> bool {
+    let mut limit = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
+    limit.admit(tenant, identity, Instant::now())
+}
+
+/// Splits a description into parts that each fit a log line, after a `, ` where possible. If there
+/// are several, each comes with a label `ENTRY.PART`, because other lines can come between them.
+pub fn audit_parts(mut text: &str) -> impl Iterator<Item = (Option<String>, &str)> {
+    static ENTRIES: AtomicU64 = AtomicU64::new(1);
+    let entry = (text.len() > PART_BYTES_MAX).then(|| ENTRIES.fetch_add(1, Relaxed));
+    (1_u64..).map_while(move |number| {
+        let mut end = prefix(text, PART_BYTES_MAX).len();
+        if end < text.len() {
+            end = text[..end].rfind(", ").map_or(end, |comma| comma + 2);
+        }
+        let (part, rest) = text.split_at(end);
+        text = rest;
+        (!part.is_empty()).then(|| (entry.map(|entry| format!("{entry}.{number}")), part))
+    })
 }
 
 /// Logs the result of a login with the tracing target `audit`. Failures are rate-limited.
@@ -75,17 +118,21 @@ pub fn audit_login(
             tracing::info!(target: "audit", listener, %address, mechanism, principal, "login succeeded");
         }
         Err(error) => {
-            let Some(suppressed) = admit_audit_failure(address) else {
+            if !admit_audit_failure(&Tenant::address(address), None::<()>) {
                 return;
-            };
+            }
             let (user, reason) = (error.user.as_deref().map(truncate), truncate(&error.reason));
-            tracing::warn!(target: "audit", listener, %address, mechanism, user, reason, suppressed, "login failed");
+            tracing::warn!(target: "audit", listener, %address, mechanism, user, reason, "login failed");
         }
     }
 }
 
 fn truncate(text: &str) -> &str {
-    (0..=text.len().min(FIELD_BYTES_MAX))
+    prefix(text, FIELD_BYTES_MAX)
+}
+
+fn prefix(text: &str, bytes_max: usize) -> &str {
+    (0..=text.len().min(bytes_max))
         .rev()
         .find_map(|end| text.get(..end))
         .unwrap_or_default()
@@ -96,15 +143,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_flood_is_counted_and_does_not_hide_other_addresses() {
+    fn no_flood_of_failures_hides_another_tenant() {
         let (mut limit, now) = (FailureLimit::default(), Instant::now());
-        let address = |host: u32| IpAddr::from(host.to_be_bytes());
-        let flood = (0..FAILURES_PER_ADDRESS_MAX + 5).filter_map(|_| limit.admit(address(0), now));
-        assert_eq!(flood.count(), FAILURES_PER_ADDRESS_MAX);
-        assert_eq!(limit.admit(address(1), now), Some(5));
+        let tenant = |number: usize| Tenant::named(&number.to_string());
+        for flooder in 0..100 {
+            let flood = (0..500).filter(|topic| limit.admit(&tenant(flooder), Some(topic), now));
+            let expected = if flooder < 10 { 200 } else { 1 };
+            assert_eq!(flood.count(), expected);
+        }
+        assert_eq!(limit.tenants[&tenant(0)].suppressed, 300);
+        let repeats = [(); 2].map(|()| limit.admit(&tenant(0), Some(0), now + WINDOW));
+        assert_eq!(repeats, [true, false]);
+    }
 
-        let flood = (0..5_000).filter_map(|host| limit.admit(address(host), now + WINDOW));
-        assert_eq!(flood.count(), FAILURES_MAX);
-        assert_eq!(limit.per_address.len(), FAILURES_MAX);
+    #[test]
+    fn padding_hides_no_part_of_a_change() {
+        assert_eq!(Vec::from_iter(audit_parts("a, b")), [(None, "a, b")]);
+        for padding in 0..PART_BYTES_MAX {
+            let text = format!("delete {}, retention.ms=1, x=2", "é".repeat(padding));
+            let parts = Vec::from_iter(audit_parts(&text).map(|(_, part)| part));
+            assert_eq!(parts.concat(), text);
+            assert!(parts.iter().all(|part| part.len() <= PART_BYTES_MAX));
+            assert!(parts.iter().any(|part| part.contains("retention.ms=1")));
+        }
     }
 }

@@ -27,7 +27,7 @@ mod stream;
 mod tests;
 mod tls;
 
-pub use audit::{admit_audit_failure, audit_login};
+pub use audit::{admit_audit_failure, audit_login, audit_parts};
 pub use authority::{CertificateAuthority, IssuedCertificate};
 pub use client::ClientSecurity;
 pub use error::{AuthError, SettingError};

@@ -6,6 +6,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use crate::{
+    client::ClientSecurity,
     error::SettingError,
     principal::Principal,
     properties::Properties,
@@ -131,6 +132,25 @@ impl ListenerSecurity {
     #[must_use]
     pub fn allows_anonymous(&self) -> bool {
         self.sasl.is_none() && !self.requires_certificate
+    }
+
+    /// Returns the principal that this listener gives to a node with the same `properties`, which
+    /// connects with `client`. Returns `None` if a token decides it, or the node would be rejected.
+    #[must_use]
+    pub fn own_principal(
+        &self,
+        properties: &Properties,
+        client: &ClientSecurity,
+    ) -> Option<Principal> {
+        let properties = properties.for_listener(&self.name);
+        let client_auth = properties.get(CLIENT_AUTH).unwrap_or("none");
+        match (client.sasl(), &self.tls) {
+            (Some(sasl), _) => sasl.user().map(Principal::user),
+            (None, Some((_, mapper))) if !client_auth.eq_ignore_ascii_case("none") => {
+                mapper.principal(&tls::own_certificate(&properties)?).ok()
+            }
+            (None, _) => Some(Principal::anonymous()),
+        }
     }
 
     /// Returns the time allowed for the TLS handshake, and again for the SASL login.

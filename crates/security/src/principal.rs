@@ -2,6 +2,8 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use crate::scram::Proof;
+
 const USER_PREFIX: &str = "User:";
 
 /// An identity in the form that ACLs use, such as `User:alice`.
@@ -47,4 +49,6 @@ pub struct Login {
     pub principal: Principal,
     /// Time until the client must authenticate again (KIP-368); `None` is unlimited.
     pub lifetime: Option<Duration>,
+    /// The credential of a SCRAM exchange, which can be revoked while the connection is open.
+    pub scram: Option<Box<Proof>>,
 }

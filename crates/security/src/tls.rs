@@ -6,6 +6,6 @@ mod reload;
 mod stores;
 mod verify;
 
-pub(crate) use config::{ServerTls, client_config, explain, server_config};
+pub(crate) use config::{ServerTls, client_config, explain, own_certificate, server_config};
 pub use mapper::PrincipalMapper;
 pub(crate) use reload::{RELOAD_INTERVAL, Reloading};

@@ -14,10 +14,11 @@ use std::{
 use futures::FutureExt as _;
 use ottla_access::{Authorizer, Decision, Operation, Resource, Subject};
 use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_budget::Tenant;
 use ottla_controller::ControllerHandle;
 use ottla_metadata::Image;
 use ottla_rpc::PeerAccess;
-use ottla_security::Principal;
+use ottla_security::{Principal, admit_audit_failure};
 use ottla_types::ScramUsers;
 
 /// A running role, which has a copy of the metadata.
@@ -84,9 +85,10 @@ impl Access {
             decision = denial.to_string()
         });
         let Subject { principal, address } = subject;
-        if !allowed && let Some(suppressed) = ottla_security::admit_audit_failure(address) {
+        let denial = Some((address, operation, resource));
+        if !allowed && admit_audit_failure(&Tenant::of(principal, address), denial) {
             let resource = format!("{:.256}", resource.to_string());
-            tracing::warn!(target: "audit", principal, %address, %operation, resource, decision, suppressed, "access denied");
+            tracing::warn!(target: "audit", principal, %address, %operation, resource, decision, "access denied");
         }
         allowed
     }
@@ -133,6 +135,10 @@ impl Access {
 impl PeerAccess for Access {
     fn scram_users(&self) -> Option<Arc<ScramUsers>> {
         self.read(|image| Arc::clone(&image.scram))
+    }
+
+    fn is_loaded(&self) -> bool {
+        Access::is_loaded(self)
     }
 
     fn allows(&self, principal: &Principal, address: IpAddr) -> bool {

@@ -70,6 +70,7 @@ impl NodeSecurity {
                 "sasl.mechanism.inter.broker.protocol",
             )?;
         }
+        node.check_own_principals(config, &properties)?;
         node.warn_of_anonymous_peers(config);
         Ok(node)
     }
@@ -126,6 +127,42 @@ impl NodeSecurity {
         Ok(client)
     }
 
+    /// Rejects a configuration in which, as Kafka allows, the nodes get CLUSTER_ACTION from
+    /// `allow.everyone.if.no.acl.found`. Such a node would start, but reach no other.
+    fn check_own_principals(
+        &self,
+        config: &ServerConfig,
+        properties: &Properties,
+    ) -> Result<(), SettingError> {
+        let Some(authorizer) = config.authorizer.as_ref().filter(|it| it.allow_if_no_acl) else {
+            return Ok(());
+        };
+        let (listeners, is_single) = (&config.listeners, config.quorum == QuorumConfig::SingleNode);
+        let controller = Some(&listeners.controller.0).filter(|_| !has_private_controller(config));
+        let inter_broker = listeners.inter_broker.as_ref().filter(|_| !is_single);
+        for (name, client) in [
+            (controller, &self.controller),
+            (inter_broker, &self.inter_broker),
+        ] {
+            if let Some(listener) = name.and_then(|name| self.listeners.get(name))
+                && let Some(principal) = listener.own_principal(properties, client)
+                && !authorizer.is_super_user(principal.as_str())
+            {
+                return Err(SettingError {
+                    key: "super.users".to_owned(),
+                    reason: format!(
+                        "must list {principal} on every node. This node has that principal on \
+                         listener {}, and allow.everyone.if.no.acl.found does not grant the \
+                         CLUSTER_ACTION that it needs. Every client with that principal will be a \
+                         super user too, so give the nodes a login of their own",
+                        listener.name()
+                    ),
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Warns of listeners on which anyone can act as a node, except in local development setups.
     fn warn_of_anonymous_peers(&self, config: &ServerConfig) {
         let listeners = &config.listeners;
@@ -161,6 +198,12 @@ pub(crate) fn is_secured(config: &ServerConfig) -> bool {
         .chain(&config.listeners.controllers);
     config.authorizer.is_some()
         || listeners.any(|listener| listener.protocol != SecurityProtocol::Plaintext)
+}
+
+/// Returns whether the endpoints that need no login must not name topics, groups or users.
+pub(crate) fn hides_names(config: &ServerConfig) -> bool {
+    let http = config.listeners.http_security.as_ref();
+    is_secured(config) || http.is_some_and(|(_, protocol)| *protocol != SecurityProtocol::Plaintext)
 }
 
 /// Returns whether this is a secured single node whose controller listener is implicit. Only its

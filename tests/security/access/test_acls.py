@@ -166,6 +166,19 @@ def test_the_audit_log_has_denials_and_changes_but_no_secrets(node: AuthorizedNo
     assert len(denied) < 1000 and "hunter2" not in log and "-secret" not in log
 
 
+def test_neither_padding_nor_a_log_level_hides_a_change(node: AuthorizedNode) -> None:
+    def set_level(logger: str, level: str) -> set[int]:
+        return errors(node.admin.call("IncrementalAlterConfigs", 1, **requests.set_config(8, "1", logger, level)))
+
+    node.ensure_topic("padded")
+    request = requests.set_config(2, "padded", "retention.ms", "123456789")
+    request["Resources"][0]["Configs"].insert(0, dict(Name="a" * 30_000, Value=None, ConfigOperation=1))
+    assert not set_level("root", "FATAL") and set_level("audit", "FATAL")
+    node.admin.succeed("IncrementalAlterConfigs", 1, **request)
+    assert not set_level("root", "INFO")
+    assert "retention.ms=123456789" in node.log_path(1).read_text()
+
+
 @pytest.mark.full
 @pytest.mark.kafka_home
 def test_kafka_acls_tool(node: AuthorizedNode) -> None:

@@ -47,6 +47,7 @@ def test_a_node_has_full_authority_until_it_loses_cluster_action(node: Authorize
     assert _create(node.connect("bob"), "by-a-node") == {_TOPIC_AUTHORIZATION_FAILED}
     client = _declare(node.connect("bob"), "Node")
     assert not _create(client, "by-a-node")
+    assert re.search('identity declared.*is_node=true forwarded_by="User:bob@', node.log_path(1).read_text())
     node.set_acls(_cluster_acl("alice", Op.CREATE))
     with pytest.raises(ConnectionError):
         _create(client, "too-late")

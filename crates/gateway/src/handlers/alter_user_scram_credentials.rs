@@ -29,6 +29,9 @@ pub(super) async fn handle(
     cx: &RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
+    if let Err(code) = cx.authorize_delegation() {
+        return request.deny(cx.version(), code);
+    }
     let deletions = request.deletions.iter().map(|item| {
         (
             &item.name,

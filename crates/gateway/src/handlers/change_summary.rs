@@ -15,9 +15,11 @@ pub(super) fn describe(command: &Command, image: &Image) -> Vec<String> {
         items.iter().map(describe).collect()
     }
     match command {
-        Command::CreateTopics { topics, .. } => {
-            each(topics, |topic| format!("create topic {}", topic.name))
-        }
+        Command::CreateTopics { topics, .. } => each(topics, |topic| {
+            let configs = topic.configs.iter();
+            let configs = configs.map(|(key, value)| format!(", {key}={}", quoted(value)));
+            format!("create topic {}{}", topic.name, String::from_iter(configs))
+        }),
         Command::DeleteTopics { topics } => each(topics, |item| match &item.topic {
             TopicRef::Name(name) => format!("delete topic {name}"),
             TopicRef::Id(id) => format!(
@@ -83,7 +85,7 @@ fn deleted(image: &Image, deletion: &Deletion) -> String {
 fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
     let changes = ops.iter().map(|(key, op)| {
         let (sign, value) = match op {
-            AlterConfigOp::Delete => return format!("delete {key}"),
+            AlterConfigOp::Delete => return format!("delete {}", quoted(key)),
             AlterConfigOp::Set(value) => ("=", value),
             AlterConfigOp::Append { value, .. } => ("+=", value),
             AlterConfigOp::Subtract { value, .. } => ("-=", value),
@@ -92,12 +94,21 @@ fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
             resource,
             ConfigResource::Topic(_) | ConfigResource::Group(_)
         ) || broker_key(key).is_some_and(|key| !key.is_sensitive());
-        format!("{key}{sign}{}", if is_public { value } else { "[hidden]" })
+        let value = if is_public { value } else { "[hidden]" };
+        format!("{}{sign}{}", quoted(key), quoted(value))
     });
     format!(
         "alter configs of {resource:?}: {}",
         Vec::from_iter(changes).join(", ")
     )
+}
+
+/// Quotes text that could pass for several items of a list.
+fn quoted(text: &str) -> String {
+    match text.contains(", ") {
+        true => format!("{text:?}"),
+        false => text.to_owned(),
+    }
 }
 
 fn quotas(QuotaAlteration { entity, values }: &QuotaAlteration) -> String {

@@ -40,6 +40,9 @@ pub(super) async fn handle(cx: &RequestContext, request: CreateAclsRequest) -> C
 
 fn parse(cx: &RequestContext, creation: &AclCreation) -> Result<Acl, Rejection> {
     require_authorizer(cx)?;
+    if ResourceType::from_code(creation.resource_type) == Some(ResourceType::Cluster) {
+        cx.authorize_delegation().map_err(denial)?;
+    }
     Ok(Acl {
         resource_type: concrete(
             "resource type",

@@ -53,11 +53,12 @@ pub(super) async fn handle(
             ((topic, partition), code)
         })
         .collect();
+    // The request has taken effect if any offset was deleted.
     audit.finish(
         codes
             .values()
             .copied()
-            .find(|code| *code != ErrorCode::None),
+            .min_by_key(|code| *code != ErrorCode::None),
     );
     let allowed = request
         .topics

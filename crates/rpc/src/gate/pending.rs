@@ -1,15 +1,16 @@
 //! Bounds the unfinished handshakes of a listener without letting them lock out other nodes.
 
-use std::{collections::HashMap, net::IpAddr};
+use std::{cmp::Reverse, net::IpAddr};
 
+use ottla_budget::{Ledger, Tenant};
 use tokio::sync::oneshot;
 
 /// Maximum number of unfinished handshakes per listener.
 pub(super) const PENDING_MAX: usize = 256;
 
 /// The unfinished handshakes, oldest first. Dropping a sender evicts its handshake.
-#[derive(Default)]
-pub(super) struct Pending(Vec<(IpAddr, oneshot::Sender<()>)>);
+#[derive(Debug, Default)]
+pub(super) struct Pending(Vec<(Tenant, oneshot::Sender<()>)>);
 
 impl Pending {
     /// Registers a handshake until the returned eviction signal is dropped. At the limit, evicts
@@ -17,19 +18,19 @@ impl Pending {
     pub(super) fn register(&mut self, address: IpAddr) -> oneshot::Receiver<()> {
         self.0.retain(|(_, handshake)| !handshake.is_closed());
         if self.0.len() >= PENDING_MAX {
-            let mut counts = HashMap::<IpAddr, usize>::new();
-            for (address, _) in &self.0 {
-                *counts.entry(*address).or_default() += 1;
-            }
-            let most = counts.values().max();
-            let oldest = self
-                .0
-                .iter()
-                .position(|(address, _)| counts.get(address) == most);
-            self.0.remove(oldest.unwrap_or_default());
+            let ledger = self.ledger();
+            let handshakes = self.0.iter().enumerate();
+            let oldest = handshakes.min_by_key(|(_, (tenant, _))| Reverse(ledger.held(tenant)));
+            let index = oldest.map_or(0, |(index, _)| index);
+            self.0.remove(index);
         }
         let (handshake, evicted) = oneshot::channel();
-        self.0.push((address, handshake));
+        self.0.push((Tenant::address(address), handshake));
         evicted
+    }
+
+    pub(super) fn ledger(&self) -> Ledger {
+        let open = (self.0.iter()).filter(|(_, handshake)| !handshake.is_closed());
+        Ledger::counting("peer_logins", PENDING_MAX, open.map(|(tenant, _)| tenant))
     }
 }

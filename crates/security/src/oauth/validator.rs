@@ -117,6 +117,7 @@ impl Validator {
         let now = Duration::from_secs(jsonwebtoken::get_current_timestamp());
         Ok(Login {
             principal: Principal::user(subject),
+            scram: None,
             // A token that expired within the allowed clock skew still gets a usable session.
             lifetime: Some(
                 expiry

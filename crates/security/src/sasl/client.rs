@@ -85,6 +85,14 @@ impl SaslClient {
         self.mechanism
     }
 
+    /// Returns the user name, or `None` if a token decides the principal.
+    pub(crate) fn user(&self) -> Option<&str> {
+        match &self.credentials {
+            Credentials::Password(user, _) => Some(user),
+            Credentials::Token(_) => None,
+        }
+    }
+
     /// Keeps an OAuth token cached until dropped, so that no login waits for the token endpoint.
     pub async fn prefetch(&self) {
         if let Credentials::Token(source) = &self.credentials {

@@ -80,7 +80,11 @@ impl SaslServer {
                 self.passwords = Passwords::from_options(&options)
                     .ok_or_else(|| properties.error(jaas::CONFIG_KEY, reason))?;
             }
-            Mechanism::Scram(_) => {}
+            Mechanism::Scram(_) => {
+                let own = options.get("username").zip(options.get("password"));
+                let own = own.map(|(name, password)| (name.to_owned(), password.into()));
+                self.directory.own_passwords.extend(own);
+            }
             Mechanism::OAuthBearer => self.validator = Some(Validator::new(properties, &options)?),
         }
         let lifetime = Duration::from_millis(properties.parse("connections.max.reauth.ms", "0")?);
@@ -145,14 +149,36 @@ impl SaslServer {
         Ok(Login {
             principal: Principal::user(user),
             lifetime,
+            scram: None,
         })
     }
 
-    /// Verifies a bearer token. The login's lifetime is the token's remaining validity.
+    /// Verifies a bearer token. The login lasts until the token expires, at most
+    /// `connections.max.reauth.ms`.
     pub fn verify_token(&self, token: &str) -> Result<Login, AuthError> {
-        self.validator()
-            .ok_or_else(|| AuthError::new("OAUTHBEARER is not enabled"))?
-            .validate(token)
+        let disabled = || AuthError::new("OAUTHBEARER is not enabled");
+        let mut login = self.validator().ok_or_else(disabled)?.validate(token)?;
+        let mut mechanisms = self.mechanisms.iter();
+        let limit = mechanisms.find(|(mechanism, _)| *mechanism == Mechanism::OAuthBearer);
+        let limit = limit.and_then(|(_, limit)| *limit).unwrap_or(LIFETIME_MAX);
+        login.lifetime = login.lifetime.map(|token| token.min(limit));
+        Ok(login)
+    }
+
+    /// Returns whether a login's SCRAM credential is neither deleted nor changed. The password with
+    /// which this node logs in stays valid after a change: the nodes get the new one by a rolling
+    /// restart. The first call after a change can take milliseconds.
+    pub fn is_current(&self, login: &mut Login, users: &ScramUsers) -> bool {
+        let name = login.principal.name();
+        (login.scram.as_mut()).is_none_or(|proof| self.directory.is_current(users, name, proof))
+    }
+
+    /// Returns whether only `ottla.scram.initial.users` vouches for a login that is not this node's
+    /// own, so that it may have been revoked. This can take milliseconds.
+    #[must_use]
+    pub fn is_unconfirmed(&self, login: &Login) -> bool {
+        let proof = login.scram.as_ref().filter(|proof| !proof.is_stored);
+        proof.is_some_and(|proof| !self.directory.is_own(login.principal.name(), proof))
     }
 
     pub(crate) fn validator(&self) -> Option<&Validator> {
@@ -207,7 +233,7 @@ impl ServerExchange {
         }
         let message =
             str::from_utf8(message).map_err(|_| AuthError::new("the SASL message is not UTF-8"))?;
-        let mut lifetime = self.lifetime_max;
+        let (mut lifetime, mut scram) = (self.lifetime_max, None);
         let (response, principal) = match (state, self.mechanism) {
             (State::Started, Mechanism::Plain) => (
                 String::new(),
@@ -218,9 +244,7 @@ impl ServerExchange {
                     .ok_or_else(|| AuthError::new("malformed OAUTHBEARER message"))?;
                 let login = self.server.verify_token(token)?;
                 check_authorization_id(authorization_id, login.principal.name())?;
-                lifetime = login
-                    .lifetime
-                    .map(|token| token.min(lifetime.unwrap_or(LIFETIME_MAX)));
+                lifetime = login.lifetime;
                 (String::new(), login.principal)
             }
             (State::Started, Mechanism::Scram(mechanism)) => {
@@ -229,7 +253,11 @@ impl ServerExchange {
                 self.state = State::Challenged(Box::new(state));
                 return Ok(Step::Challenge(challenge.into_bytes()));
             }
-            (State::Challenged(state), _) => (state.finish(message)?, Principal::user(&state.user)),
+            (State::Challenged(state), _) => {
+                let response = state.finish(message)?;
+                scram = Some(Box::new(state.proof(&self.server.directory, users)?));
+                (response, Principal::user(&state.user))
+            }
             (State::Finished, _) => return Err(AuthError::new("the SASL exchange has ended")),
         };
         Ok(Step::Done(
@@ -237,6 +265,7 @@ impl ServerExchange {
             Login {
                 principal,
                 lifetime,
+                scram,
             },
         ))
     }

@@ -8,7 +8,7 @@ use ottla_types::{ScramMechanism, ScramUsers};
 
 use super::{
     keys::{ITERATIONS, credential, hash, random_text, salted_password, sign},
-    users::Directory,
+    users::{Directory, Proof},
 };
 use crate::error::{AuthError, check_authorization_id};
 
@@ -71,6 +71,20 @@ impl ServerFirst {
             credential,
         };
         Ok((state, challenge))
+    }
+
+    /// Returns the credential that [`Self::finish`] has verified, unless it was replaced or deleted
+    /// during the exchange.
+    pub(crate) fn proof(
+        &self,
+        directory: &Directory,
+        users: &ScramUsers,
+    ) -> Result<Proof, AuthError> {
+        let mut proof = Proof::new(self.mechanism, self.credential.clone(), &self.user, users);
+        match directory.is_current(users, &self.user, &mut proof) {
+            true => Ok(proof),
+            false => Err(AuthError::invalid_credentials(&self.user)),
+        }
     }
 
     /// Verifies the client's final message and returns the server's.

@@ -4,29 +4,72 @@ use std::collections::BTreeMap;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use secrecy::{ExposeSecret as _, SecretString};
 
 use ottla_types::{ScramCredential, ScramMechanism, ScramUser, ScramUsers, SecretBytes};
 
 use super::keys::{ITERATIONS, credential, key_bytes, random_text, salted_password, sign};
 use crate::{error::SettingError, properties::Properties, protocol::Mechanism};
 
+const KEY: &str = "ottla.scram.initial.users";
 const SYNTAX: &str =
     "expected SCRAM-SHA-256=[name=...,password=...] or SCRAM-SHA-512=[...], separated by commas";
 /// The characters of text salts. The Java client uses only the first 36.
 const SALT_ALPHABET: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
+/// The credential whose password a client has proved to know.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proof {
+    /// The mechanism of the exchange.
+    pub mechanism: ScramMechanism,
+    /// Whether the user was in the cluster metadata, and not only in this node's configuration.
+    pub is_stored: bool,
+    credential: ScramCredential,
+    /// Set once the password is known to be the one with which this node logs in.
+    is_own: bool,
+}
+
+impl Proof {
+    pub(super) fn new(
+        mechanism: ScramMechanism,
+        credential: ScramCredential,
+        name: &str,
+        cluster: &ScramUsers,
+    ) -> Proof {
+        Proof {
+            is_stored: cluster.users.contains_key(name),
+            is_own: false,
+            mechanism,
+            credential,
+        }
+    }
+}
+
 /// The node-local part of the SCRAM user database.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     initial: BTreeMap<String, ScramUser>,
+    /// The names and passwords of the initial users that have one in clear text.
+    initial_passwords: Vec<(String, SecretString)>,
+    /// The names and passwords with which this node logs in to other nodes.
+    pub(crate) own_passwords: Vec<(String, SecretString)>,
     /// The decoy key used until the cluster metadata has one.
     decoy_key: SecretBytes,
 }
 
 impl Directory {
     pub(crate) fn new(properties: &Properties) -> Result<Directory, SettingError> {
+        let mut text = properties.get(KEY).unwrap_or_default();
+        let passwords = std::iter::from_fn(|| parse_entry(&mut text)).filter_map(|(_, fields)| {
+            Some((
+                fields.get("name")?.to_owned(),
+                fields.get("password")?.into(),
+            ))
+        });
         Ok(Directory {
             initial: initial_users(properties)?,
+            initial_passwords: passwords.collect(),
+            own_passwords: Vec::new(),
             decoy_key: SecretBytes(random_text().into_bytes()),
         })
     }
@@ -39,10 +82,19 @@ impl Directory {
         mechanism: ScramMechanism,
     ) -> ScramCredential {
         let decoy = self.decoy(cluster, name, mechanism);
-        let user = cluster.users.get(name).or(self.initial.get(name));
-        user.and_then(|user| user.credentials.get(&mechanism))
+        self.find(cluster, name, mechanism)
             .unwrap_or(&decoy)
             .clone()
+    }
+
+    fn find<'a>(
+        &'a self,
+        cluster: &'a ScramUsers,
+        name: &str,
+        mechanism: ScramMechanism,
+    ) -> Option<&'a ScramCredential> {
+        let user = cluster.users.get(name).or(self.initial.get(name))?;
+        user.credentials.get(&mechanism)
     }
 
     pub(crate) fn verify(
@@ -52,15 +104,34 @@ impl Directory {
         password: &str,
         mechanism: ScramMechanism,
     ) -> bool {
-        let ScramCredential {
-            salt,
-            iterations,
-            stored_key,
-            ..
-        } = self.lookup(cluster, name, mechanism);
-        let salted = salted_password(mechanism, password, &salt, iterations);
-        let derived = credential(mechanism, &salted, &salt, iterations);
-        verify_slices_are_equal(&derived.stored_key.0, &stored_key.0).is_ok()
+        is_password(mechanism, &self.lookup(cluster, name, mechanism), password)
+    }
+
+    /// See [`crate::SaslServer::is_current`].
+    pub(crate) fn is_current(&self, cluster: &ScramUsers, name: &str, proof: &mut Proof) -> bool {
+        let Some(current) = self.find(cluster, name, proof.mechanism) else {
+            return false;
+        };
+        if proof.is_own || *current == proof.credential {
+            return true;
+        }
+        let is_own = self.is_own(name, proof);
+        // Each node salts an initial password differently, and the metadata keeps one of them.
+        let is_same = passwords_of(&self.initial_passwords, name).any(|password| {
+            let mut both = [&proof.credential, current].into_iter();
+            both.all(|credential| is_password(proof.mechanism, credential, password))
+        });
+        proof.is_own = is_own;
+        if is_same {
+            proof.credential.clone_from(current);
+        }
+        is_own || is_same
+    }
+
+    /// Returns whether this node logs in with the same name and password.
+    pub(crate) fn is_own(&self, name: &str, proof: &Proof) -> bool {
+        passwords_of(&self.own_passwords, name)
+            .any(|password| is_password(proof.mechanism, &proof.credential, password))
     }
 
     /// Derives a stable salt from the name. Its length, alphabet and iteration count imitate a real
@@ -122,9 +193,35 @@ impl Directory {
     }
 }
 
+fn passwords_of<'a>(
+    all: &'a [(String, SecretString)],
+    name: &'a str,
+) -> impl Iterator<Item = &'a str> {
+    let named = all.iter().filter(move |(user, _)| user == name);
+    named.map(|(_, password)| password.expose_secret())
+}
+
+fn is_password(mechanism: ScramMechanism, stored: &ScramCredential, password: &str) -> bool {
+    let salted = salted_password(mechanism, password, &stored.salt, stored.iterations);
+    let derived = credential(mechanism, &salted, &stored.salt, stored.iterations);
+    verify_slices_are_equal(&derived.stored_key.0, &stored.stored_key.0).is_ok()
+}
+
+/// Formats an entry of `ottla.scram.initial.users` with which nobody can log in. A salted password
+/// would not do: it is all that a SCRAM client needs (RFC 5802, section 3).
+#[must_use]
+pub fn initial_user_entry(mechanism: ScramMechanism, name: &str, password: &str) -> String {
+    let (salt, iterations) = (random_text().into_bytes(), *ITERATIONS.start());
+    let salted = salted_password(mechanism, password, &salt, iterations);
+    let keys = credential(mechanism, &salted, &salt, iterations);
+    let [salt, stored, server] =
+        [&salt, &keys.stored_key.0, &keys.server_key.0].map(|bytes| BASE64_STANDARD.encode(bytes));
+    let mechanism = mechanism.name();
+    format!("{mechanism}=[name={name},salt={salt},storedkey={stored},serverkey={server}]")
+}
+
 /// Parses `ottla.scram.initial.users`, a list in the syntax of `kafka-storage.sh --add-scram`.
 pub fn initial_users(properties: &Properties) -> Result<BTreeMap<String, ScramUser>, SettingError> {
-    const KEY: &str = "ottla.scram.initial.users";
     let mut users = BTreeMap::<String, ScramUser>::new();
     let mut text = properties.get(KEY).unwrap_or_default();
     while !text.is_empty() {
@@ -146,7 +243,15 @@ pub fn initial_users(properties: &Properties) -> Result<BTreeMap<String, ScramUs
 
 /// Removes one `MECHANISM=[key=value,key="value"]` from the start of `text`.
 fn parse_entry(text: &mut &str) -> Option<(ScramMechanism, Properties)> {
-    const FIELDS: [&str; 5] = ["name", "password", "iterations", "salt", "saltedpassword"];
+    const FIELDS: [&str; 7] = [
+        "name",
+        "password",
+        "iterations",
+        "salt",
+        "saltedpassword",
+        "storedkey",
+        "serverkey",
+    ];
     let (mechanism, mut rest) = text.split_once("=[")?;
     let Ok(Mechanism::Scram(mechanism)) = mechanism.trim().parse() else {
         return None;
@@ -182,8 +287,21 @@ fn parse_credential(
             .get(key)
             .map(|text| BASE64_STANDARD.decode(text))
             .transpose()
-            .map_err(|_| "salt and saltedpassword must be base64")
+            .map_err(|_| "salts and keys must be base64")
     };
+    if let (Some(stored), Some(server), Some(salt)) =
+        (decode("storedkey")?, decode("serverkey")?, decode("salt")?)
+    {
+        if [stored.len(), server.len()] != [key_bytes(mechanism); 2] {
+            return Err("storedkey and serverkey must have the length of the mechanism's hash");
+        }
+        return Ok(ScramCredential {
+            salt,
+            iterations,
+            stored_key: SecretBytes(stored),
+            server_key: SecretBytes(server),
+        });
+    }
     let (salted, salt) = match (
         fields.get("password"),
         decode("saltedpassword")?,
@@ -197,7 +315,60 @@ fn parse_credential(
             )
         }
         (None, Some(salted), Some(salt)) if salted.len() == key_bytes(mechanism) => (salted, salt),
-        _ => return Err("each user needs either a password, or a salt and a saltedpassword"),
+        _ => {
+            return Err(
+                "each user needs a password, or a salt with a saltedpassword or with a storedkey and a serverkey",
+            );
+        }
     };
     Ok(credential(mechanism, &salted, &salt, iterations))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::ScramMechanism::Sha256;
+
+    use super::*;
+
+    fn directory(entry: &str) -> Directory {
+        Directory::new(&Properties::from_iter([(KEY, entry)])).unwrap()
+    }
+
+    /// Returns cluster metadata in which the user `a` has this password, or was deleted.
+    fn cluster(password: Option<&str>) -> ScramUsers {
+        let entry = password.map(|password| initial_user_entry(Sha256, "a", password));
+        let mut users = directory(&entry.unwrap_or_default()).initial;
+        users.entry("a".to_owned()).or_default();
+        ScramUsers {
+            users,
+            decoy_key: None,
+        }
+    }
+
+    #[test]
+    fn an_entry_without_a_secret_verifies_its_password() {
+        let directory = directory(&initial_user_entry(Sha256, "a", "right"));
+        let verify = |password| directory.verify(&ScramUsers::default(), "a", password, Sha256);
+        assert!(verify("right") && !verify("wrong"));
+    }
+
+    #[test]
+    fn x9_a_login_with_an_initial_password_lasts_only_while_that_is_current() {
+        for (own, stored, expected) in [
+            ("other", Some("initial"), true),
+            ("other", Some("changed"), false),
+            ("changed", Some("changed"), false),
+            ("other", None, false),
+            ("initial", Some("changed"), true),
+            ("initial", None, false),
+        ] {
+            let mut directory = directory("SCRAM-SHA-256=[name=a,password=initial]");
+            directory.own_passwords.push(("a".to_owned(), own.into()));
+            let (empty, stored) = (ScramUsers::default(), cluster(stored));
+            let mut proof = Proof::new(Sha256, directory.lookup(&empty, "a", Sha256), "a", &empty);
+            assert!(directory.is_current(&empty, "a", &mut proof));
+            let checks = [(); 2].map(|()| directory.is_current(&stored, "a", &mut proof));
+            assert_eq!(checks, [expected; 2], "{own}");
+        }
+    }
 }

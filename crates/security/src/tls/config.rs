@@ -107,6 +107,12 @@ pub(crate) fn client_config(properties: &Properties) -> Result<ClientConfig, Set
     Ok(config)
 }
 
+/// Returns the DER certificate of the key store, if there is a valid one.
+pub(crate) fn own_certificate(properties: &Properties) -> Option<Vec<u8>> {
+    let identity = stores::identity(properties).ok()??;
+    Some(identity.cert.first()?.to_vec())
+}
+
 /// Adds the likely cause to a handshake error whose text does not tell an operator what to fix.
 pub(crate) fn explain(error: io::Error) -> io::Error {
     const HINTS: [(&str, &str); 4] = [

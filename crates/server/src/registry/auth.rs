@@ -93,6 +93,8 @@ impl Caller for User {
 
     fn audit(&self, change: &str) {
         let Subject { principal, address } = self.subject();
-        tracing::info!(target: "audit", principal, %address, change, "schema registry change");
+        for (part, change) in ottla_security::audit_parts(change) {
+            tracing::info!(target: "audit", principal, %address, change, part, "schema registry change");
+        }
     }
 }

@@ -1,0 +1,69 @@
+//! Ends the sessions of a SCRAM credential when it is deleted.
+//!
+//! A changed password ends none, so that it can be rotated while clients run. A request reads only
+//! a flag, which stays set if the user is created again.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use ottla_broker::BrokerHandle;
+use ottla_security::{Login, Principal};
+use ottla_types::{ScramMechanism, ScramUsers};
+
+type Credential = (Principal, ScramMechanism);
+
+/// One flag for each credential of the cluster metadata that has been used. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Revocations {
+    broker: BrokerHandle,
+    flags: Arc<Mutex<BTreeMap<Credential, Arc<AtomicBool>>>>,
+}
+
+impl Revocations {
+    pub(crate) fn new(broker: BrokerHandle) -> Revocations {
+        Revocations {
+            flags: Arc::default(),
+            broker,
+        }
+    }
+
+    /// Returns a flag that is set once the login's credential is deleted, if it can be.
+    pub(crate) fn watch(&self, login: &Login) -> Option<Arc<AtomicBool>> {
+        let proof = login.scram.as_ref().filter(|proof| proof.is_stored)?;
+        let credential = (login.principal.clone(), proof.mechanism);
+        // Both methods read the image under the lock, so neither acts on an older one.
+        let mut flags = self.flags.lock();
+        Some(match exists(self.broker.image().scram(), &credential) {
+            true => Arc::clone(flags.entry(credential).or_default()),
+            false => Arc::new(AtomicBool::new(true)),
+        })
+    }
+
+    pub(crate) async fn run(self, shutdown: CancellationToken) {
+        let (mut changes, mut users) = (self.broker.image_changes(), Arc::default());
+        while let Some(Ok(())) = shutdown.run_until_cancelled(changes.changed()).await {
+            let mut flags = self.flags.lock();
+            let image = self.broker.image();
+            if !Arc::ptr_eq(&users, &image.scram) {
+                users = Arc::clone(&image.scram);
+                flags.retain(|credential, revoked| {
+                    revoked.store(!exists(&users, credential), Relaxed);
+                    !revoked.load(Relaxed)
+                });
+            }
+        }
+    }
+}
+
+fn exists(users: &ScramUsers, (principal, mechanism): &Credential) -> bool {
+    let user = users.users.get(principal.name());
+    user.is_some_and(|user| user.credentials.contains_key(mechanism))
+}
