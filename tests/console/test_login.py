@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -118,6 +119,18 @@ def test_connections_survive_a_certificate_rotation(secured: Secured) -> None:
     secured.credentials.generate()
     until("a new certificate", 30, lambda: secured.credentials.served_certificate(address) != before, poll_s=0.3)
     assert len(search(secured.user("later", "read"), "orders", q="confidential")) == 3
+
+
+def test_one_user_cannot_take_every_download(secured: Secured) -> None:
+    secured.admin.run("topic create large -p 1")
+    secured.admin.run("produce large", f"{'x' * 99_999}\n" * 200)
+    greedy, modest = secured.user("greedy", "read"), secured.user("modest", "read")
+    secured.admin.run("acl add greedy read --topic large")
+    with ExitStack() as stack:
+        url = f"{greedy.url}topics/large/download?order=oldest"
+        unread = [stack.enter_context(greedy.session.get(url, stream=True)) for _ in range(4)]
+        assert [response.status_code for response in unread] == [200, 200, 200, 503]
+        assert modest.session.get(f"{modest.url}topics/orders/download").status_code == 200
 
 
 def test_a_throttled_search_can_be_stopped_and_resumed(secured: Secured, browser: Browser) -> None:

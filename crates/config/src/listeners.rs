@@ -86,12 +86,18 @@ impl Listeners {
         } else {
             None
         };
+        let mut http = keys.http("http.listener")?;
+        if let (Some((host, _)), None) = (&mut http, statics.explicit("http.listener")) {
+            let everywhere = others.iter().find(|listener| is_wildcard(&listener.host));
+            let model = everywhere.or(others.first()).or(controllers.first());
+            *host = model.map(|it| it.host.clone()).unwrap_or_default();
+        }
         Ok(Listeners {
             clients: others,
             controller: (controller_names[0].clone(), protocols[&controller_names[0]]),
             inter_broker,
             controllers,
-            http: keys.http("http.listener")?,
+            http,
             registry: keys
                 .http("ottla.schema.registry.listener")?
                 .filter(|_| roles.broker),
@@ -337,8 +343,11 @@ impl Keys<'_> {
 
 /// Returns whether two bind hosts conflict, because they are equal or one is a wildcard.
 fn overlap(a: &str, b: &str) -> bool {
-    let is_wildcard = |host: &str| matches!(host, "" | "0.0.0.0" | "::");
     is_wildcard(a) || is_wildcard(b) || a == b
+}
+
+fn is_wildcard(host: &str) -> bool {
+    matches!(host, "" | "0.0.0.0" | "::")
 }
 
 /// Parses `NAME://host:port`. The host may be empty, and an IPv6 address must be in brackets.

@@ -217,3 +217,19 @@ fn tls_settings_for_http_need_a_protocol_map_entry() {
     ])
     .unwrap();
 }
+
+#[test]
+fn http_binds_where_the_client_listeners_do() {
+    for (listeners, setting, expected) in [
+        ("CONTROLLER://:2,PLAINTEXT://a:1", "", "a"),
+        ("CONTROLLER://a:2,PLAINTEXT://:1", "", ""),
+        (
+            "CONTROLLER://a:2,PLAINTEXT://a:1",
+            "http.listener=:8080",
+            "",
+        ),
+    ] {
+        let (listeners, _) = load(&[&format!("listeners={listeners}"), setting]).unwrap();
+        assert_eq!(listeners.http, Some((expected.to_owned(), 8080)));
+    }
+}

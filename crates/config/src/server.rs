@@ -116,8 +116,8 @@ pub struct NetworkConfig {
     pub connection_requests_max: usize,
     /// `ottla.peer.connections.max`.
     pub peer_connections_max: usize,
-    /// `ottla.http.metrics.public`.
-    pub http_metrics_public: bool,
+    /// `ottla.http.metrics.public`, if it is set.
+    pub http_metrics_public: Option<bool>,
     /// `fetch.max.bytes`.
     pub fetch_max_bytes: usize,
     /// `max.incremental.fetch.session.cache.slots`.

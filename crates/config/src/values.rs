@@ -298,7 +298,10 @@ impl Values<'_> {
             queued_max_request_bytes: self.limit("queued.max.request.bytes"),
             connection_requests_max: self.number("ottla.connection.requests.max"),
             peer_connections_max: self.number("ottla.peer.connections.max"),
-            http_metrics_public: self.flag("ottla.http.metrics.public"),
+            http_metrics_public: self
+                .0
+                .value("ottla.http.metrics.public")
+                .and_then(parse_bool),
             fetch_max_bytes: self.number("fetch.max.bytes"),
             max_incremental_fetch_session_cache_slots: self
                 .number("max.incremental.fetch.session.cache.slots"),

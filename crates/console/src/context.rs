@@ -8,6 +8,7 @@ use axum::{
     response::{IntoResponse as _, Redirect, Response},
 };
 use ottla_access::{Operation, Resource, Subject};
+use ottla_budget::Tenant;
 use ottla_client::{Admin, Identity};
 use ottla_metadata::Image;
 use ottla_registry::Snapshot;
@@ -67,7 +68,7 @@ impl Context {
 
     /// Returns a client that acts as the user.
     pub(crate) fn admin(&self) -> Admin {
-        self.console.admin(self.identity())
+        self.console.admin(self.tenant(), self.identity())
     }
 
     /// Returns the cluster's statistics. Filter them with [`Context::allows`].
@@ -82,6 +83,24 @@ impl Context {
         let registry =
             registry.ok_or_else(|| PageError::unavailable("The schema registry is starting."))?;
         registry.snapshot().await.map_err(PageError::unavailable)
+    }
+
+    pub(crate) fn tenant(&self) -> Tenant {
+        Tenant::of(self.principal.as_str(), self.address)
+    }
+
+    /// Runs CPU-bound work on a blocking thread when it is the user's turn. Once started, it
+    /// outlives a closed connection.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, PageError> + Send + 'static,
+    ) -> Result<T, PageError> {
+        let lease = self.console.workers.acquire(&self.tenant(), 1).await;
+        let working = self.console.tasks.spawn_blocking(move || {
+            let _lease = lease;
+            work()
+        });
+        working.await.map_err(PageError::unavailable)?
     }
 
     pub(crate) fn identity(&self) -> Identity {

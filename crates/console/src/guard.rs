@@ -92,6 +92,7 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
             .await
             .map_err(|(status, reason)| PageError::new(status, reason))?,
     };
+    client.record_login(&principal);
     let is_anonymous = principal == Principal::anonymous();
     if is_anonymous && !is_allowed_host(headers, &console.allowed_hosts) {
         return Err(PageError::new(
@@ -103,13 +104,18 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
         principal,
         console.node.image().map_err(PageError::unavailable)?,
     );
-    let is_local =
-        console.is_loopback && !PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
+    let is_local = console.is_loopback && !is_proxied(headers);
     cx.full_access = !is_anonymous || is_local || console.anonymous_full_access;
     if request.method.is_safe() {
         return Ok(());
     }
     cx.require_full_access()
+}
+
+/// Returns whether a proxy has passed the request on, so that its client may be anywhere.
+#[must_use]
+pub fn is_proxied(headers: &HeaderMap) -> bool {
+    PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
 /// Rejects cross-site request forgery. Browsers send `Sec-Fetch-Site` to secure origins and `Origin`

@@ -1,10 +1,14 @@
 //! The services that the console needs from the node that it runs on.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+};
 
 use axum::http::{HeaderMap, StatusCode};
 use futures::future::BoxFuture;
 use ottla_access::{Operation, Resource, Subject};
+use ottla_budget::Tenant;
 use ottla_metadata::Image;
 use ottla_registry::Registry;
 use ottla_security::Principal;
@@ -17,6 +21,17 @@ pub struct HttpClient {
     pub address: IpAddr,
     /// The principal of the client certificate; anonymous without one.
     pub principal: Principal,
+    /// The first user who logged in on the connection, and who is charged for it from then on.
+    pub login: Arc<OnceLock<Tenant>>,
+}
+
+impl HttpClient {
+    /// Charges the connection to an authenticated user, unless that is anonymous.
+    pub fn record_login(&self, principal: &Principal) {
+        if *principal != Principal::anonymous() {
+            self.login.get_or_init(|| Tenant::named(principal.as_str()));
+        }
+    }
 }
 
 /// The secret of a login.

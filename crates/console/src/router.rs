@@ -1,6 +1,7 @@
 //! Assembles the console's routes and their middleware.
 
 use axum::{Router, middleware};
+use ottla_budget::Usage;
 
 use crate::{
     assets,
@@ -9,11 +10,12 @@ use crate::{
     state::{Console, ConsoleConfig},
 };
 
-/// Returns the console's routes. Requests must carry an [`HttpClient`](crate::HttpClient) extension.
-/// Call this inside the runtime that serves them.
-pub fn router(config: ConsoleConfig) -> Router {
+/// Returns the console's routes, and a function that reads its budgets. Requests must carry an
+/// [`HttpClient`](crate::HttpClient) extension. Call this inside the runtime that serves them.
+pub fn router(config: ConsoleConfig) -> (Router, impl Fn() -> Vec<Usage>) {
     let console = Console::new(config);
-    pages::routes()
+    let usage = console.usage();
+    let router = pages::routes()
         .merge(messages::routes())
         .merge(login::routes())
         .fallback(async || PageError::not_found("There is no page at this address."))
@@ -23,5 +25,6 @@ pub fn router(config: ConsoleConfig) -> Router {
         ))
         .merge(assets::routes())
         .layer(middleware::map_response(guard::add_headers))
-        .with_state(console)
+        .with_state(console);
+    (router, usage)
 }

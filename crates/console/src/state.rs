@@ -1,14 +1,12 @@
 //! The console's settings and the state that its requests share.
 
-use std::{collections::HashMap, ops::Deref, sync::Arc, time::Duration};
+use std::{ops::Deref, sync::Arc, time::Duration};
 
+use ottla_budget::{Budget, Lease, Ledger, Tenant, Usage};
 use ottla_client::{Admin, ClientConfig, Identity};
 use ottla_security::ListenerSecurity;
 use parking_lot::Mutex;
-use tokio::{
-    runtime::Handle,
-    sync::{OwnedSemaphorePermit, Semaphore},
-};
+use tokio::runtime::Handle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{error::PageError, node::Node};
@@ -49,9 +47,36 @@ pub struct ConsoleConfig {
 #[derive(Clone)]
 pub(crate) struct Console {
     config: Arc<ConsoleConfig>,
-    admins: Arc<Mutex<HashMap<Identity, Admin>>>,
-    workers: Arc<Semaphore>,
-    downloads: Arc<Semaphore>,
+    admins: Arc<Mutex<Admins>>,
+    pub(crate) workers: Budget,
+    downloads: Budget,
+}
+
+/// The cached clients, oldest first.
+#[derive(Default)]
+struct Admins(Vec<(Tenant, Identity, Admin)>);
+
+impl Admins {
+    fn ledger(&self) -> Ledger {
+        let owners = self.0.iter().map(|(tenant, ..)| tenant);
+        Ledger::counting("console_clients", CLIENTS_MAX, owners)
+    }
+
+    /// At the limit, a new client replaces the oldest of the tenant that has the most.
+    fn get(&mut self, tenant: Tenant, identity: &Identity, new: impl FnOnce() -> Admin) -> Admin {
+        if let Some((.., admin)) = self.0.iter().find(|(_, known, _)| known == identity) {
+            return admin.clone();
+        }
+        if self.0.len() >= CLIENTS_MAX {
+            let ledger = self.ledger();
+            let largest = ledger.largest().map(|(tenant, _)| tenant);
+            let oldest = self.0.iter().position(|(owner, ..)| Some(owner) == largest);
+            self.0.remove(oldest.unwrap_or_default());
+        }
+        let admin = new();
+        self.0.push((tenant, identity.clone(), admin.clone()));
+        admin
+    }
 }
 
 impl Console {
@@ -59,8 +84,8 @@ impl Console {
         let console = Console {
             config: Arc::new(config),
             admins: Arc::default(),
-            workers: Arc::new(Semaphore::new(WORKERS_MAX)),
-            downloads: Arc::new(Semaphore::new(WORKERS_MAX)),
+            workers: Budget::new("console_searches", WORKERS_MAX),
+            downloads: Budget::new("console_downloads", WORKERS_MAX),
         };
         let admins = Arc::clone(&console.admins);
         console.tasks.spawn(
@@ -70,7 +95,7 @@ impl Console {
                 .run_until_cancelled_owned(async move {
                     loop {
                         tokio::time::sleep(CLIENT_LIFETIME).await;
-                        admins.lock().clear();
+                        admins.lock().0.clear();
                     }
                 }),
         );
@@ -89,31 +114,22 @@ impl Console {
         }
     }
 
-    pub(crate) fn admin(&self, identity: Identity) -> Admin {
-        let mut admins = self.admins.lock();
-        if admins.len() >= CLIENTS_MAX && !admins.contains_key(&identity) {
-            admins.extract_if(|_, _| true).next();
-        }
-        let admin = admins.entry(identity).or_insert_with_key(|identity| {
-            let admin = Admin::new(self.client_config(identity.clone()));
-            admin
+    pub(crate) fn admin(&self, tenant: Tenant, identity: Identity) -> Admin {
+        self.admins.lock().get(tenant, &identity.clone(), || {
+            Admin::new(self.client_config(identity))
                 .expect("the local broker is a bootstrap server")
                 .timeout(CALL_TIMEOUT)
-        });
-        admin.clone()
+        })
     }
 
-    /// Runs CPU-bound work on a blocking thread. Once started, it outlives a closed connection.
-    pub(crate) async fn run_blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T, PageError> + Send + 'static,
-    ) -> Result<T, PageError> {
-        let permit = Arc::clone(&self.workers).acquire_owned().await;
-        let working = self.tasks.spawn_blocking(move || {
-            let _permit = permit;
-            work()
-        });
-        working.await.map_err(PageError::unavailable)?
+    /// Returns a function that reads the console's budgets, and does not keep the node alive.
+    pub(crate) fn usage(&self) -> impl Fn() -> Vec<Usage> + use<> {
+        let budgets = [self.workers.clone(), self.downloads.clone()];
+        let admins = Arc::downgrade(&self.admins);
+        move || {
+            let clients = admins.upgrade().map(|it| it.lock().ledger().usage());
+            budgets.iter().map(Budget::usage).chain(clients).collect()
+        }
     }
 
     /// Waits for a future on a blocking thread. Fails when the node stops.
@@ -122,9 +138,9 @@ impl Console {
         output.ok_or_else(|| PageError::unavailable("This node is shutting down."))
     }
 
-    pub(crate) fn admit_download(&self) -> Result<OwnedSemaphorePermit, PageError> {
-        let permit = Arc::clone(&self.downloads).try_acquire_owned();
-        permit.map_err(|_| PageError::unavailable("Too many downloads are running on this node."))
+    pub(crate) fn admit_download(&self, tenant: &Tenant) -> Result<Lease, PageError> {
+        let lease = self.downloads.try_acquire(tenant, 1);
+        lease.map_err(|_| PageError::unavailable("Too many downloads are running on this node."))
     }
 
     /// Returns the name of the session cookie. Browsers share cookies between the ports of a host.
@@ -138,5 +154,28 @@ impl Deref for Console {
 
     fn deref(&self) -> &ConsoleConfig {
         &self.config
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn x20_a_user_with_many_addresses_replaces_only_its_own_clients() {
+        let mut admins = Admins::default();
+        for (name, host) in [("alice", 0)]
+            .into_iter()
+            .chain((0..100).map(|host| ("bob", host)))
+        {
+            let identity = Identity::User {
+                name: name.to_owned(),
+                address: [10, 0, 0, host].into(),
+            };
+            let new = || Admin::new(ClientConfig::new(["127.0.0.1:1"])).unwrap();
+            admins.get(Tenant::named(name), &identity, new);
+        }
+        let held = ["alice", "bob"].map(|name| admins.ledger().held(&Tenant::named(name)));
+        assert_eq!(held, [1, CLIENTS_MAX - 1]);
     }
 }

@@ -1,11 +1,8 @@
 //! The HTTP accept loop with its connection limits.
 
-use std::{
-    collections::VecDeque,
-    io,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+mod connections;
+
+use std::{io, sync::Arc, time::Duration};
 
 use axum::Router;
 use hyper::{
@@ -18,11 +15,14 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use ottla_security::{AuthError, ListenerSecurity, audit_login};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{debug, warn};
 
 use crate::http_auth::HttpClient;
+use connections::Watched;
+pub(crate) use connections::{Connection, Connections};
 
 /// Maximum number of open connections to the HTTP port.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
@@ -30,27 +30,25 @@ pub(crate) const CONNECTIONS_MAX: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The age at which a connection is closed after its current response.
 const KEEP_ALIVE_MAX: Duration = Duration::from_secs(60);
-/// Maximum connection age, which ends a download whose client has stopped reading.
+/// Maximum connection age, which ends a download whose client reads slowly.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(900);
 
-/// Accepts connections and serves them with `router` until `shutdown` is cancelled. At
-/// `connections_max`, a new one evicts the oldest, so that idle ones cannot block a health check.
+/// Accepts connections and serves them with `router` until `shutdown` is cancelled.
 pub(crate) async fn serve(
     listener: TcpListener,
     security: Arc<ListenerSecurity>,
     router: Router,
-    connections_max: usize,
+    connections: Arc<Mutex<Connections>>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 ) {
-    let mut connections = Connections::default();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = shutdown.cancelled() => return,
         };
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 // Accept usually fails because file descriptors ran out. Back off instead of
                 // spinning.
@@ -59,25 +57,33 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        let connection = serve_connection(stream, Arc::clone(&security), router.clone());
-        let evicted = connections.admit(connections_max);
+        let connection = connections.lock().admit(peer.ip());
+        let serving = serve_connection(
+            stream,
+            Arc::clone(&connection),
+            Arc::clone(&security),
+            router.clone(),
+        );
         let shutdown = shutdown.clone();
         tasks.spawn(async move {
             tokio::select! {
-                result = tokio::time::timeout(CONNECTION_AGE_MAX, connection) => {
+                result = tokio::time::timeout(CONNECTION_AGE_MAX, serving) => {
                     if let Ok(Err(error)) = result {
                         debug!(%error, "http connection ended");
                     }
                 }
                 () = shutdown.cancelled() => {}
-                () = evicted.cancelled() => {}
+                () = connection.ended() => {}
             }
         });
+        // Lets the new connection read its request before a flood can replace it.
+        tokio::task::yield_now().await;
     }
 }
 
 async fn serve_connection(
     socket: TcpStream,
+    connection: Arc<Connection>,
     security: Arc<ListenerSecurity>,
     router: Router,
 ) -> io::Result<()> {
@@ -94,12 +100,20 @@ async fn serve_connection(
             );
         }
     })?;
-    let (router, client) = (
+    let client = HttpClient {
+        login: Arc::clone(&connection.login),
+        address,
+        principal,
+    };
+    client.record_login(&client.principal);
+    let (router, stream) = (
         TowerToHyperService::new(router),
-        HttpClient { address, principal },
+        Watched(stream, Arc::clone(&connection)),
     );
     let service = service_fn(move |mut request: Request<Incoming>| {
+        connection.on_request();
         request.extensions_mut().insert(client.clone());
+        request.extensions_mut().insert(Arc::clone(&connection));
         router.call(request)
     });
     let connection = hyper::server::conn::http1::Builder::new()
@@ -113,26 +127,6 @@ async fn serve_connection(
     }
     connection.as_mut().graceful_shutdown();
     connection.await.map_err(io::Error::other)
-}
-
-/// Eviction tokens of the open connections, oldest first.
-#[derive(Default)]
-struct Connections(VecDeque<Weak<CancellationToken>>);
-
-impl Connections {
-    /// Registers a connection, evicting the oldest one at the limit. The connection counts as open
-    /// until the returned eviction token is dropped.
-    fn admit(&mut self, limit: usize) -> Arc<CancellationToken> {
-        self.0.retain(|token| token.strong_count() > 0);
-        if self.0.len() >= limit
-            && let Some(oldest) = self.0.pop_front().and_then(|token| token.upgrade())
-        {
-            oldest.cancel();
-        }
-        let token = Arc::default();
-        self.0.push_back(Arc::downgrade(&token));
-        token
-    }
 }
 
 #[cfg(test)]
@@ -151,7 +145,7 @@ pub(crate) mod tests {
             listener,
             security,
             router,
-            CONNECTIONS_MAX,
+            Connections::new("http_connections", CONNECTIONS_MAX),
             tasks.clone(),
             shutdown.clone(),
         ));

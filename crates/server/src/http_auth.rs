@@ -15,20 +15,20 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use ottla_access::Operation;
+use ottla_access::{Operation, Resource, Subject};
+use ottla_budget::{Budget, Tenant, Usage};
 use ottla_config::ServerConfig;
 pub(crate) use ottla_console::HttpClient;
-use ottla_console::{Credentials, Refusal};
+use ottla_console::{Credentials, Refusal, is_allowed_host, is_proxied, is_same_origin};
 use ottla_rpc::PeerAccess as _;
 use ottla_security::{
     AuthError, ListenerSecurity, Login, Principal, audit_login, scram::random_text,
 };
 use ottla_types::ScramUsers;
-use tokio::sync::Mutex;
 
 use crate::{
     access::Access,
-    security::{NodeSecurity, is_secured},
+    security::{NodeSecurity, hides_names, is_secured},
     sessions::Sessions,
 };
 
@@ -44,11 +44,25 @@ pub(crate) struct HttpAuth {
     /// The console's logins.
     pub(crate) sessions: Sessions,
     verified_headers: Sessions,
-    public_metrics: bool,
-    /// Set if the node is secured but HTTP is not, so that HTTP cannot bypass the logins.
-    only_public: bool,
+    /// `ottla.http.metrics.public`.
+    public_metrics: Option<bool>,
+    hides_names: bool,
+    /// Why anonymous clients get only the public endpoints, if they could bypass Kafka's logins.
+    anonymous_refusal: Option<&'static str>,
     /// Allows one password hash at a time, so that a login flood uses at most one core (X-7).
-    hashing: Arc<Mutex<()>>,
+    hashing: Budget,
+}
+
+/// Marks a request for `/metrics` that may not see names.
+#[derive(Clone, Copy)]
+pub(crate) struct WithoutNames;
+
+/// The state of [`check`]. The last three fields are those of [`ottla_console::ConsoleConfig`].
+pub(crate) struct Endpoints {
+    pub(crate) auth: Arc<HttpAuth>,
+    pub(crate) is_loopback: bool,
+    pub(crate) anonymous_full_access: bool,
+    pub(crate) allowed_hosts: Vec<String>,
 }
 
 impl HttpAuth {
@@ -58,31 +72,32 @@ impl HttpAuth {
         access: Arc<Access>,
     ) -> HttpAuth {
         let listeners = &config.listeners;
-
-        let named = listeners
-            .http_security
-            .as_ref()
-            .map(|(name, _)| security.listener(name));
-        if is_secured(config)
-            && listeners.http.is_some()
-            && config
-                .statics()
-                .explicit("ottla.http.metrics.public")
-                .is_none()
-        {
-            tracing::warn!(
-                "/metrics shows topic and group names publicly; set ottla.http.metrics.public"
-            );
-        }
+        let name = listeners.http_security.as_ref().map(|(name, _)| name);
+        let serves_kafka = listeners.clients.iter().any(|it| Some(&it.name) == name);
+        let anonymous_refusal = match name {
+            None => Some("set ottla.http.security.listener.name to enable this endpoint"),
+            Some(_) if serves_kafka || config.console.anonymous_full_access => None,
+            Some(_) => Some("a secured node needs a client certificate or a login"),
+        };
+        let named = name.map(|name| security.listener(name));
         HttpAuth {
-            only_public: named.is_none() && is_secured(config),
+            anonymous_refusal: anonymous_refusal.filter(|_| is_secured(config)),
             listener: named.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext("HTTP"))),
             public_metrics: config.network.http_metrics_public,
-            hashing: Arc::default(),
-            sessions: Sessions::new(SESSION_LIFETIME),
-            verified_headers: Sessions::new(HEADER_LIFETIME),
+            hides_names: hides_names(config),
+            hashing: Budget::new("http_logins", 1),
+            sessions: Sessions::new("console_sessions", SESSION_LIFETIME),
+            verified_headers: Sessions::new("http_verified_headers", HEADER_LIFETIME),
             access,
         }
+    }
+
+    pub(crate) fn usage(&self) -> Vec<Usage> {
+        vec![
+            self.hashing.usage(),
+            self.sessions.usage(),
+            self.verified_headers.usage(),
+        ]
     }
 
     /// Identifies a request by its `Authorization` header on a SASL listener, and otherwise by its
@@ -92,14 +107,13 @@ impl HttpAuth {
         client: &HttpClient,
         headers: &HeaderMap,
     ) -> Result<Principal, Refusal> {
-        if self.only_public {
-            return Err((
-                StatusCode::FORBIDDEN,
-                "set ottla.http.security.listener.name to enable this endpoint",
-            ));
-        }
         if self.listener.sasl().is_none() {
-            return Ok(client.principal.clone());
+            return match self.anonymous_refusal {
+                Some(reason) if client.principal == Principal::anonymous() => {
+                    Err((StatusCode::FORBIDDEN, reason))
+                }
+                Some(_) | None => Ok(client.principal.clone()),
+            };
         }
         let users = self.users()?;
         let header = headers
@@ -107,13 +121,32 @@ impl HttpAuth {
             .and_then(|value| value.to_str().ok())
             .ok_or(UNAUTHORIZED)?;
         if let Some(principal) = self.verified_headers.get(header, &users) {
+            client.record_login(&principal);
             return Ok(principal);
         }
         let login = self
             .log_in(parse_authorization(header), &users, client.address)
             .await?;
         self.verified_headers.open(header, &login, &users);
+        client.record_login(&login.principal);
         Ok(login.principal)
+    }
+
+    /// Returns whether a scrape without credentials gets only the series that name nothing.
+    async fn omits_names(&self, client: &HttpClient, headers: &HeaderMap) -> bool {
+        if self.public_metrics.is_some()
+            || !self.hides_names
+            || headers.contains_key(AUTHORIZATION)
+            || client.principal != Principal::anonymous()
+        {
+            return false;
+        }
+        let subject = Subject {
+            principal: client.principal.as_str(),
+            address: client.address,
+        };
+        self.authenticate(client, headers).await.is_err()
+            || !(self.access).permits(subject, Operation::Describe, Resource::CLUSTER)
     }
 
     /// Verifies a console login and returns its session token.
@@ -144,7 +177,7 @@ impl HttpAuth {
     ) -> Result<Login, Refusal> {
         let sasl = self.listener.sasl().ok_or(UNAUTHORIZED)?;
         let (server, users) = (Arc::clone(sasl), Arc::clone(users));
-        let turn = Arc::clone(&self.hashing).lock_owned().await;
+        let turn = self.hashing.acquire(&Tenant::address(address), 1).await;
         let verifying = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             match credentials {
@@ -167,18 +200,22 @@ impl HttpAuth {
 
 /// Requires DESCRIBE on the cluster for reading requests and ALTER for all others.
 pub(crate) async fn check(
-    State(auth): State<Arc<HttpAuth>>,
+    State(endpoints): State<Arc<Endpoints>>,
     Extension(client): Extension<HttpClient>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
-    let path = request.uri().path();
+    let (auth, path, headers) = (&endpoints.auth, request.uri().path(), request.headers());
     if matches!(path, "/healthz" | "/readyz")
-        || (matches!(path, "/metrics" | "/metrics/cluster") && auth.public_metrics)
+        || (matches!(path, "/metrics" | "/metrics/cluster") && auth.public_metrics == Some(true))
     {
         return next.run(request).await;
     }
-    if !request.method().is_safe() && !ottla_console::is_same_origin(request.headers()) {
+    if path == "/metrics" && auth.omits_names(&client, headers).await {
+        request.extensions_mut().insert(WithoutNames);
+        return next.run(request).await;
+    }
+    if !request.method().is_safe() && !is_same_origin(headers) {
         let reason = "cross-site requests are not allowed\n";
         return (StatusCode::FORBIDDEN, reason).into_response();
     }
@@ -203,6 +240,14 @@ pub(crate) async fn check(
             .into_response();
     }
     if operation == Operation::Alter {
+        let is_local = endpoints.is_loopback
+            && !is_proxied(headers)
+            && is_allowed_host(headers, &endpoints.allowed_hosts);
+        if principal == Principal::anonymous() && !is_local && !endpoints.anonymous_full_access {
+            let reason = "without a login, changes need a loopback listener or \
+                          ottla.console.anonymous.full.access=true\n";
+            return (StatusCode::FORBIDDEN, reason).into_response();
+        }
         let path = format!("{:.256}", request.uri().path());
         tracing::info!(target: "audit", principal = principal.as_str(), %address, path, "administrative http request");
     }

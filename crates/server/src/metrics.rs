@@ -55,6 +55,14 @@ pub(crate) struct NodeMetrics {
     pub(crate) controller: Option<ControllerMetrics>,
 }
 
+impl NodeMetrics {
+    /// Drops the series that name topics, groups, users or clients.
+    pub(crate) fn hide_names(&mut self) {
+        self.named = None;
+        self.recent.hide_clients();
+    }
+}
+
 impl Collector for NodeMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let encoder = &mut encoder;

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod console;
+mod http;
 mod registry;
 mod state;
 
@@ -20,21 +21,20 @@ use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, Loggers};
 use ottla_monitor::Monitor;
 use ottla_security::{Principal, Stream};
 use ottla_storage::{LogDir, OsFiles};
-use tokio::{net::TcpListener, runtime::Handle, sync::mpsc};
+use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::info;
 
 use crate::{
     access::Role,
     exit::{ExitReason, with_causes},
-    http,
-    http_auth::{self, HttpAuth},
+    http_auth::HttpAuth,
     listen::{Bound, BoundListeners},
     members,
     peers::Peers,
     preflight::Preflight,
     quorum,
-    routes::{self, NodeStatus},
+    routes::NodeStatus,
     security::NodeSecurity,
     wiring,
 };
@@ -132,6 +132,8 @@ impl Node {
             &self.state.security,
             Arc::clone(access),
         ));
+        let logins = Arc::clone(&auth);
+        self.state.report(move || logins.usage());
         if let Some(socket) = bound.http.take() {
             self.start_http(socket, Arc::clone(&auth), control)?;
         }
@@ -195,6 +197,7 @@ impl Node {
             .peers
             .controller_listeners(&bound, Some(&self.peers.controller))
             .map_err(quorum::listener_error)?;
+        (listeners.iter()).for_each(|listener| self.state.report(listener.gate.usage()));
         let mut config = wiring::controller_config(&self.config);
         config.cluster_id.clone_from(&preflight.cluster_id);
         config.connector = self.peers.connectors.controller.clone();
@@ -242,6 +245,7 @@ impl Node {
         let followers = futures::stream::poll_fn(move |cx| accepted.poll_recv(cx));
         let inter_broker = self.config.listeners.inter_broker.as_deref();
         let gate = self.peers.broker_gate(inter_broker.unwrap_or_default());
+        self.state.report(gate.usage());
         let started = Broker::start(config).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
         let groups = Groups::start(
@@ -279,38 +283,6 @@ impl Node {
         self.groups = Some(groups);
         self.transactions = Some(transactions);
         self.gateway = Some(gateway);
-        Ok(())
-    }
-
-    fn start_http(
-        &self,
-        socket: std::net::TcpListener,
-        auth: Arc<HttpAuth>,
-        control: &Handle,
-    ) -> Result<(), ExitReason> {
-        let address = format_address(socket.local_addr());
-        let _runtime = control.enter();
-        let listener = TcpListener::from_std(socket)
-            .map_err(|error| ExitReason::Start(format!("http.listener: {error}")))?;
-        info!(%address, "listening for http");
-        let tasks = self.tasks.clone();
-        let check = axum::middleware::from_fn_with_state(Arc::clone(&auth), http_auth::check);
-        let mut router = routes::router(self.state.clone()).layer(check);
-        if self.config.console.enable {
-            let is_loopback = listener
-                .local_addr()
-                .is_ok_and(|address| address.ip().is_loopback());
-            router = router.fallback_service(self.console(Arc::clone(&auth), is_loopback));
-        }
-        let serve = http::serve(
-            listener,
-            Arc::clone(&auth.listener),
-            router,
-            http::CONNECTIONS_MAX,
-            tasks,
-            self.shutdown.clone(),
-        );
-        self.tasks.spawn_on(serve, control);
         Ok(())
     }
 

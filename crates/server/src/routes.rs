@@ -15,7 +15,11 @@ use axum::{
 use futures::future::BoxFuture;
 use serde_json::json;
 
-use crate::metrics::{NamedMetrics, NodeMetrics, Pages};
+use crate::{
+    http::Connection,
+    http_auth::WithoutNames,
+    metrics::{NamedMetrics, NodeMetrics, Pages},
+};
 
 /// Node state exposed by the HTTP endpoints.
 pub(crate) trait NodeStatus: Send + Sync + 'static {
@@ -35,12 +39,12 @@ pub(crate) trait NodeStatus: Send + Sync + 'static {
 
 type Node = Arc<dyn NodeStatus>;
 
-pub(crate) fn router(node: Node) -> Router {
+pub(crate) fn router(node: Node, pages: Pages) -> Router {
     const NOT_FOUND: &str = "not found; use /metrics, /healthz, /readyz or /scrub\n";
     Router::new()
         .route("/metrics", get(metrics))
         .route("/metrics/cluster", get(cluster_metrics))
-        .layer(Extension(Pages::new()))
+        .layer(Extension(pages))
         .route(
             "/healthz",
             get(async || json_response("{\"healthy\":true}\n")),
@@ -51,12 +55,28 @@ pub(crate) fn router(node: Node) -> Router {
         .with_state(node)
 }
 
-async fn metrics(State(node): State<Node>, pages: Extension<Pages>) -> Response {
-    pages.reserve().await.respond(move || node.metrics()).await
+async fn metrics(
+    State(node): State<Node>,
+    pages: Extension<Pages>,
+    Extension(connection): Extension<Arc<Connection>>,
+    without_names: Option<Extension<WithoutNames>>,
+) -> Response {
+    let collect = move || {
+        let mut metrics = node.metrics();
+        if without_names.is_some() {
+            metrics.hide_names();
+        }
+        metrics
+    };
+    pages.reserve(connection).await.respond(collect).await
 }
 
-async fn cluster_metrics(State(node): State<Node>, pages: Extension<Pages>) -> Response {
-    let page = pages.reserve().await;
+async fn cluster_metrics(
+    State(node): State<Node>,
+    pages: Extension<Pages>,
+    Extension(connection): Extension<Arc<Connection>>,
+) -> Response {
+    let page = pages.reserve(connection).await;
     match node.cluster_metrics().await {
         Ok(metrics) => page.respond(move || metrics).await,
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response(),
@@ -120,8 +140,9 @@ mod tests {
 
     #[tokio::test]
     async fn every_endpoint_responds() {
-        let get =
-            |ready, path| crate::http::tests::get(router(Arc::new(FakeNode { ready })), 0, path);
+        let get = |ready, path| {
+            crate::http::tests::get(router(Arc::new(FakeNode { ready }), Pages::new()), 0, path)
+        };
         assert!(get(true, "/metrics").await.unwrap().starts_with("# HELP "));
         assert_eq!(get(true, "/readyz").await.unwrap(), "{\"ready\":true}\n");
         assert_eq!(

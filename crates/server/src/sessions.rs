@@ -2,20 +2,20 @@
 //!
 //! Only a keyed hash of each secret is stored, so lookups reveal nothing through their timing.
 
-use std::{collections::HashMap, time::Duration};
+use std::{cmp::Reverse, collections::HashMap, time::Duration};
 
 use aws_lc_rs::hmac;
+use ottla_budget::{Ledger, Tenant, Usage};
 use ottla_security::{Login, Principal, scram::random_text};
 use ottla_types::{ScramUser, ScramUsers};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const SESSIONS_MAX: usize = 1024;
-/// Keeps one user from evicting the sessions of others.
-const SESSIONS_PER_USER_MAX: usize = 16;
 
 /// Logins that end when they expire or the user's SCRAM credentials change.
 pub(crate) struct Sessions {
+    resource: &'static str,
     key: hmac::Key,
     lifetime_max: Duration,
     open: Mutex<HashMap<Vec<u8>, Session>>,
@@ -23,38 +23,38 @@ pub(crate) struct Sessions {
 
 struct Session {
     principal: Principal,
+    tenant: Tenant,
     expires: Instant,
     credentials: Option<ScramUser>,
 }
 
 impl Sessions {
-    pub(crate) fn new(lifetime_max: Duration) -> Sessions {
+    pub(crate) fn new(resource: &'static str, lifetime_max: Duration) -> Sessions {
         Sessions {
+            resource,
             key: hmac::Key::new(hmac::HMAC_SHA256, random_text().as_bytes()),
             open: Mutex::default(),
             lifetime_max,
         }
     }
 
-    /// Stores a login that was verified against `users`. At a limit, it replaces the session that
-    /// expires first.
+    /// Stores a login that was verified against `users`. At the limit, it replaces the session that
+    /// expires first among those of the user who has the most.
     pub(crate) fn open(&self, secret: &str, login: &Login, users: &ScramUsers) {
-        let mut open = self.open.lock();
-        let is_own = |session: &Session| session.principal == login.principal;
-        let user_is_full =
-            open.values().filter(|session| is_own(session)).count() >= SESSIONS_PER_USER_MAX;
-        if user_is_full || open.len() >= SESSIONS_MAX {
-            let candidates = open
-                .iter()
-                .filter(|(_, session)| !user_is_full || is_own(session));
-            let first = candidates.min_by_key(|(_, session)| session.expires);
+        let (mut open, now) = (self.open.lock(), Instant::now());
+        open.retain(|_, session| now < session.expires);
+        if open.len() >= SESSIONS_MAX {
+            let ledger = self.ledger(&open);
+            let first =
+                (open.iter()).min_by_key(|(_, it)| (Reverse(ledger.held(&it.tenant)), it.expires));
             if let Some(hash) = first.map(|(hash, _)| hash.clone()) {
                 open.remove(&hash);
             }
         }
         let session = Session {
             principal: login.principal.clone(),
-            expires: Instant::now()
+            tenant: Tenant::named(login.principal.as_str()),
+            expires: now
                 + login
                     .lifetime
                     .unwrap_or(Duration::MAX)
@@ -76,6 +76,15 @@ impl Sessions {
         self.open.lock().remove(&self.hash(secret));
     }
 
+    pub(crate) fn usage(&self) -> Usage {
+        self.ledger(&self.open.lock()).usage()
+    }
+
+    fn ledger(&self, open: &HashMap<Vec<u8>, Session>) -> Ledger {
+        let owners = open.values().map(|session| &session.tenant);
+        Ledger::counting(self.resource, SESSIONS_MAX, owners)
+    }
+
     fn hash(&self, secret: &str) -> Vec<u8> {
         hmac::sign(&self.key, secret.as_bytes()).as_ref().to_vec()
     }
@@ -86,9 +95,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sessions_expire_and_one_user_cannot_evict_another() {
+    fn x20_sessions_expire_and_one_user_cannot_evict_another() {
         let (sessions, users) = (
-            Sessions::new(Duration::from_secs(600)),
+            Sessions::new("sessions", Duration::from_secs(600)),
             ScramUsers::default(),
         );
         let open = |secret: &str, name: &str, lifetime| {
@@ -97,16 +106,17 @@ mod tests {
                 &Login {
                     principal: Principal::user(name),
                     lifetime,
+                    scram: None,
                 },
                 &users,
             );
         };
         open("kept", "alice", None);
         open("expired", "alice", Some(Duration::ZERO));
+        assert_eq!(sessions.get("expired", &users), None);
         (0..=SESSIONS_MAX).for_each(|number| open(&number.to_string(), "mallory", None));
         assert_eq!(sessions.get("kept", &users), Some(Principal::user("alice")));
-        assert_eq!(sessions.get("expired", &users), None);
-        assert_eq!(sessions.open.lock().len(), 2 + SESSIONS_PER_USER_MAX);
+        assert_eq!(sessions.usage().largest, SESSIONS_MAX - 1);
 
         for name in (0..=SESSIONS_MAX).map(|number| format!("user-{number}")) {
             open(&name, &name, None);

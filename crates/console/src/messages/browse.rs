@@ -44,9 +44,8 @@ pub(super) async fn page(
     request: TopicRequest,
     Form(position): Form<Position>,
 ) -> Result<Response, PageError> {
-    let console = request.cx.console.clone();
-    console
-        .run_blocking(move || step(&request, position.cursor.as_ref()))
+    let cx = request.cx.clone();
+    cx.run_blocking(move || step(&request, position.cursor.as_ref()))
         .await
 }
 

@@ -30,18 +30,15 @@ pub(super) async fn matches(
     request: TopicRequest,
     Form(position): Form<Position>,
 ) -> Result<Response, PageError> {
-    let (console, name) = (
-        request.cx.console.clone(),
-        format!("{}.jsonl", request.topic),
-    );
-    let permit = console.admit_download()?;
-    let mut scan = console
+    let (cx, name) = (request.cx.clone(), format!("{}.jsonl", request.topic));
+    let lease = cx.console.admit_download(&cx.tenant())?;
+    let mut scan = cx
         .run_blocking(move || Scan::open(&request, position.cursor.as_ref(), request.search.order))
         .await?;
     scan.require_complete()?;
     let (sender, chunks) = mpsc::channel(2);
-    console.tasks.spawn_blocking(move || {
-        let _permit = permit;
+    cx.console.tasks.spawn_blocking(move || {
+        let _lease = lease;
         while scan.unread() > 0 && sender.blocking_send(next_chunk(&mut scan)).is_ok() {}
     });
     Ok(attachment(
@@ -55,7 +52,7 @@ pub(super) async fn value(
     request: TopicRequest,
     Form(position): Form<Position>,
 ) -> Result<Response, PageError> {
-    let console = request.cx.console.clone();
+    let cx = request.cx.clone();
     let read = move || {
         let (message, _) = Scan::single(&request, position.cursor.as_ref())?;
         let record = message.record();
@@ -69,7 +66,7 @@ pub(super) async fn value(
             record.value.unwrap_or_default().to_vec().into(),
         ))
     };
-    console.run_blocking(read).await
+    cx.run_blocking(read).await
 }
 
 /// The file name needs no escaping, because it is built from the name of an existing topic.

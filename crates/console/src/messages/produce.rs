@@ -62,7 +62,7 @@ pub(super) async fn form(
     request: TopicRequest,
     Form(position): Form<Position>,
 ) -> Result<Response, PageError> {
-    let console = request.cx.console.clone();
+    let cx = request.cx.clone();
     let show = move || {
         let TopicRequest { cx, topic, .. } = &request;
         check_destination(cx, topic)?;
@@ -77,14 +77,14 @@ pub(super) async fn form(
             notice: notice.map(|text| ("warn", text)),
         })
     };
-    console.run_blocking(show).await
+    cx.run_blocking(show).await
 }
 
 pub(super) async fn submit(
     request: TopicRequest,
     Form(draft): Form<Draft>,
 ) -> Result<Response, PageError> {
-    let console = request.cx.console.clone();
+    let cx = request.cx.clone();
     let send = move || {
         let TopicRequest { cx, topic, .. } = &request;
         check_destination(cx, topic)?;
@@ -111,7 +111,7 @@ pub(super) async fn submit(
         };
         Ok((status, render(&page)).into_response())
     };
-    console.run_blocking(send).await
+    cx.run_blocking(send).await
 }
 
 impl Draft {

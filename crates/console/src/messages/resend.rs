@@ -74,7 +74,7 @@ pub(super) async fn page(
     Form(mut form): Form<ResendForm>,
 ) -> Result<Response, PageError> {
     form.confirmed &= method == Method::POST && form.cursor.is_some();
-    let console = request.cx.console.clone();
+    let cx = request.cx.clone();
     let respond = move || {
         let TopicRequest { cx, topic, search } = &request;
         let mut scan = Scan::open(&request, form.cursor.as_ref(), Order::Oldest)?;
@@ -97,7 +97,7 @@ pub(super) async fn page(
         )
             .into_response())
     };
-    console.run_blocking(respond).await
+    cx.run_blocking(respond).await
 }
 
 /// Passes the copies of the next matches to `visit`, until the first error.

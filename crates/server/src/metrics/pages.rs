@@ -7,51 +7,75 @@ use axum::{
     http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse as _, Response},
 };
+use ottla_budget::{Budget, Lease};
 use prometheus_client::{collector::Collector, encoding::prometheus_text, registry::Registry};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Maximum number of pages being rendered or sent. One takes megabytes with many partitions.
-const PAGES_MAX: usize = 3;
+use crate::http::Connection;
+
+/// The memory of all pages that are being rendered or sent.
+const PAGES_BYTES_MAX: usize = 64 << 20;
+/// The charge for a page until its size is known. It also limits the renderings at one time.
+const RENDERING_BYTES: usize = 16 << 20;
 
 /// The limit on one node's metric pages in memory.
 #[derive(Clone)]
-pub(crate) struct Pages(Arc<Semaphore>);
+pub(crate) struct Pages(pub(crate) Budget);
 
 impl Pages {
     pub(crate) fn new() -> Pages {
-        Pages(Arc::new(Semaphore::new(PAGES_MAX)))
+        Pages(Budget::new("metrics_page_bytes", PAGES_BYTES_MAX))
     }
 
-    /// Waits until another page may be built.
-    pub(crate) async fn reserve(&self) -> Page {
-        Page {
-            text: String::new(),
-            _permit: Arc::clone(&self.0).acquire_owned().await.ok(),
+    /// Waits until the connection's tenant may build another page.
+    pub(crate) async fn reserve(&self, connection: Arc<Connection>) -> Reservation {
+        Reservation {
+            lease: self.0.acquire(connection.tenant(), RENDERING_BYTES).await,
+            budget: self.0.clone(),
+            connection,
         }
     }
 }
 
-/// A page, which counts against the limit until its last byte is sent.
-pub(crate) struct Page {
-    text: String,
-    _permit: Option<OwnedSemaphorePermit>,
+/// The right to render one page.
+pub(crate) struct Reservation {
+    lease: Lease,
+    budget: Budget,
+    connection: Arc<Connection>,
 }
 
-impl Page {
+impl Reservation {
     /// Collects and renders the metrics on a blocking thread.
     pub(crate) async fn respond<C: Collector>(
-        mut self,
+        self,
         collect: impl FnOnce() -> C + Send + 'static,
     ) -> Response {
+        let Reservation {
+            mut lease,
+            budget,
+            connection,
+        } = self;
         let rendering = tokio::task::spawn_blocking(move || {
-            self.text = render(collect())?;
-            Ok::<_, fmt::Error>(Bytes::from_owner(self))
+            let mut text = render(collect())?;
+            text.shrink_to_fit();
+            lease.resize(text.capacity());
+            let lease = Arc::new(lease);
+            connection.hold(budget, &lease);
+            Ok::<_, fmt::Error>(Bytes::from_owner(Page {
+                text,
+                _lease: lease,
+            }))
         });
         match rendering.await {
             Ok(Ok(body)) => ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], body).into_response(),
             Ok(Err(_)) | Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
         }
     }
+}
+
+/// A page, which is charged until its last byte is sent.
+struct Page {
+    text: String,
+    _lease: Arc<Lease>,
 }
 
 impl AsRef<[u8]> for Page {

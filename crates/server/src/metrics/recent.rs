@@ -124,6 +124,11 @@ pub(crate) struct Window {
 }
 
 impl Window {
+    pub(super) fn hide_clients(&mut self) {
+        self.start.clients.clear();
+        self.end.clients.clear();
+    }
+
     /// Slides this window forward if it is due, and returns the one from its start until `now`.
     fn advance(&mut self, now: Reading) -> Window {
         if now.uptime >= self.end.uptime + WINDOW_MIN {

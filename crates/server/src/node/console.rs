@@ -33,7 +33,7 @@ impl Node {
 
     /// Returns the console's routes. Call this inside the control runtime.
     pub(super) fn console(&self, auth: Arc<HttpAuth>, is_loopback: bool) -> Router {
-        ottla_console::router(ConsoleConfig {
+        let (router, usage) = ottla_console::router(ConsoleConfig {
             node_id: self.config.node_id.get(),
             listener: Arc::clone(&auth.listener),
             node: Arc::new(ConsoleNode {
@@ -46,7 +46,9 @@ impl Node {
             shutdown: self.shutdown.clone(),
             is_loopback,
             allowed_hosts: self.allowed_hosts(),
-        })
+        });
+        self.state.report(usage);
+        router
     }
 }
 

@@ -63,14 +63,16 @@ impl Node {
             .local_addr()
             .is_ok_and(|address| address.ip().is_loopback());
         let allowed_hosts = is_loopback.then(|| Arc::new(self.allowed_hosts()));
+        let connections = http::Connections::new("registry_connections", CONNECTIONS_MAX);
         self.tasks.spawn(http::serve(
             listener,
             Arc::clone(&auth.listener),
             registry::router(registry, auth, allowed_hosts),
-            CONNECTIONS_MAX,
+            Arc::clone(&connections),
             self.tasks.clone(),
             self.stop_registry.clone(),
         ));
+        self.state.report(move || vec![connections.lock().usage()]);
         Ok(())
     }
 }

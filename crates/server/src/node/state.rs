@@ -7,6 +7,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_budget::Usage;
 use ottla_config::{MetricsConfig, ServerConfig};
 use ottla_controller::ControllerHandle;
 use ottla_coordinator_runtime::{
@@ -24,19 +25,23 @@ use crate::{
     metrics::{NamedMetrics, NodeMetrics, Recent},
     routes::NodeStatus,
     scrub,
-    security::{NodeSecurity, is_secured},
+    security::{NodeSecurity, hides_names},
 };
+
+type ReadUsage = Box<dyn Fn() -> Vec<Usage> + Send>;
 
 /// Handles used by the HTTP endpoints, set as each role starts.
 pub(super) struct NodeState {
     has_broker: bool,
     /// Whether `/readyz`, which needs no login, must not reveal topic names.
-    is_secured: bool,
+    hides_names: bool,
     catch_up: Mutex<CatchUp>,
     pub(super) security: Arc<NodeSecurity>,
     started_at_seconds: f64,
     metrics_config: MetricsConfig,
     recent: Recent,
+    /// The budgets of the HTTP ports and the gates, which start at different times.
+    port_budgets: Mutex<Vec<ReadUsage>>,
     pub(super) monitor: Mutex<Option<Monitor>>,
     pub(super) controller: Mutex<Option<ControllerHandle>>,
     pub(super) broker: Mutex<Option<BrokerHandle>>,
@@ -56,7 +61,7 @@ impl NodeState {
         let now = SystemTime::now();
         NodeState {
             has_broker: config.roles.broker,
-            is_secured: is_secured(config),
+            hides_names: hides_names(config),
             catch_up: Mutex::default(),
             security,
             started_at_seconds: now
@@ -65,6 +70,7 @@ impl NodeState {
                 .as_secs_f64(),
             metrics_config: config.metrics.clone(),
             recent: Recent::new(tokio::runtime::Handle::current()),
+            port_budgets: Mutex::default(),
             monitor: Mutex::new(None),
             controller: Mutex::new(None),
             broker: Mutex::new(None),
@@ -74,6 +80,28 @@ impl NodeState {
             registry: Mutex::new(None),
             gateway: Mutex::new(None),
         }
+    }
+
+    /// Adds budgets to the metrics.
+    pub(super) fn report(&self, usage: impl Fn() -> Vec<Usage> + Send + 'static) {
+        self.port_budgets.lock().push(Box::new(usage));
+    }
+
+    /// Returns the reported budgets, with those of several listeners added up.
+    fn port_budgets(&self) -> Vec<Usage> {
+        let mut sums = Vec::<Usage>::new();
+        for usage in self.port_budgets.lock().iter().flat_map(|read| read()) {
+            match sums.iter_mut().find(|sum| sum.resource == usage.resource) {
+                None => sums.push(usage),
+                Some(sum) => {
+                    sum.capacity += usage.capacity;
+                    sum.used += usage.used;
+                    sum.largest = sum.largest.max(usage.largest);
+                    sum.refusals += usage.refusals;
+                }
+            }
+        }
+        sums
     }
 
     fn monitored_broker(&self) -> Option<(BrokerHandle, Monitor)> {
@@ -128,7 +156,7 @@ impl NodeState {
             })
         };
         let backlog = catch_up.backlog(&image, broker_id, is_damaged)?;
-        Some(backlog::describe(&backlog, &image, !self.is_secured))
+        Some(backlog::describe(&backlog, &image, !self.hides_names))
     }
 
     fn controller_not_serving_reason(&self) -> Option<String> {
@@ -149,7 +177,7 @@ impl NodeStatus for NodeState {
             .as_ref()
             .map(ControllerHandle::metrics);
         let broker = self.broker.lock().clone();
-        let budgets = Vec::new();
+        let budgets = self.port_budgets();
         NodeMetrics {
             budgets,
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),
