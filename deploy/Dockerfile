@@ -9,11 +9,13 @@ ARG BASE_IMAGE=debian:bookworm-slim
 ARG RUST_IMAGE=rust:1-bookworm
 
 FROM ${BASE_IMAGE} AS base
+# A new volume gets the owner of its mount point; those in /etc/ottla are for docker-compose.secure.yml.
 RUN groupadd --system --gid 10001 ottla \
     && useradd --system --uid 10001 --gid ottla --home-dir /var/lib/ottla --no-create-home \
         --shell /usr/sbin/nologin ottla \
     && mkdir -p /var/lib/ottla /etc/ottla/credentials \
-    && chown ottla:ottla /var/lib/ottla /etc/ottla/credentials
+        /etc/ottla/hosts/broker-1 /etc/ottla/hosts/broker-2 /etc/ottla/hosts/broker-3 \
+    && chown ottla:ottla /var/lib/ottla /etc/ottla/credentials /etc/ottla/hosts/*
 ENV KAFKA_LOG_DIRS=/var/lib/ottla
 VOLUME /var/lib/ottla
 EXPOSE 9092 9093 8080 8081

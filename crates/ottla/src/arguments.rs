@@ -151,6 +151,9 @@ pub(crate) struct CredentialsArguments {
     /// Comma-separated host names for the nodes' certificate, in addition to localhost
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) hosts: Vec<String>,
+    /// Also write each host's own files to DIR/HOST, for a container to mount in place of DIRECTORY
+    #[arg(long, value_name = "DIR", requires = "hosts")]
+    pub(crate) per_host: Option<PathBuf>,
 }
 
 #[cfg(test)]

@@ -25,8 +25,13 @@ pub(crate) fn run(arguments: Arguments) -> ExitCode {
             exit(&result.unwrap_or_else(|error| ExitReason::Start(format!("{error:#}"))))
         }
         Command::DevCredentials(arguments) => {
-            let directory = &arguments.directory;
-            match DevCredentials::generate(directory, &arguments.listeners, &arguments.hosts) {
+            let (directory, per_host) = (&arguments.directory, arguments.per_host.as_deref());
+            match DevCredentials::generate(
+                directory,
+                &arguments.listeners,
+                &arguments.hosts,
+                per_host,
+            ) {
                 Ok(credentials) => {
                     print!("{}", credentials.java);
                     ExitCode::SUCCESS
@@ -111,7 +116,7 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
     } else {
         "kept"
     };
-    let generate = || DevCredentials::generate(&data_dir, &["SASL_SSL".to_owned()], &[]);
+    let generate = || DevCredentials::generate(&data_dir, &["SASL_SSL".to_owned()], &[], None);
     let credentials = arguments
         .secure
         .then(generate)

@@ -10,7 +10,11 @@ use std::{
     path::Path,
 };
 
-use ottla_security::{CertificateAuthority, scram::random_text};
+use ottla_security::{
+    CertificateAuthority,
+    scram::{initial_user_entry, random_text},
+};
+use ottla_types::ScramMechanism;
 
 use crate::security::SCRAM_MODULE;
 
@@ -30,12 +34,16 @@ impl DevCredentials {
     /// Writes the files to `directory`. `listeners` get SASL_SSL and `CONTROLLER` gets mutual TLS.
     /// The node certificate is valid for `hosts` and for loopback.
     ///
+    /// With `per_host`, each host also gets a subdirectory there, to be mounted in place of
+    /// `directory`. It has a key of its own, and neither the authority's nor the admin's password.
+    ///
     /// # Errors
     /// A file cannot be read or written, or a host name is invalid.
     pub fn generate(
         directory: &Path,
         listeners: &[String],
         hosts: &[String],
+        per_host: Option<&Path>,
     ) -> io::Result<DevCredentials> {
         fs::create_dir_all(directory)?;
         let directory = directory.canonicalize()?;
@@ -45,18 +53,19 @@ impl DevCredentials {
         )?;
         let authority = CertificateAuthority::with_key(AUTHORITY, &key)?;
         let ca = authority.certificate_pem();
-        let hosts: Vec<&str> = hosts
-            .iter()
-            .map(String::as_str)
-            .chain(["localhost", "127.0.0.1", "::1"])
-            .collect();
-        let issued = authority.issue("node", &hosts)?;
+        let issue = |hosts: &[String]| {
+            let hosts = hosts.iter().map(String::as_str);
+            let hosts = Vec::from_iter(hosts.chain(["localhost", "127.0.0.1", "::1"]));
+            let issued = authority.issue("node", &hosts)?;
+            io::Result::Ok(issued.key_pem + &issued.certificate_pem)
+        };
         let admin = read_or_create(&directory.join("admin.password"), random_text())?;
         let node = read_or_create(&directory.join("node.password"), random_text())?;
         let path = directory.display().to_string();
         let client = "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512";
+        let escaped = path.replace('\\', "\\\\");
         let credentials = DevCredentials {
-            server: server_settings(&path.replace('\\', "\\\\"), listeners, &admin, &node),
+            server: server_settings(&escaped, listeners, &admin, &node),
             java: format!(
                 "{client}
 sasl.jaas.config={SCRAM_MODULE} required username=\"admin\" password=\"{admin}\";
@@ -71,12 +80,26 @@ ssl.truststore.certificates={}
         };
         for (name, text) in [
             ("ca.pem", &ca),
-            ("node.pem", &(issued.key_pem + &issued.certificate_pem)),
+            ("node.pem", &issue(hosts)?),
             ("server.properties", &credentials.server),
             ("client.properties", &credentials.java),
             ("librdkafka.properties", &credentials.librdkafka),
         ] {
             write(&directory.join(name), text)?;
+        }
+        let healthcheck = format!(
+            "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location={escaped}/ca.pem\n"
+        );
+        for (parent, host) in per_host.into_iter().cycle().zip(hosts) {
+            fs::create_dir_all(parent.join(host))?;
+            for (name, text) in [
+                ("ca.pem", &ca),
+                ("node.pem", &issue(std::slice::from_ref(host))?),
+                ("server.properties", &credentials.server),
+                ("healthcheck.properties", &healthcheck),
+            ] {
+                write(&parent.join(host).join(name), text)?;
+            }
         }
         Ok(credentials)
     }
@@ -87,10 +110,11 @@ fn server_settings(directory: &str, listeners: &[String], admin: &str, node: &st
         .iter()
         .map(|name| format!("{name}:SASL_SSL"))
         .collect();
+    let admin = initial_user_entry(ScramMechanism::Sha512, "admin", admin);
     let mut settings = format!(
         "listener.security.protocol.map=CONTROLLER:SSL,{}
 ottla.http.security.listener.name={}
-ottla.http.metrics.public=true
+connections.max.reauth.ms=3600000
 ssl.keystore.type=PEM
 ssl.keystore.location={directory}/node.pem
 ssl.truststore.type=PEM
@@ -98,8 +122,7 @@ ssl.truststore.location={directory}/ca.pem
 listener.name.controller.ssl.client.auth=required
 sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256
 sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512
-ottla.scram.initial.users=SCRAM-SHA-512=[name=admin,password={admin}],\
-SCRAM-SHA-512=[name=node,password={node}]
+ottla.scram.initial.users={admin},SCRAM-SHA-512=[name=node,password={node}]
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin;User:node;User:CN=node
 ",
