@@ -26,8 +26,8 @@ impl RequestContext {
         self.enforce(operation, resource, |decision| decision)
     }
 
-    /// Requires ALTER on the cluster from an ACL or `super.users`, for a change with which the client
-    /// could act as a node or as another user.
+    /// Requires ALTER on the cluster from an ACL or `super.users`, for a change with which the
+    /// client could act as a node or as another user.
     pub(crate) fn authorize_delegation(&self) -> Result<(), ErrorCode> {
         self.enforce(Operation::Alter, Resource::CLUSTER, |decision| {
             decision.without_fallback()

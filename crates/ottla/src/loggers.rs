@@ -228,6 +228,7 @@ mod tests {
                 "mutants",
                 "invariants",
                 "bench",
+                "budget",
                 "schema",
                 "stats",
                 "workspace-hack",

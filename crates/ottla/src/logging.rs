@@ -21,8 +21,8 @@ use crate::{
     loggers::ProcessLoggers,
 };
 
-/// The levels that the root level does not change: of the audit log and of verbose libraries. Levels
-/// that the user gives for these targets override them.
+/// The levels that the root level does not change: of the audit log and of verbose libraries.
+/// Levels that the user gives for these targets override them.
 const FIXED: &str = "audit=info,openraft=off,h2=warn,hyper=warn,tonic=warn";
 
 /// Initializes server logging and the panic hook. Returns a handle for changing log levels.

@@ -2,7 +2,7 @@
 //!
 //! A new connection is always accepted, so that a health check gets through. At the limit it
 //! replaces the least recently active one of the tenant that has the most. Connections with a login
-//! are replaced only while they hold more than three quarters, and the others only while they do not.
+//! are replaced only while they hold more than three quarters, and the others only otherwise.
 
 use std::{
     cmp::Reverse,
