@@ -74,7 +74,9 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             let keep_ms_max = local
                 .get(topic_id)
                 .map_or(u64::MAX, |logs| logs.keep_ms_max);
-            if now.ms_since(since) >= topic.delay.delay_ms.min(keep_ms_max) {
+            let limit_ms = topic.delay.delay_ms.min(keep_ms_max);
+            let earliest = handle.time().bounds.earliest;
+            if (topic.delay).has_passed(limit_ms, now.ms_since(since), earliest) {
                 due.push(topic.deletion);
             }
         }

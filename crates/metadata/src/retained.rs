@@ -14,12 +14,29 @@ use crate::{Image, PartitionRecord};
 /// When a topic was deleted, and how long its logs are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteDelay {
-    /// The clock of the broker that received the request. Only shown to operators.
+    /// The clock of the broker that received the request.
     pub deleted_at: WallClockMs,
-    /// Each broker measures this on its monotonic clock, from when it learns of the deletion.
+    /// Whether the cluster's clock had confirmed that broker's (P-35).
+    #[serde(default)]
+    pub is_confirmed: bool,
+    /// See [`DeleteDelay::has_passed`].
     pub delay_ms: u64,
     /// A hash of the principal that deleted the topic, whose share of the retained topics it is.
     pub requester: u64,
+}
+
+impl DeleteDelay {
+    /// Returns whether `limit_ms`, the delay or less, has passed for a broker that has known of the
+    /// deletion for `known_ms`. After a restart, the cluster's `earliest` time decides once the
+    /// broker has run for a quarter of the limit or 30 minutes, which leaves time for an undelete.
+    #[must_use]
+    pub fn has_passed(&self, limit_ms: u64, known_ms: u64, earliest: WallClockMs) -> bool {
+        let wait_ms = limit_ms.saturating_add(crate::clock::TOLERANCE_MS);
+        known_ms >= limit_ms
+            || (self.is_confirmed
+                && known_ms >= (limit_ms / 4).min(30 * 60_000)
+                && earliest.0 >= self.deleted_at.0.saturating_add_unsigned(wait_ms))
+    }
 }
 
 /// One deletion of a topic, which may be undeleted and deleted again.

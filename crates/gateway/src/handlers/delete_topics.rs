@@ -79,11 +79,12 @@ fn delay(cx: &RequestContext, topic: &TopicRef) -> Option<DeleteDelay> {
     let image = cx.image();
     let name = find(&image, topic).map_or("", |topic| &topic.name);
     let config = topic_config(&image, cx.broker().broker_id(), &cx.config().server, name);
-    let (deleted_at, delay_ms) = (cx.broker().time().timestamp, config.undelete_window_ms());
+    let (time, delay_ms) = (cx.broker().time(), config.undelete_window_ms());
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     (delay_ms > 0).then_some(DeleteDelay {
         requester: hasher.hash_one(cx.peer.principal.as_str()),
-        deleted_at,
+        deleted_at: time.timestamp,
+        is_confirmed: time.bounds.earliest.0 > 0,
         delay_ms,
     })
 }

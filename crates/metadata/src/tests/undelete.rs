@@ -10,6 +10,7 @@ use crate::{
 
 pub(super) fn delete(world: &mut World, number: u128) -> Deletion {
     let delay = Some(DeleteDelay {
+        is_confirmed: false,
         // Topic 0 is the only one of its principal.
         requester: u64::from(number == 0),
         deleted_at: WallClockMs(0),
@@ -206,4 +207,23 @@ fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() 
         state.image().retained_topics.is_empty() && bytes < 2 << 20,
         "{bytes}"
     );
+}
+
+#[test]
+fn p39_the_delay_of_a_deleted_topic_survives_restarts() {
+    const HOUR: u64 = 3_600_000;
+    let passed = |is_confirmed, known_ms, age_ms: u64| {
+        let delay = DeleteDelay {
+            deleted_at: ottla_types::WallClockMs(1),
+            is_confirmed,
+            delay_ms: 24 * HOUR,
+            requester: 0,
+        };
+        let earliest = ottla_types::WallClockMs(age_ms.cast_signed());
+        delay.has_passed(delay.delay_ms, known_ms, earliest)
+    };
+    assert!(passed(true, HOUR, 25 * HOUR) && passed(false, 24 * HOUR, 0));
+    assert!(!passed(true, HOUR, 24 * HOUR), "clocks may differ");
+    assert!(!passed(true, 1_000, 25 * HOUR), "the cluster just returned");
+    assert!(!passed(false, HOUR, 25 * HOUR), "P-35");
 }

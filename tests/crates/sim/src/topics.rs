@@ -170,6 +170,7 @@ impl World {
         }
         let delay = rng.chance(500).then(|| ottla_metadata::DeleteDelay {
             requester: 0,
+            is_confirmed: false,
             deleted_at: ottla_types::WallClockMs(0),
             delay_ms: rng.between(1, 3_000),
         });
