@@ -22,7 +22,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-mutants", &[]),
     ("ottla-records", &["types"]),
     ("ottla-replication", &["types", "mutants", "records"]),
-    ("ottla-metadata", &["types", "access", "mutants", "records"]),
+    (
+        "ottla-metadata",
+        &["budget", "types", "access", "mutants", "records"],
+    ),
     (
         "ottla-coordinator",
         &["budget", "types", "mutants", "records"],
@@ -38,6 +41,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-broker",
         &[
+            "budget",
             "types",
             "access",
             "mutants",
