@@ -13,6 +13,7 @@ mod counters;
 mod damage;
 mod disks;
 mod election_requests;
+pub(crate) mod group_configs;
 mod imports;
 mod internal_topics;
 mod partitions;

@@ -36,6 +36,7 @@ mod settings;
 mod tests;
 mod tombstones;
 
+pub use apply::group_configs::GROUP_CONFIG_OWNER;
 pub use apply::{
     Applied, ClusterState, ImportTarget, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK, StraySource,
 };

@@ -83,7 +83,8 @@ fn deleted(image: &Image, deletion: &Deletion) -> String {
 }
 
 fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
-    let changes = ops.iter().map(|(key, op)| {
+    let ops = (ops.iter()).filter(|(key, _)| key != ottla_metadata::GROUP_CONFIG_OWNER);
+    let changes = ops.map(|(key, op)| {
         let (sign, value) = match op {
             AlterConfigOp::Delete => return format!("delete {}", quoted(key)),
             AlterConfigOp::Set(value) => ("=", value),

@@ -5,7 +5,9 @@
 
 use ottla_access::{Operation, Resource};
 use ottla_config::{BrokerScope, check_broker_config, check_group_config, check_topic_config};
-use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome};
+use ottla_metadata::{
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, GROUP_CONFIG_OWNER, Outcome,
+};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
@@ -205,6 +207,13 @@ pub(super) async fn alter(
     let mut alterations: Vec<_> = plans.iter().flatten().flatten().cloned().collect();
     for alteration in &mut alterations {
         record_owners(&cx.image(), &cx.peer, alteration);
+    }
+    for ConfigAlteration { resource, ops } in &mut alterations {
+        if matches!(resource, ConfigResource::Group(_)) {
+            ops.retain(|(key, _)| key != GROUP_CONFIG_OWNER);
+            let owner = AlterConfigOp::Set(cx.peer.tenant.to_string());
+            ops.push((GROUP_CONFIG_OWNER.to_owned(), owner));
+        }
     }
     let call = Call {
         items: alterations.len(),

@@ -3,7 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Draft, Occurrences};
+use ottla_budget::Ledger;
+
+use super::{
+    Draft, Occurrences,
+    group_configs::{self, GROUP_CONFIG_OWNER},
+};
 use crate::elections::{Electable, clear_elr_at_min_isr, update_partitions};
 use crate::reassignment::complete;
 use crate::settings::{MIN_INSYNC_REPLICAS, parse_min_isr};
@@ -22,15 +27,20 @@ struct Altered {
 impl Draft<'_> {
     pub(super) fn alter_configs(&mut self, alterations: &[ConfigAlteration]) -> Outcome {
         let named = Occurrences::count(alterations.iter().map(|alteration| &alteration.resource));
+        let mut groups = None;
         let alter = |alteration: &ConfigAlteration| {
             named.once(&&alteration.resource, &"a resource")?;
-            self.alter_resource(alteration)
+            self.alter_resource(alteration, &mut groups)
         };
         Outcome::AlteredConfigs(alterations.iter().map(alter).collect())
     }
 
-    /// Applies the config changes of one resource atomically.
-    fn alter_resource(&mut self, alteration: &ConfigAlteration) -> Result<(), CommandError> {
+    /// Applies the config changes of one resource atomically. `groups` is built on first use.
+    fn alter_resource(
+        &mut self,
+        alteration: &ConfigAlteration,
+        groups: &mut Option<Ledger>,
+    ) -> Result<(), CommandError> {
         let resource = &alteration.resource;
         self.check_resource(resource)?;
         let mut altered = Altered {
@@ -54,10 +64,18 @@ impl Draft<'_> {
                 self.check_protected_configs(name, &altered.values, is_changed)?;
             }
             ConfigResource::ClusterDefault => check_min_isr(&altered.values)?,
+            ConfigResource::Group(id) => {
+                let ledger = groups.get_or_insert_with(|| self.image.group_config_ledger());
+                let old = self.image.configs_of(resource).cloned().unwrap_or_default();
+                let owner = group_configs::admit(ledger, id, &old, &altered.values)?;
+                altered.changed.remove(GROUP_CONFIG_OWNER);
+                if owner.as_ref() != old.get(GROUP_CONFIG_OWNER) {
+                    altered.changed.insert(GROUP_CONFIG_OWNER.to_owned(), owner);
+                }
+            }
             ConfigResource::Broker(_)
             | ConfigResource::BrokerFile(_)
-            | ConfigResource::ControllerFile
-            | ConfigResource::Group(_) => {}
+            | ConfigResource::ControllerFile => {}
         }
         let min_isr_changed = altered.changed.contains_key(MIN_INSYNC_REPLICAS);
         for (key, value) in altered.changed {

@@ -172,3 +172,26 @@ fn a_repeated_bootstrap_only_finalizes_new_features() {
         assert_eq!(world.state.image().formation_id, formation_id);
     }
 }
+
+#[test]
+fn x20_group_configs_are_charged_to_the_tenant_that_enlarged_them() {
+    let mut world = World::with_brokers(1);
+    let group = |number: usize| ConfigResource::Group(format!("{number:032000}"));
+    let mut alter = |tenant: &str, number, op| {
+        let owner = AlterConfigOp::Set(tenant.to_owned());
+        let ops = [("a", op), (crate::GROUP_CONFIG_OWNER, owner)];
+        world.alter(group(number), &ops).map(drop)
+    };
+    let set = |bytes| AlterConfigOp::Set("1".repeat(bytes));
+    let accepted = (0..500).take_while(|at| alter("a", *at, set(32_000)).is_ok());
+    assert_eq!(accepted.count(), 387, "three quarters of 32 MiB");
+    assert!((387..400).all(|at| alter("b", at, set(32_000)).is_ok()));
+    assert!(alter("a", 0, set(32_001)).is_err());
+    assert_eq!(alter("a", 0, set(1)), Ok(()));
+    assert_eq!(alter("a", 0, AlterConfigOp::Delete), Ok(()));
+    assert_eq!(
+        world.state.image().configs_of(&group(0)),
+        None,
+        "no owner is left"
+    );
+}
