@@ -113,6 +113,8 @@ pub struct BrokerConfig {
     pub recovery_point_checkpoint_interval_ms: u64,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: u64,
+    /// `ottla.state.bytes.max`: the memory for the producer state of all partitions.
+    pub producer_bytes_max: usize,
     /// Timeout for handing over leaderships in a controlled shutdown.
     pub controlled_shutdown_ms_max: u64,
     /// Maximum bytes of produce batches queued per shard.
@@ -170,6 +172,7 @@ impl BrokerConfig {
             high_watermark_checkpoint_interval_ms: 5_000,
             recovery_point_checkpoint_interval_ms: 60_000,
             retention_check_interval_ms: 300_000,
+            producer_bytes_max: 1 << 30,
             controlled_shutdown_ms_max: 30_000,
             admission_bytes_max: 64 << 20,
             admission_entries_max: 16_384,

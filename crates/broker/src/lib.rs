@@ -35,6 +35,7 @@ mod maintenance;
 mod metrics;
 mod offsets;
 mod partition;
+mod producer_limit;
 mod recovery;
 mod rejected;
 mod replica_fetcher;

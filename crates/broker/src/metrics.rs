@@ -73,6 +73,8 @@ counters! {
 
 counters! {
     BrokerMetrics, CounterValues, "one broker";
+    /// Producers that were forgotten because the broker held too many.
+    evicted_producers,
     /// Bytes appended for producers.
     bytes_in,
     /// Record bytes returned to consumers.

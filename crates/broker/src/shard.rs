@@ -27,6 +27,7 @@ use crate::{
     journal::Commit,
     mailbox::{Batch, FrameInput, Input, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
+    producer_limit::producers_max,
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
     view::{PartitionHandle, PartitionRegistry},
 };
@@ -366,10 +367,20 @@ impl Shard {
         self.next_tick = now.at.plus_ms(TICK_MS);
         self.ticks += 1;
         let all = self.ticks.is_multiple_of(IDLE_TICKS);
+        let limits = all.then(|| {
+            let (counts, config) = (self.registry.producer_counts(), &self.env.config);
+            (
+                self.env.link.time(),
+                producers_max(counts, config.producer_bytes_max),
+            )
+        });
         // Finish each partition's round in this loop, to avoid a second map lookup per partition.
         for (id, partition) in &mut self.partitions {
             if partition.is_idle() && !all {
                 continue;
+            }
+            if let Some((time, max)) = limits {
+                partition.limit_producers(&self.env, now, time, max);
             }
             partition.on_tick(&self.env, now);
             if let Some(deadline) = partition.finish_round(&self.env, now) {

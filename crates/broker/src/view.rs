@@ -182,6 +182,8 @@ pub(crate) struct PartitionHandle {
     pub(crate) topic: Arc<str>,
     pub(crate) topic_metrics: Arc<TopicMetrics>,
     pub(crate) view: ArcSwap<View>,
+    /// The number of producers in the log, which the shard updates about once a second.
+    pub(crate) producer_count: AtomicUsize,
     /// The waiting fetches, each with this partition's index in its request.
     waiters: Mutex<Vec<(Arc<Waiter>, usize)>>,
     has_waiters: AtomicBool,
@@ -205,6 +207,7 @@ impl PartitionHandle {
             topic,
             topic_metrics,
             view: ArcSwap::default(),
+            producer_count: AtomicUsize::new(0),
             waiters: Mutex::new(Vec::new()),
             has_waiters: AtomicBool::new(false),
         }

@@ -70,5 +70,5 @@ pub use log_dir::{
     Stray,
 };
 pub use nonblocking::without_waiting;
-pub use producers::{ActiveProducer, SequenceVerdict};
+pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};
 pub use reader::{Damage, LogReader, LogScrub, LogSlice};

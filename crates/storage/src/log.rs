@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
-use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, WallClockMs};
+use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, TimeBounds, WallClockMs};
 
 use crate::active::ActiveSegment;
 use crate::config::LogConfig;
@@ -232,16 +232,34 @@ impl Log {
         self.producers.describe()
     }
 
-    #[cfg(test)]
-    pub(crate) fn producer_count(&self) -> usize {
+    /// Returns the number of producers, each of which takes up to [`crate::PRODUCER_BYTES`].
+    #[must_use]
+    pub fn producer_count(&self) -> usize {
         self.producers.len()
     }
 
     /// Expires producers that have been idle for `producer_id_expiration_ms`. Call it periodically:
-    /// idle time is measured from the first call after a producer's last write.
-    pub fn expire_producers(&mut self, now: MonotonicMs) {
-        self.producers
-            .expire(now, self.config.producer_id_expiration_ms);
+    /// idle time is measured from the first call after a producer's last write. Returns whether it
+    /// took a snapshot, which the next [`FlushJob`] writes.
+    pub fn expire_producers(&mut self, now: MonotonicMs, time: TimeBounds) -> bool {
+        let expiration_ms = self.config.producer_id_expiration_ms;
+        let is_snapshot_due = self.producers.expire(now, time, expiration_ms);
+        if is_snapshot_due {
+            self.queue_snapshot();
+        }
+        is_snapshot_due
+    }
+
+    /// Forgets the least recently active producers if more than `max` have no open transaction, and
+    /// returns their number. It then takes a snapshot, so that recovery does not load them again.
+    pub fn evict_producers(&mut self, max: usize) -> usize {
+        let before = self.producers.len();
+        self.producers.bound(max);
+        let evicted = before - self.producers.len();
+        if evicted > 0 {
+            self.queue_snapshot();
+        }
+        evicted
     }
 
     /// Returns a handle for reading the log from any thread.

@@ -2,7 +2,8 @@
 //!
 //! Kafka's `.snapshot` holds each producer's last batch. Ottla's `.producers` holds the last five,
 //! so that a retry of any in-flight batch is still detected as a duplicate after a restart (P-8).
-//! If the log has transaction markers, a section with their state follows the producers.
+//! If the log has transaction markers, a section with their state follows the producers. The
+//! times since which producers have been idle come last.
 
 use bytes::{Buf, BufMut};
 
@@ -164,7 +165,16 @@ fn encode_transactions(producers: &Producers, manifest: &Manifest, out: &mut Vec
         .collect();
     markers.sort_unstable();
     let completed = &producers.unstable.completed;
-    if markers.is_empty() && completed.is_empty() && *manifest == Manifest::default() {
+    let idle = producers
+        .iter()
+        .map(|(id, producer)| (id, producer.idle_at));
+    let mut idle = Vec::from_iter(idle.filter(|(_, at)| *at != 0));
+    idle.sort_unstable();
+    if markers.is_empty()
+        && completed.is_empty()
+        && idle.is_empty()
+        && *manifest == Manifest::default()
+    {
         return;
     }
     out.put_u64(markers.len() as u64);
@@ -183,6 +193,10 @@ fn encode_transactions(producers: &Producers, manifest: &Manifest, out: &mut Vec
         out.put_i64(base_offset.get());
         out.put_u64(checksum.len as u64);
         out.put_u32(checksum.crc);
+    }
+    for (id, at) in idle {
+        out.put_i64(id);
+        out.put_i64(at);
     }
 }
 
@@ -207,7 +221,10 @@ fn decode_transactions(mut input: &[u8], producers: &mut Producers) -> Option<Ma
         let crc = input.try_get_u32().ok()?;
         manifest.segments.insert(base_offset, Checksum { len, crc });
     }
-    input.is_empty().then_some(manifest)
+    while !input.is_empty() {
+        producers.set_idle_at(input.try_get_i64().ok()?, input.try_get_i64().ok()?);
+    }
+    Some(manifest)
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 //! * The state depends only on the batches in the log. The leader checks sequences before
 //!   appending; followers and recovery reach the same state through [`Producers::apply`].
 //! * The last five batches of each producer are kept, matching the in-flight limit (P-8).
-//! * Expiration uses the broker's monotonic clock, never client-supplied timestamps (P-8, P-50,
-//!   P-22).
+//! * Expiration uses the broker's monotonic clock and, across restarts, the cluster's clock. It never
+//!   uses client-supplied timestamps (P-8, P-50, P-35).
 //! * At most `producer_ids_max` producers without an open transaction are tracked. A
 //!   producer with an open transaction is never removed.
 
@@ -14,7 +14,7 @@ mod transactions;
 use std::collections::HashMap;
 
 use ottla_records::{BatchHeader, EndTransaction, next_sequence};
-use ottla_types::{MonotonicMs, Offset, ProducerEpoch, ProducerId};
+use ottla_types::{MonotonicMs, Offset, ProducerEpoch, ProducerId, TimeBounds};
 
 use crate::aborted::AbortedTransaction;
 
@@ -22,6 +22,12 @@ pub(crate) use transactions::{Completed, UnstableTransactions};
 
 /// Number of recent batches per producer that are kept for duplicate detection.
 pub(crate) const BATCHES_KEPT: usize = 5;
+
+/// The memory of one producer in a hash table, which is half empty after it has grown.
+pub const PRODUCER_BYTES: usize = 2 * size_of::<(i64, Producer)>();
+
+/// How far one broker's time may be behind the cluster's clock.
+const CLOCK_TOLERANCE_MS: u64 = 30_000;
 
 /// Number of distinct sequence numbers before they wrap to zero.
 const SEQUENCES: i64 = i32::MAX as i64 + 1;
@@ -65,6 +71,10 @@ pub(crate) struct Producer {
     /// Time of the first expiration check since the producer last wrote or was loaded, if there was
     /// one.
     idle_since: Option<MonotonicMs>,
+    /// The cluster's time at an expiration check since the producer last wrote, or zero.
+    pub(crate) idle_at: i64,
+    /// Whether `idle_at` was set after the last snapshot that expiration asked for.
+    is_unsaved: bool,
     batches: [WrittenBatch; BATCHES_KEPT],
     kept: u8,
 }
@@ -78,6 +88,8 @@ impl Producer {
             open_transaction: None,
             last_timestamp: -1,
             idle_since: None,
+            idle_at: 0,
+            is_unsaved: false,
             batches: [WrittenBatch::default(); BATCHES_KEPT],
             kept: 0,
         }
@@ -282,7 +294,7 @@ impl Producers {
             .producers
             .entry(id)
             .or_insert_with(|| Producer::new(header.producer_epoch));
-        producer.idle_since = None;
+        (producer.idle_since, producer.idle_at, producer.is_unsaved) = (None, 0, false);
         let Some(marker) = marker else {
             producer.apply(header);
             if header.attributes.is_transactional() && producer.open_transaction.is_none() {
@@ -307,6 +319,13 @@ impl Producers {
     pub(crate) fn set_last_marker(&mut self, id: i64, offset: i64) {
         if let Some(producer) = self.producers.get_mut(&id) {
             producer.last_marker = Some(offset);
+        }
+    }
+
+    /// Sets the time since which a known producer has been idle.
+    pub(crate) fn set_idle_at(&mut self, id: i64, at: i64) {
+        if let Some(producer) = self.producers.get_mut(&id) {
+            producer.idle_at = at;
         }
     }
 
@@ -351,13 +370,36 @@ impl Producers {
     }
 
     /// Removes producers that have been idle for `expiration_ms` and have no open transaction. Idle
-    /// time starts at the first call after a write or restart, so producers expire late rather than
-    /// early.
-    pub(crate) fn expire(&mut self, now: MonotonicMs, expiration_ms: u64) {
+    /// time starts at the first call after a write, so producers expire late rather than early.
+    /// After a restart they also get a grace period for their retries.
+    ///
+    /// Returns whether a snapshot is due, to keep the idle times across a restart.
+    pub(crate) fn expire(
+        &mut self,
+        now: MonotonicMs,
+        time: TimeBounds,
+        expiration_ms: u64,
+    ) -> bool {
+        let grace_ms = (expiration_ms / 4).min(30 * 60_000);
+        let wait_ms = expiration_ms.saturating_add(CLOCK_TOLERANCE_MS);
+        let cutoff = time.earliest.0.saturating_sub_unsigned(wait_ms);
+        let mut is_snapshot_due = false;
         self.producers.retain(|_, producer| {
-            let since = *producer.idle_since.get_or_insert(now);
-            producer.open_transaction.is_some() || now.ms_since(since) <= expiration_ms
+            let idle_ms = now.ms_since(*producer.idle_since.get_or_insert(now));
+            if producer.idle_at == 0 && time.earliest.0 > 0 {
+                (producer.idle_at, producer.is_unsaved) = (time.latest.0, true);
+            }
+            is_snapshot_due |= producer.is_unsaved && idle_ms >= grace_ms;
+            let is_old = idle_ms >= grace_ms && (1..=cutoff).contains(&producer.idle_at);
+            producer.open_transaction.is_some() || (idle_ms <= expiration_ms && !is_old)
         });
+        if is_snapshot_due {
+            self.producers
+                .values_mut()
+                .for_each(|producer| producer.is_unsaved = false);
+        }
+        self.shrink();
+        is_snapshot_due
     }
 
     /// If more than `max` producers have no open transaction, evicts the least recently active of
@@ -376,6 +418,13 @@ impl Producers {
         let surplus = order.len().saturating_sub(max / 10 * 9);
         for (_, id) in order.into_iter().take(surplus) {
             self.producers.remove(&id);
+        }
+        self.shrink();
+    }
+
+    fn shrink(&mut self) {
+        if self.producers.capacity() > 2 * self.producers.len() {
+            self.producers.shrink_to_fit();
         }
     }
 

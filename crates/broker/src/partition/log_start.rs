@@ -6,6 +6,8 @@
 //! * The checkpoint never exceeds the log start offset. If a new leader forces the offset down, the
 //!   checkpoint is rewritten before the next append.
 
+use std::sync::atomic::Ordering;
+
 use ottla_metadata::clock::TOLERANCE_MS;
 use ottla_replication::{FrameHeader, FrameKind};
 use ottla_storage::{ActiveProducer, DeletedSegment, Log, LogError};
@@ -49,6 +51,7 @@ pub(super) struct LogStart {
     deletions: Vec<Deletion>,
     /// Set while the cluster does not confirm this node's time.
     held: Option<Held>,
+    producers_checked_at: MonotonicMs,
 }
 
 impl LogStart {
@@ -61,6 +64,7 @@ impl LogStart {
             generation: log.generation(),
             deletions: Vec::new(),
             held: None,
+            producers_checked_at: MonotonicMs(0),
         }
     }
 
@@ -147,7 +151,7 @@ impl Partition {
         }
     }
 
-    /// Expires producers, rolls the active segment and applies retention as of `time`. Does nothing
+    /// Rolls the active segment and applies retention as of `time`. Does nothing
     /// before the first metadata arrives, because the topic's retention settings are unknown until
     /// then (P-22).
     pub(crate) fn maintain(&mut self, env: &Env, now: Now, time: ClusterTime) {
@@ -156,10 +160,6 @@ impl Partition {
         }
         let high_watermark = self.replica.high_watermark();
         let Some(log) = self.log.as_mut() else { return };
-        log.expire_producers(now.at);
-        self.transactions
-            .markers
-            .retain(|id, _| log.knows_producer(*id));
         let rolled = log.maybe_roll(now.wall);
         // Apply retention even if the roll failed on a full disk, because retention frees space.
         let outcome = log.apply_retention(time.bounds, high_watermark);
@@ -168,6 +168,39 @@ impl Partition {
         }
         self.on_segments_deleted(env, now, outcome);
         self.expire_by_uptime(env, now, time);
+    }
+
+    /// Expires idle producers at `time` if a check is due, and keeps at most `max` of the others.
+    pub(crate) fn limit_producers(
+        &mut self,
+        env: &Env,
+        now: Now,
+        time: ClusterTime,
+        max: Option<usize>,
+    ) {
+        let Some(log) = self.log.as_mut() else { return };
+        let interval_ms = (log.config().producer_id_expiration_ms / 10)
+            .min(env.config.retention_check_interval_ms);
+        let mut has_snapshot = false;
+        // The settings are unknown until the first metadata arrives.
+        if self.replica.leader_epoch().is_some()
+            && now.at.ms_since(self.log_start.producers_checked_at) >= interval_ms
+        {
+            self.log_start.producers_checked_at = now.at;
+            has_snapshot = log.expire_producers(now.at, time.bounds);
+        }
+        let evicted = max.map_or(0, |max| log.evict_producers(max));
+        env.metrics.evicted_producers.add_len(evicted);
+        let count = log.producer_count();
+        self.handle.producer_count.store(count, Ordering::Relaxed);
+        if self.transactions.markers.len() > count {
+            self.transactions
+                .markers
+                .retain(|id, _| log.knows_producer(*id));
+        }
+        if has_snapshot || evicted > 0 {
+            self.start_flush(env);
+        }
     }
 
     /// Applies retention while the cluster does not confirm this node's time, to the records that

@@ -370,11 +370,14 @@ fn x17_producers_are_bounded_and_expire() {
     ));
     let day = 24 * 60 * 60 * 1000;
     let idle_since = 5_000;
-    rig.log.expire_producers(MonotonicMs(idle_since));
-    rig.log.expire_producers(MonotonicMs(idle_since + day));
+    rig.log
+        .expire_producers(MonotonicMs(idle_since), Default::default());
+    rig.log
+        .expire_producers(MonotonicMs(idle_since + day), Default::default());
     assert!(rig.log.producer_count() > 0);
     write(&mut rig, 5000, 0, 0, 1);
-    rig.log.expire_producers(MonotonicMs(idle_since + day + 1));
+    rig.log
+        .expire_producers(MonotonicMs(idle_since + day + 1), Default::default());
     assert_eq!(
         rig.log.producer_count(),
         1,
@@ -393,11 +396,12 @@ fn p8_p50_producer_expiration_ignores_record_timestamps() {
                 let batch = idempotent_at(timestamp, 9, 0, n * 2, 2);
                 rig.log.append_as_leader(batch, epoch(0), NOW).unwrap();
             }
-            rig.log.expire_producers(MonotonicMs(1));
-            rig.log.expire_producers(MonotonicMs(60_000));
+            rig.log.expire_producers(MonotonicMs(1), Default::default());
+            rig.log
+                .expire_producers(MonotonicMs(60_000), Default::default());
             if restart {
                 rig = rig.restart();
-                rig.log.expire_producers(MonotonicMs(1));
+                rig.log.expire_producers(MonotonicMs(1), Default::default());
             }
             for n in 1..6i32 {
                 let found = verdict(&rig, 9, 0, n * 2, 2);
@@ -405,5 +409,30 @@ fn p8_p50_producer_expiration_ignores_record_timestamps() {
                 assert!(known, "{timestamp}, restart {restart}: {found:?}");
             }
         }
+    }
+}
+
+#[test]
+fn x17_idle_times_and_evictions_of_producers_survive_restarts() {
+    const HOUR: u64 = 3_600_000;
+    let at = |hours: u64| ottla_types::WallClockMs(NOW.0 + (hours * HOUR).cast_signed()).into();
+    let restart = |mut rig: TestLog| {
+        if let Some(job) = rig.log.begin_flush() {
+            rig.log.on_flushed(job.run()).unwrap();
+        }
+        rig.restart()
+    };
+    let mut rig = TestLog::new(config());
+    for id in 0..100 {
+        write(&mut rig, id, 0, 0, 1);
+    }
+    assert_eq!(rig.log.evict_producers(10), 91);
+    // Each process runs for an hour. A producer outlives the first check even after an outage.
+    for (started, kept) in [(0, 9), (12, 9), (48, 0)] {
+        rig = restart(rig);
+        rig.log.expire_producers(MonotonicMs(0), at(started));
+        assert_eq!(rig.log.producer_count(), 9);
+        rig.log.expire_producers(MonotonicMs(HOUR), at(started + 1));
+        assert_eq!(rig.log.producer_count(), kept, "started at {started} h");
     }
 }

@@ -128,8 +128,9 @@ fn producer_state_and_epochs_can_be_rebuilt_from_a_compacted_log() {
             .count()
     };
     assert_eq!(of_producer(&rig), 6);
-    rig.log.expire_producers(MonotonicMs(0));
-    rig.log.expire_producers(MonotonicMs(u64::MAX));
+    rig.log.expire_producers(MonotonicMs(0), Default::default());
+    rig.log
+        .expire_producers(MonotonicMs(u64::MAX), Default::default());
     rig.clean(10 + RETENTION_MS).unwrap();
     assert_eq!(of_producer(&rig), 0);
 }

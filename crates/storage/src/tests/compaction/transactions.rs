@@ -181,7 +181,8 @@ fn a_producer_with_an_open_transaction_is_never_removed() {
     (1..30).for_each(|producer| rig.end_transaction(producer, true));
     rig.log.set_log_start_offset(offset(20)).unwrap();
     for now in [0, 1 << 40] {
-        rig.log.expire_producers(MonotonicMs(now));
+        rig.log
+            .expire_producers(MonotonicMs(now), Default::default());
     }
     let mut rig = rig.restart();
     assert_eq!(rig.log.producer_count(), 1);
@@ -233,7 +234,8 @@ fn recovery_does_not_reopen_a_transaction_whose_marker_was_removed() {
         rig.end_transaction(7, true);
         rig.log.set_log_start_offset(offset(1)).unwrap();
         for pass in 1..=3 {
-            rig.log.expire_producers(MonotonicMs(1 << (30 + pass)));
+            rig.log
+                .expire_producers(MonotonicMs(1 << (30 + pass)), Default::default());
             rig.put("k=2");
             rig.clean(pass * 2 * RETENTION_MS).unwrap();
         }
