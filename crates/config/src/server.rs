@@ -229,6 +229,8 @@ pub struct StorageConfig {
     pub journal_bytes: usize,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: u64,
+    /// `ottla.state.bytes.max`.
+    pub state_bytes_max: usize,
 }
 
 /// Replication settings.

@@ -79,6 +79,7 @@ impl ServerConfig {
                 num_recovery_threads_per_data_dir: values
                     .number("num.recovery.threads.per.data.dir"),
                 producer_id_expiration_ms: values.number("producer.id.expiration.ms"),
+                state_bytes_max: values.number("ottla.state.bytes.max"),
             },
             replication: ReplicationConfig {
                 replica_lag_time_max_ms: values.number("replica.lag.time.max.ms"),

@@ -3,6 +3,7 @@
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tracing::error;
 
+use ottla_budget::Tenant;
 use ottla_coordinator::{CoordinatorError, ReplyToken};
 
 use crate::{
@@ -112,9 +113,21 @@ type Scan<S> = Box<dyn FnOnce(Result<Vec<&S>, CoordinatorError>) + Send>;
 impl<S: StateMachine> Request<S> {
     /// Creates a request that runs `call` on the partition of its key.
     pub fn call<C: Call<S>>(call: C) -> (Request<S>, PendingResponse<C::Response, S::Error>) {
+        Request::call_as(None, call)
+    }
+
+    /// Like [`Request::call`], but `caller` owns the state that the call creates.
+    pub fn call_as<C: Call<S>>(
+        caller: Option<Tenant>,
+        call: C,
+    ) -> (Request<S>, PendingResponse<C::Response, S::Error>) {
         let (sender, receiver) = oneshot::channel();
         let kind = match call.validate() {
-            Ok(()) => RequestKind::Call(Box::new(Envelope { call, sender })),
+            Ok(()) => RequestKind::Call(Box::new(Envelope {
+                caller,
+                call,
+                sender,
+            })),
             Err(error) => {
                 drop(sender.send(Err(error)));
                 RequestKind::Invalid
@@ -170,6 +183,7 @@ pub(crate) trait AnyCall<S: StateMachine>: Send {
 }
 
 struct Envelope<S: StateMachine, C: Call<S>> {
+    caller: Option<Tenant>,
     call: C,
     sender: oneshot::Sender<CallResult<S, C::Response>>,
 }
@@ -193,8 +207,15 @@ impl<S: StateMachine, C: Call<S>> AnyCall<S> for Envelope<S, C> {
         cx: Context<'_>,
         token: ReplyToken,
     ) -> CallState<S::Reply> {
-        let Envelope { call, sender } = *self;
-        match call.serve(machine, cx, token) {
+        let Envelope {
+            caller,
+            call,
+            sender,
+        } = *self;
+        machine.set_caller(caller);
+        let served = call.serve(machine, cx, token);
+        machine.set_caller(None);
+        match served {
             Served::Done(result) => CallState::Done(respond::<S, C>(sender, result)),
             Served::Deferred(extract) => CallState::Waiting(Box::new(move |reply| {
                 let result = match reply.map(extract) {

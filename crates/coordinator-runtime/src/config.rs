@@ -9,6 +9,10 @@ pub struct RuntimeConfig {
     pub batch_bytes_max: usize,
     /// How long a write waits for replication before it fails.
     pub write_timeout_ms: u64,
+    /// The names of the ledgers of stored and of active state, for [`ottla_coordinator::StateBudget`].
+    pub resources: [&'static str; 2],
+    /// `ottla.state.bytes.max`.
+    pub state_bytes_max: usize,
     /// Interval between two scans for expired state.
     pub expiry_interval_ms: u64,
     /// Minimum interval between two checkpoints of one partition.

@@ -8,7 +8,10 @@ mod topics;
 
 use ottla_coordinator::Coordinator;
 
-use crate::{handle::Handle, service::Service};
+use crate::{
+    handle::{Handle, Rows},
+    service::Service,
+};
 
 pub use self::{
     calls::{
@@ -36,11 +39,21 @@ pub type Groups = Service<Coordinator>;
 pub type GroupsHandle = Handle<Coordinator>;
 
 impl GroupsHandle {
-    /// Lists the groups that this broker coordinates.
+    /// Lists the groups that this broker coordinates and that `keep` accepts.
     ///
     /// # Errors
     /// See [`Handle::scan`].
-    pub async fn list(&self) -> Result<Vec<GroupListing>, GroupError> {
-        self.scan(|groups| groups.list().collect()).await
+    pub async fn list(
+        &self,
+        keep: impl Fn(&GroupListing) -> bool,
+    ) -> Result<Vec<GroupListing>, GroupError> {
+        fn rows<'a>(groups: &'a Coordinator, after: Option<&str>) -> Rows<'a, GroupListing> {
+            let listings = groups.list_after(after);
+            Box::new(listings.map(|listing| (listing.group_id.clone(), listing)))
+        }
+        let mut kept = Vec::new();
+        let visit = |_, listing| kept.extend(Some(listing).filter(&keep));
+        self.visit_rows(rows, visit).await?;
+        Ok(kept)
     }
 }

@@ -6,7 +6,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::Instant};
 
-use ottla_coordinator::CoordinatorError;
+use ottla_budget::{Tenant, Usage};
+use ottla_coordinator::{CoordinatorError, StateBudget};
 use ottla_types::BrokerId;
 
 use crate::{
@@ -19,11 +20,18 @@ use crate::{
 /// How long a request waits for space in a full inbox before it fails with `NotAvailable`.
 const INBOX_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What one partition adds to a page of a listing, counting 64 bytes for each row besides its key.
+const PAGE_BYTES: usize = 32 << 10;
+
+/// Rows with their coordinator keys, in key order.
+pub type Rows<'a, T> = Box<dyn Iterator<Item = (String, T)> + 'a>;
+
 /// A cloneable handle to a coordinator service. Dropping a call's future does not cancel the call.
 pub struct Handle<S: StateMachine> {
     pub(crate) inbox: mpsc::Sender<Request<S>>,
     pub(crate) topic: Arc<InternalTopic>,
     pub(crate) metrics: Arc<Mutex<S::Metrics>>,
+    pub(crate) budget: StateBudget,
 }
 
 impl<S: StateMachine> Clone for Handle<S> {
@@ -32,6 +40,7 @@ impl<S: StateMachine> Clone for Handle<S> {
             inbox: self.inbox.clone(),
             topic: Arc::clone(&self.topic),
             metrics: Arc::clone(&self.metrics),
+            budget: self.budget.clone(),
         }
     }
 }
@@ -64,6 +73,19 @@ impl<S: StateMachine> Handle<S> {
         self.send(Request::call(call)).await
     }
 
+    /// Like [`Handle::call`], for a call that may create state, which `tenant` then owns.
+    ///
+    /// # Errors
+    /// See [`Handle::call`].
+    pub async fn call_as<C: Call<S>>(
+        &self,
+        tenant: &Tenant,
+        call: C,
+    ) -> Result<C::Response, S::Error> {
+        self.send(Request::call_as(Some(tenant.clone()), call))
+            .await
+    }
+
     /// Runs several calls concurrently and returns their results in order.
     pub async fn call_all<C: Call<S>>(&self, calls: Vec<C>) -> Vec<Result<C::Response, S::Error>> {
         join_all(calls.into_iter().map(|call| self.call(call))).await
@@ -78,6 +100,53 @@ impl<S: StateMachine> Handle<S> {
         read: impl FnMut(&S) -> Vec<T> + Send + 'static,
     ) -> Result<Vec<T>, S::Error> {
         self.send(Request::scan(read)).await
+    }
+
+    /// Passes all rows of the partitions that this broker coordinates to `visit`. They are read in
+    /// pages, so that calls are served in between. `rows` returns a partition's rows after a key.
+    ///
+    /// # Errors
+    /// See [`Handle::scan`].
+    pub async fn visit_rows<T: Send + 'static>(
+        &self,
+        rows: for<'a> fn(&'a S, Option<&str>) -> Rows<'a, T>,
+        mut visit: impl FnMut(String, T),
+    ) -> Result<(), S::Error> {
+        let mut after: Option<String> = None;
+        loop {
+            let pages = self.scan(move |machine| {
+                let mut bytes = 0;
+                let page =
+                    Vec::from_iter(rows(machine, after.as_deref()).take_while(|(key, _)| {
+                        let fits = bytes < PAGE_BYTES;
+                        bytes += key.len() + 64;
+                        fits
+                    }));
+                vec![(bytes >= PAGE_BYTES, page)]
+            });
+            let pages = pages.await?;
+            // All partitions are complete up to the lowest key at which one of them stopped.
+            let full = pages.iter().filter(|(is_full, _)| *is_full);
+            let end = full
+                .filter_map(|(_, page)| Some(&page.last()?.0))
+                .min()
+                .cloned();
+            for (key, row) in pages.into_iter().flat_map(|(_, page)| page) {
+                if end.as_ref().is_none_or(|end| key <= *end) {
+                    visit(key, row);
+                }
+            }
+            if end.is_none() {
+                return Ok(());
+            }
+            after = end;
+        }
+    }
+
+    /// Returns the memory of stored and of active state, on leaders and standbys.
+    #[must_use]
+    pub fn usage(&self) -> [Usage; 2] {
+        self.budget.usage()
     }
 
     /// Returns the coordinator's gauges, which are refreshed every two seconds.

@@ -40,7 +40,7 @@ pub use broker::BrokerAccess;
 pub use call::{Call, PendingResponse, Request, Served};
 pub use checkpoint::{DiskJob, DiskResult};
 pub use config::{RuntimeConfig, TopicSpec};
-pub use handle::Handle;
+pub use handle::{Handle, Rows};
 pub use machine::{Context, Entry, StateMachine};
 pub use peer_service::peer_routes;
 pub use peers::PeerStreams;

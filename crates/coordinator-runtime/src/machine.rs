@@ -4,7 +4,8 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 
-use ottla_coordinator::{CoordinatorError, Effect, Now, PersistToken};
+use ottla_budget::Tenant;
+use ottla_coordinator::{CoordinatorError, Effect, Now, PersistToken, StateBudget};
 use ottla_metadata::Image;
 use ottla_records::EndTransaction;
 use ottla_types::{LeaderEpoch, MonotonicMs, ProducerId};
@@ -59,8 +60,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Derives the runtime's settings from the coordinator's settings.
     fn runtime_config(config: &Self::Config) -> RuntimeConfig;
 
-    /// Creates the state of an empty partition.
-    fn new(config: &Self::Config) -> Self;
+    /// Creates the state of an empty partition, which charges its memory to `budget`.
+    fn new(config: &Self::Config, budget: StateBudget) -> Self;
+
+    /// Names the tenant of the call that is served next, or `None` once it has been served.
+    fn set_caller(&mut self, _caller: Option<Tenant>) {}
 
     /// Returns whether an error is fatal for the client. A deposed leader must not return such an
     /// error from its stale state, so the leadership is confirmed as for a success.

@@ -61,11 +61,11 @@ pub(crate) struct Partition<S: StateMachine> {
 }
 
 impl<S: StateMachine> Partition<S> {
-    pub(crate) fn new(id: PartitionId, config: &S::Config) -> Partition<S> {
+    pub(crate) fn new(id: PartitionId, env: &Env<S>) -> Partition<S> {
         Partition {
             id,
             role: Role::Standby,
-            state: ReplayedState::new(config),
+            state: ReplayedState::new(env),
             writes: Writes::new(),
             responses: Responses::new(),
             reading_checkpoint: false,
@@ -319,7 +319,7 @@ impl<S: StateMachine> Partition<S> {
         let partition = self.id.partition;
         warn!(coordinator = S::NAME, %partition, reason, "reloading coordinator state");
         self.resign(env);
-        self.state = ReplayedState::new(&env.machine_config);
+        self.state = ReplayedState::new(env);
         if let Some(status) = (env.replica_status)(self.id) {
             self.state.restore(env.now, &status, None);
         }

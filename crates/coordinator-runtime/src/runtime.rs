@@ -14,7 +14,7 @@ use std::{
 use tracing::warn;
 
 use ottla_broker::ReplicaStatus;
-use ottla_coordinator::{CoordinatorError, Now};
+use ottla_coordinator::{CoordinatorError, Now, StateBudget};
 use ottla_metadata::Image;
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
@@ -38,6 +38,10 @@ const POLL_IDLE_MS: u64 = 200;
 /// Interval at which the local replicas are polled while a partition is loading.
 const POLL_LOADING_MS: u64 = 5;
 const METRICS_INTERVAL_MS: u64 = 2_000;
+/// The latest time of the first scan for expired state, so that frequent restarts do not prevent it.
+const FIRST_EXPIRY_MS: u64 = 600_000;
+/// Minimum interval between two log lines about one tenant that is over its limit.
+const REFUSAL_LOG_MS: u64 = 30_000;
 /// A wake-up that is late by more than this counts as a process stall.
 const STALL_MS: u64 = 1_000;
 /// How long a call waits for its partition to load. A warm standby loads in one round trip, whereas
@@ -66,6 +70,7 @@ pub struct Runtime<S: StateMachine> {
     checkpointer: Checkpointer,
     tailer: Tailer,
     next_expiry: MonotonicMs,
+    next_refusal_log: MonotonicMs,
     next_poll: MonotonicMs,
     next_metrics: MonotonicMs,
     next_wake: MonotonicMs,
@@ -87,12 +92,14 @@ impl<S: StateMachine> Runtime<S> {
             parked: VecDeque::new(),
             checkpointer: Checkpointer::Idle(start.plus_ms(config.checkpoint_interval_ms)),
             tailer: Tailer::default(),
-            next_expiry: start.plus_ms(config.expiry_interval_ms.max(1)),
+            next_expiry: start.plus_ms(config.expiry_interval_ms.clamp(1, FIRST_EXPIRY_MS)),
+            next_refusal_log: start,
             next_poll: start,
             next_metrics: start,
             next_wake: start,
             env: Env {
                 broker_id,
+                budget: StateBudget::new(config.resources, config.state_bytes_max),
                 config,
                 machine_config,
                 replica_status: Box::new(replica_status),
@@ -140,6 +147,12 @@ impl<S: StateMachine> Runtime<S> {
     #[must_use]
     pub fn topic(&self) -> &TopicSpec {
         &self.env.config.topic
+    }
+
+    /// Returns the memory limit that all local partitions share.
+    #[must_use]
+    pub fn budget(&self) -> &StateBudget {
+        &self.env.budget
     }
 
     /// Returns the state machine for a coordinator key if this broker is its active coordinator.
@@ -239,7 +252,7 @@ impl<S: StateMachine> Runtime<S> {
         for id in local {
             self.partitions
                 .entry(id)
-                .or_insert_with(|| Partition::new(id, &env.machine_config));
+                .or_insert_with(|| Partition::new(id, env));
         }
         self.refresh_roles();
         if S::is_affected(&old, &self.env.image) {
@@ -303,6 +316,22 @@ impl<S: StateMachine> Runtime<S> {
             self.machines()
                 .for_each(|machine| machine.add_metrics(self.env.now, &mut metrics));
             self.env.work.push(Work::Metrics(metrics));
+            self.log_refusals(now);
+        }
+    }
+
+    fn log_refusals(&mut self, now: MonotonicMs) {
+        if now < self.next_refusal_log {
+            return;
+        }
+        for refusal in self.env.budget.take_refusals() {
+            self.next_refusal_log = now.plus_ms(REFUSAL_LOG_MS);
+            warn!(
+                tenant = refusal.tenant.as_str(),
+                resource = refusal.resource,
+                held_bytes = refusal.held,
+                "refused a tenant that has used its share of ottla.state.bytes.max"
+            );
         }
     }
 

@@ -82,6 +82,7 @@ impl<S: StateMachine> Service<S> {
             inbox,
             topic: Arc::new(topic),
             metrics: Arc::default(),
+            budget: runtime.budget().clone(),
         };
         let (stop, tasks) = (shutdown.child_token(), TaskTracker::new());
         let driver = Driver {

@@ -18,5 +18,6 @@ pub use self::{
     service::Transactions,
 };
 pub use ottla_coordinator::transaction::{
-    AddPartitions, EndTxn, InitProducer, Producer, TxnError, TxnMetadata, TxnRules, TxnState,
+    AddPartitions, EndTxn, InitProducer, Producer, TxnCoordinator, TxnError, TxnMetadata, TxnRules,
+    TxnState,
 };

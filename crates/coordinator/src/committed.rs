@@ -2,8 +2,9 @@
 //! watermark.
 //!
 //! Every replica maintains this state, so a new leader starts warm (G-6). It depends only on the
-//! records, except for the monotonic time at which each was applied. Offset expiry uses that time
-//! instead of the wall clock (G-8, P-22).
+//! records, except for the monotonic time at which each was applied, which offset expiry uses (G-8).
+
+pub(crate) mod costs;
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -14,8 +15,9 @@ use ottla_types::{
 };
 
 use crate::{
+    memory::Cost,
     pending::PendingOffsets,
-    record::{GroupMetadataValue, MembershipKey, OffsetCommitValue, OffsetsRecord},
+    record::{GroupMetadataValue, GroupOwner, MembershipKey, OffsetCommitValue, OffsetsRecord},
     share::{ShareRecord, ShareState},
 };
 
@@ -85,6 +87,12 @@ pub struct CommittedGroup {
     pub shares: BTreeMap<PartitionId, ShareState>,
     /// The committed offsets by topic name and partition.
     pub offsets: BTreeMap<String, BTreeMap<PartitionIndex, CommittedOffset>>,
+    /// Who is charged for the group; `None` for a group that an older version wrote.
+    pub owner: Option<GroupOwner>,
+    /// The memory of all records but those of members.
+    pub(crate) cost: Cost,
+    /// The memory of the members' records.
+    pub(crate) member_bytes: usize,
 }
 
 impl CommittedGroup {
@@ -99,6 +107,7 @@ impl CommittedGroup {
             && self.membership.is_empty()
             && self.shares.is_empty()
             && self.offsets.is_empty()
+            && self.owner.is_none()
     }
 
     /// Removes a committed offset and returns whether it existed.
@@ -131,79 +140,50 @@ impl CommittedState {
     }
 
     fn store(&mut self, now: MonotonicMs, record: OffsetsRecord) {
-        match record {
-            OffsetsRecord::Share(ShareRecord {
-                group_id,
-                partition,
-                value,
-            }) => match value {
-                Some(state) => drop(
-                    self.groups
-                        .entry(group_id)
-                        .or_default()
-                        .shares
-                        .insert(partition, state),
-                ),
-                None => self.change(&group_id, |group| drop(group.shares.remove(&partition))),
-            },
+        let group = match self.groups.get_mut(record.group_id()) {
+            Some(group) => group,
+            None => self.groups.entry(record.group_id().to_owned()).or_default(),
+        };
+        group.update_cost(&record);
+        let group_id = match record {
+            OffsetsRecord::Share(record) => {
+                set(&mut group.shares, record.partition, record.value);
+                record.group_id
+            }
             OffsetsRecord::Membership {
                 group_id,
                 key,
                 value,
-            } => match value {
-                Some(value) => drop(
-                    self.groups
-                        .entry(group_id)
-                        .or_default()
-                        .membership
-                        .insert(key, value),
-                ),
-                None => self.change(&group_id, |group| drop(group.membership.remove(&key))),
-            },
-            OffsetsRecord::Offset {
-                group_id,
-                topic,
-                partition,
-                value: Some(value),
             } => {
-                let group = self.groups.entry(group_id).or_default();
-                let partitions = group.offsets.entry(topic).or_default();
-                let replaced = partitions.insert(partition, CommittedOffset::new(now, value));
-                self.offset_count += usize::from(replaced.is_none());
+                set(&mut group.membership, key, value);
+                group_id
             }
             OffsetsRecord::Offset {
                 group_id,
                 topic,
                 partition,
-                value: None,
+                value,
             } => {
-                let mut removed = false;
-                self.change(&group_id, |group| {
-                    removed = group.remove_offset(&topic, partition);
-                });
-                self.offset_count -= usize::from(removed);
+                if let Some(value) = value {
+                    let partitions = group.offsets.entry(topic).or_default();
+                    let replaced = partitions.insert(partition, CommittedOffset::new(now, value));
+                    self.offset_count += usize::from(replaced.is_none());
+                } else {
+                    self.offset_count -= usize::from(group.remove_offset(&topic, partition));
+                }
+                group_id
             }
-            OffsetsRecord::Group {
-                group_id,
-                value: Some(value),
-            } => {
-                self.groups.entry(group_id).or_default().metadata = Some((now, value));
+            OffsetsRecord::Owner { group_id, value } => {
+                group.owner = value;
+                group_id
             }
-            OffsetsRecord::Group {
-                group_id,
-                value: None,
-            } => {
-                self.change(&group_id, |group| group.metadata = None);
+            OffsetsRecord::Group { group_id, value } => {
+                group.metadata = value.map(|value| (now, value));
+                group_id
             }
-        }
-    }
-
-    fn change(&mut self, group_id: &str, change: impl FnOnce(&mut CommittedGroup)) {
-        if let Some(group) = self.groups.get_mut(group_id) {
-            change(group);
-            if group.is_empty() {
-                self.groups.remove(group_id);
-            }
+        };
+        if group.is_empty() {
+            self.groups.remove(&group_id);
         }
     }
 
@@ -280,9 +260,14 @@ impl CommittedState {
                 key: key.clone(),
                 value: Some(value.clone()),
             });
+        let owner = group.owner.clone().map(|owner| OffsetsRecord::Owner {
+            group_id: group_id.clone(),
+            value: Some(owner),
+        });
         Some((
             group_id,
             membership
+                .chain(owner)
                 .chain(metadata)
                 .chain(offsets)
                 .chain(shares)
@@ -304,5 +289,16 @@ impl CommittedState {
     /// Returns all committed groups, ordered by group id.
     pub fn groups(&self) -> impl Iterator<Item = (&String, &CommittedGroup)> {
         self.groups.iter()
+    }
+}
+
+/// Applies a value or a tombstone. An emptied map frees its last node.
+fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => drop(map.insert(key, value)),
+        None => drop(map.remove(&key)),
+    }
+    if map.is_empty() {
+        map.clear();
     }
 }

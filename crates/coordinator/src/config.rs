@@ -92,6 +92,9 @@ impl Default for GroupRules {
 /// does not apply yet, because the client cannot send heartbeats while it waits.
 pub(crate) const NEW_MEMBER_JOIN_TIMEOUT_MS: u64 = 5 * 60_000;
 
+/// Maximum number of pending member ids of one group, which bounds the time for scanning them.
+pub(crate) const PENDING_IDS_MAX: usize = 1_000;
+
 /// Upper bound on how long a pending member id (KIP-394) stays valid, regardless of the session
 /// timeout. Clients rejoin with the id immediately or not at all.
 pub(crate) const PENDING_ID_TIMEOUT_MS: u64 = 60_000;

@@ -4,12 +4,13 @@
 //! start from the committed state and run ahead of it. A response that depends on a record waits
 //! until that record is committed. Losing the leadership discards the live groups (G-6).
 
+mod accounts;
 mod admin;
+mod classic;
 mod expiry;
 mod in_doubt;
 mod members;
 mod offsets;
-mod pending_ids;
 mod share_state;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,15 +18,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{MonotonicMs, ProducerId};
 
 use crate::{
-    CommittedState, Effect, GroupError, GroupRules, GroupState, GroupType, HeartbeatRequest,
-    JoinRequest, LeaveRequest, Now, OffsetsRecord, PersistToken, Reply, ReplyToken, SyncRequest,
-    Topics,
-    group::{Group, accepted, check_size},
+    CommittedState, Effect, GroupError, GroupRules, Now, OffsetsRecord, PersistToken, Reply,
+    StateBudget, Topics,
+    group::{Group, accepted},
     outbox::{Outbox, Purpose},
     share::store::ShareWrites,
 };
 
-use self::{in_doubt::InDoubtCommits, pending_ids::PendingIds};
+use self::{accounts::Accounts, in_doubt::InDoubtCommits};
 
 /// Maximum length of a group id that fits in a record key.
 const GROUP_ID_BYTES_MAX: usize = 32_767;
@@ -40,30 +40,38 @@ pub struct Coordinator {
     /// because heartbeats extend sessions far more often than sessions expire.
     deadlines: BTreeSet<(MonotonicMs, String)>,
     scheduled: BTreeMap<String, MonotonicMs>,
-    pending_ids: PendingIds,
+    accounts: Accounts,
     in_doubt: InDoubtCommits,
     share_writes: ShareWrites,
     outbox: Outbox,
     active: bool,
+    activated_at: MonotonicMs,
     /// The metadata index of the last change of topics or ACLs.
     metadata_index: u64,
 }
 
 impl Coordinator {
-    /// Creates an inactive coordinator with no groups.
+    /// Creates an inactive coordinator with no groups and no memory limit.
     #[must_use]
     pub fn new(rules: GroupRules) -> Coordinator {
+        Coordinator::with_budget(rules, StateBudget::default())
+    }
+
+    /// Like [`Coordinator::new`], but charges the groups to `budget`.
+    #[must_use]
+    pub fn with_budget(rules: GroupRules, budget: StateBudget) -> Coordinator {
         Coordinator {
             rules,
             committed: CommittedState::default(),
             groups: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             scheduled: BTreeMap::new(),
-            pending_ids: PendingIds::default(),
+            accounts: Accounts::new(budget),
             in_doubt: InDoubtCommits::default(),
             share_writes: ShareWrites::default(),
             outbox: Outbox::default(),
             active: false,
+            activated_at: MonotonicMs(0),
             metadata_index: 0,
         }
     }
@@ -77,17 +85,23 @@ impl Coordinator {
     /// Applies a committed record. The caller passes records in log order.
     pub fn apply(&mut self, now: Now, record: OffsetsRecord) {
         self.recreate_group(now, &record);
+        let group_id = record.group_id().to_owned();
         self.committed.apply(now.monotonic, record);
+        self.recharge(&group_id);
     }
 
-    /// Recreates the group of an offset commit that timed out and was replicated after the group
-    /// had been dropped.
+    /// Recreates the group of an offset commit or an owner's record that was replicated after the
+    /// group had been dropped.
     fn recreate_group(&mut self, now: Now, record: &OffsetsRecord) {
         if self.active
             && let OffsetsRecord::Offset {
                 group_id,
                 value: Some(_),
                 ..
+            }
+            | OffsetsRecord::Owner {
+                group_id,
+                value: Some(_),
             } = record
             && !self.groups.contains_key(group_id)
         {
@@ -104,20 +118,26 @@ impl Coordinator {
         record: OffsetsRecord,
     ) {
         self.recreate_group(now, &record);
+        let group_id = record.group_id().to_owned();
         self.committed.apply_transactional(producer_id, record);
+        self.recharge(&group_id);
     }
 
     /// Applies a transaction's commit or abort marker.
     pub fn end_transaction(&mut self, now: Now, producer_id: ProducerId, commit: bool) {
+        let group_ids = self.committed.pending.groups_of(producer_id);
         self.committed
             .end_transaction(now.monotonic, producer_id, commit);
+        for group_id in group_ids {
+            self.recharge(&group_id);
+        }
     }
 
     /// Starts serving by loading live groups from the committed state. Call this on the leader
     /// after the whole log has been applied.
     pub fn activate(&mut self, now: Now) {
         self.forget_groups();
-        self.active = true;
+        (self.active, self.activated_at) = (true, now.monotonic);
         for (group_id, stored) in self.committed.groups() {
             let group = Group::restore(group_id, now, &self.rules, stored);
             self.groups.insert(group_id.clone(), group);
@@ -145,13 +165,13 @@ impl Coordinator {
             fail_waiter(purpose, &error, &mut self.outbox);
         }
         self.forget_groups();
+        self.recharge_all();
     }
 
     fn forget_groups(&mut self) {
         self.groups.clear();
         self.deadlines.clear();
         self.scheduled.clear();
-        self.pending_ids = PendingIds::default();
         self.in_doubt = InDoubtCommits::default();
     }
 
@@ -197,6 +217,7 @@ impl Coordinator {
         if result.is_ok() {
             self.in_doubt.resolve_before(token);
         }
+        self.release(token);
         let persisted = token;
         let out = &mut self.outbox;
         match purpose {
@@ -265,128 +286,14 @@ impl Coordinator {
             Purpose::DeleteOffsets { token, response } => {
                 out.reply(token, Reply::DeleteOffsets(result.map(|()| response)));
             }
+            Purpose::Owner { group_id } => {
+                self.on_owner_persisted(&group_id);
+                if result.is_ok() {
+                    self.store_owner(&group_id);
+                }
+            }
             Purpose::EmptyGeneration | Purpose::Housekeeping => {}
         }
-    }
-
-    /// Handles a JoinGroup request. `unique` is the suffix for the member id if one has to be
-    /// generated.
-    pub fn join(
-        &mut self,
-        now: Now,
-        request: &JoinRequest,
-        unique: &str,
-        topics: &dyn Topics,
-        token: ReplyToken,
-    ) {
-        if let Err(error) = self.check_join(request) {
-            self.outbox.join(token, Err(error));
-            return;
-        }
-        let group_id = &request.group_id;
-        let group = self
-            .groups
-            .entry(group_id.clone())
-            .or_insert_with(|| Group::new(group_id, now));
-        if group.membership.is_some() && group.state() != GroupState::Dead {
-            if !group.is_vacant() {
-                return self.join_other_type(now, request, unique, topics, token);
-            }
-            group.convert(now, None);
-        }
-        let given = group.join(now, &self.rules, request, unique, token, &mut self.outbox);
-        self.reschedule_or_remove(group_id);
-        if let Some(member_id) = given {
-            self.pending_ids.push(group_id.clone(), member_id);
-            self.forget_oldest_ids(now);
-        }
-    }
-
-    fn forget_oldest_ids(&mut self, now: Now) {
-        while let Some((group_id, member_id)) = self.pending_ids.oldest() {
-            let group = self.groups.get_mut(group_id);
-            let group = group.filter(|group| group.awaits_id(member_id));
-            if group.is_some() && !self.pending_ids.is_over_limit() {
-                return;
-            }
-            let was_awaited = group.is_some();
-            if let Some(group) = group {
-                group.forget_id(now, &self.rules, member_id, &mut self.outbox);
-            }
-            if let Some((group_id, _)) = self.pending_ids.pop_oldest()
-                && was_awaited
-            {
-                self.reschedule_or_remove(&group_id);
-            }
-        }
-    }
-
-    fn check_join(&self, request: &JoinRequest) -> Result<(), GroupError> {
-        check_group_id(&request.group_id)?;
-        let allowed = self.rules.session_timeout_min_ms..=self.rules.session_timeout_max_ms;
-        if !allowed.contains(&request.session_timeout_ms) {
-            return Err(GroupError::InvalidSessionTimeout);
-        }
-        // Only a join without a member id may create the group.
-        if request.member_id.is_some() && !self.groups.contains_key(&request.group_id) {
-            return Err(GroupError::UnknownMemberId);
-        }
-        check_size(&self.rules, request)
-    }
-
-    /// Handles a SyncGroup request. The reply is emitted once the leader's assignment is committed.
-    pub fn sync(
-        &mut self,
-        now: Now,
-        request: &SyncRequest,
-        topics: &dyn Topics,
-        token: ReplyToken,
-    ) {
-        if let Some(group) = self.membership_mut(&request.group_id, GroupType::Consumer) {
-            let reply = Reply::Sync(group.classic_sync(now, request, topics));
-            return self.reply_to_member(now, &request.group_id, &request.member_id, token, reply);
-        }
-        let result = check_group_id(&request.group_id);
-        match (result, self.groups.get_mut(&request.group_id)) {
-            (Err(error), _) => self.outbox.sync(token, Err(error)),
-            (Ok(()), None) => self.outbox.sync(token, Err(GroupError::UnknownMemberId)),
-            (Ok(()), Some(group)) => {
-                group.sync(now, request, token, &mut self.outbox);
-                self.reschedule_or_remove(&request.group_id);
-            }
-        }
-    }
-
-    /// Handles a Heartbeat request, extending the member's session.
-    pub fn heartbeat(&mut self, now: Now, request: &HeartbeatRequest) -> Result<(), GroupError> {
-        check_group_id(&request.group_id)?;
-        let group = self
-            .groups
-            .get_mut(&request.group_id)
-            .ok_or(GroupError::UnknownMemberId)?;
-        let result = group.heartbeat(now, request);
-        if group.membership.is_some() {
-            self.schedule(&request.group_id); // The member's rebalance timeout may have started.
-        }
-        result
-    }
-
-    /// Handles a LeaveGroup request and returns one result per member.
-    pub fn leave(
-        &mut self,
-        now: Now,
-        request: &LeaveRequest,
-    ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-        check_group_id(&request.group_id)?;
-        let Some(group) = self.groups.get_mut(&request.group_id) else {
-            return Ok(vec![
-                Err(GroupError::UnknownMemberId);
-                request.members.len()
-            ]);
-        };
-        let response = group.leave(now, &self.rules, &request.members, &mut self.outbox);
-        self.reschedule_or_remove(&request.group_id);
-        response
     }
 
     /// Removes the group if it has no state worth keeping, and reschedules its timer.
@@ -403,7 +310,7 @@ impl Coordinator {
         self.schedule(group_id);
     }
 
-    /// Writes the group's changed members and updates its timer.
+    /// Writes the group's changed members and owner, and updates its charge and its timer.
     fn schedule(&mut self, group_id: &str) {
         if let Some(group) = self.groups.get_mut(group_id) {
             let stored = self.committed.group(group_id);
@@ -412,6 +319,8 @@ impl Coordinator {
                 &mut self.outbox,
             );
         }
+        self.recharge_members(group_id);
+        self.store_owner(group_id);
         let wanted = self.groups.get(group_id).and_then(Group::next_deadline);
         let scheduled = self.scheduled.get(group_id).copied();
         match (wanted, scheduled) {
@@ -467,6 +376,7 @@ fn fail_waiter(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
         | Purpose::Membership { .. }
         | Purpose::Shares { reply: None, .. }
         | Purpose::DeleteGroup { token: None, .. }
+        | Purpose::Owner { .. }
         | Purpose::EmptyGeneration
         | Purpose::Housekeeping => {}
     }

@@ -16,6 +16,15 @@ pub struct Now {
     pub uncertainty_ms: u64,
 }
 
+impl Now {
+    /// Returns `wall` for a timestamp from which state expires, or zero if no other node has ever
+    /// confirmed this one's clock (P-35).
+    pub(crate) fn confirmed_wall(self) -> WallClockMs {
+        let is_confirmed = self.wall.0.saturating_sub_unsigned(self.uncertainty_ms) > 0;
+        WallClockMs(if is_confirmed { self.wall.0 } else { 0 })
+    }
+}
+
 /// The id of a request that waits for its response. The runtime assigns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyToken(pub u64);

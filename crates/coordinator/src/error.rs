@@ -1,5 +1,7 @@
 //! The errors of the group APIs.
 
+use ottla_budget::Exhausted;
+
 use crate::effect::CoordinatorError;
 
 /// An error of any group API.
@@ -42,6 +44,9 @@ pub enum GroupError {
     /// The group has reached `group.max.size`, or its metadata record has no space for the member.
     #[error("the group is full")]
     GroupMaxSizeReached,
+    /// The group's owner has used its share of the coordinator's memory. Nothing was added.
+    #[error(transparent)]
+    OverLimit(#[from] Exhausted),
     /// The client must rejoin with the assigned member id (KIP-394).
     #[error("join again as member {member_id:?}")]
     MemberIdRequired {

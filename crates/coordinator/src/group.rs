@@ -13,6 +13,7 @@ mod describe;
 mod join;
 mod leave;
 mod member;
+mod memory;
 mod migration;
 mod rebalance;
 mod session;
@@ -107,7 +108,7 @@ impl Group {
             id: id.to_owned(),
             state: GroupState::Empty,
             state_since: now.monotonic,
-            state_timestamp: now.wall,
+            state_timestamp: now.confirmed_wall(),
             protocol_type: None,
             generation: GenerationId::default(),
             protocol: None,
@@ -138,7 +139,9 @@ impl Group {
     ) -> Group {
         let mut group = Group::new(id, now);
         group.state_since = seen_at;
-        group.state_timestamp = value.current_state_timestamp.unwrap_or(now.wall);
+        group.state_timestamp = value
+            .current_state_timestamp
+            .unwrap_or(now.confirmed_wall());
         group.protocol_type = Some(value.protocol_type.clone()).filter(|name| !name.is_empty());
         group.generation = value.generation;
         group.protocol = value.protocol.clone();
@@ -167,10 +170,22 @@ impl Group {
         self.state
     }
 
+    pub(crate) fn protocol_type(&self) -> Option<&str> {
+        self.protocol_type.as_deref()
+    }
+
+    /// Returns when the last member of an empty group left, or zero if that is unknown.
+    pub(crate) fn emptied_at(&self) -> WallClockMs {
+        match &self.membership {
+            Some(membership) => membership.header().emptied_at,
+            None => self.state_timestamp,
+        }
+    }
+
     fn set_state(&mut self, now: Now, state: GroupState) {
         self.state = state;
         self.state_since = now.monotonic;
-        self.state_timestamp = now.wall;
+        self.state_timestamp = now.confirmed_wall();
     }
 
     /// Marks the group `Dead` while its tombstones are being written.
@@ -226,6 +241,10 @@ impl Group {
             self.static_members.remove(instance);
         }
         self.pending_sync.remove(member_id);
+        if self.members.is_empty() {
+            // Free the last nodes, because an empty group may stay for days.
+            (self.members, self.static_members) = Default::default();
+        }
         if self.leader.as_deref() == Some(member_id) {
             let first = self.members.values().min_by_key(|member| member.join_order);
             self.leader = first.map(|member| member.member_id.clone());

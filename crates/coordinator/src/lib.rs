@@ -21,6 +21,7 @@ mod error;
 mod generation;
 mod group;
 mod membership;
+mod memory;
 mod outbox;
 mod pending;
 mod placement;
@@ -43,11 +44,12 @@ pub use membership::{
     MemberSettings, Membership, Pattern, Profile, Role, STATIC_LEAVE_EPOCH, Subscription,
     TopicHeartbeat, Unit, Units, streams,
 };
+pub use memory::StateBudget;
 pub use outbox::{DeletedOffset, Reply};
 pub use placement::partition_for_group;
 pub use record::{
-    DecodeError, EncodeError, GroupMetadataValue, MemberMetadata, MembershipKey, OffsetCommitValue,
-    OffsetsRecord,
+    DecodeError, EncodeError, GroupMetadataValue, GroupOwner, MemberMetadata, MembershipKey,
+    OffsetCommitValue, OffsetsRecord,
 };
 pub use request::{
     CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedTopic, DescribedMember,

@@ -15,6 +15,7 @@ mod classic;
 mod commit;
 mod heartbeat;
 mod member;
+mod memory;
 mod reconcile;
 mod storage;
 pub mod streams;
@@ -27,9 +28,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use ottla_types::MonotonicMs;
+use ottla_types::{MonotonicMs, WallClockMs};
 
-use crate::{GroupRules, MembershipKey, Now};
+use crate::{GroupError, GroupRules, MembershipKey, Now, memory::Allowance};
 
 pub use self::{
     heartbeat::{Assigned, MemberHeartbeat, MemberSettings, Pattern, Subscription, TopicHeartbeat},
@@ -90,6 +91,8 @@ pub struct Header {
     pub topology: Arc<Topology>,
     /// Whether a member of a streams group asked all instances to stop.
     pub shutdown: bool,
+    /// When the last member left; zero if that is unknown or the group has members.
+    pub emptied_at: WallClockMs,
 }
 
 /// The members, epochs and assignments of one group.
@@ -112,6 +115,12 @@ pub struct Membership {
     changes: BTreeSet<MembershipKey>,
     /// The sum of [`Member::profile_bytes`].
     profile_bytes: usize,
+    /// The memory of the members, without their units.
+    member_bytes: usize,
+    /// At least the number of units in all targets.
+    target_units: usize,
+    group_id_bytes: usize,
+    allowance: Option<Allowance>,
     value_bytes_max: usize,
     streams: StreamsState,
 }
@@ -121,6 +130,7 @@ impl Membership {
     pub(crate) fn new(group_id: &str, group_type: GroupType, rules: &GroupRules) -> Membership {
         let mut group = Membership {
             changes: BTreeSet::from([MembershipKey::Header]),
+            group_id_bytes: group_id.len(),
             value_bytes_max: storage::value_bytes_max(group_id, rules),
             ..Membership::default()
         };
@@ -186,22 +196,26 @@ impl Membership {
     /// `assign` returns one target per member, in the order of [`Membership::members`]. Given its
     /// own result as the members' targets, it must return that again: targets are not stored, and a
     /// new coordinator recomputes them from the current assignments.
+    ///
+    /// Fails and keeps the target if the new one does not fit in the owner's share of memory.
     pub(crate) fn update_target(
         &mut self,
         now: Now,
         interval_ms: u64,
         assign: impl FnOnce(&Membership) -> Vec<Units>,
-    ) {
+    ) -> Result<(), GroupError> {
         let is_outdated = self.header.epoch > self.header.target_epoch;
         let is_due = self
             .assigned_at
             .is_none_or(|at| now.monotonic.ms_since(at) >= interval_ms);
         if !(is_due && (is_outdated || self.recheck)) {
-            return;
+            return Ok(());
         }
         let targets = assign(self);
-        self.recheck = false;
         self.assigned_at = Some(now.monotonic);
+        let units = targets.iter().map(Units::len).sum();
+        self.check_units(units)?;
+        (self.recheck, self.target_units) = (false, units);
         if !is_outdated {
             if self
                 .members
@@ -209,7 +223,7 @@ impl Membership {
                 .map(|member| &member.target)
                 .eq(&targets)
             {
-                return;
+                return Ok(());
             }
             self.bump_epoch();
         }
@@ -218,6 +232,16 @@ impl Membership {
         }
         self.header.target_epoch = self.header.epoch;
         self.changes.insert(MembershipKey::Header);
+        Ok(())
+    }
+
+    /// Stores when the group became empty, so that its offsets age across restarts (G-8).
+    pub(crate) fn stamp_if_empty(&mut self, now: Now) {
+        let has_offsets = self.header.group_type != GroupType::Share;
+        if has_offsets && self.members.is_empty() && self.header.emptied_at.0 == 0 {
+            self.header.emptied_at = now.confirmed_wall();
+            self.changes.insert(MembershipKey::Header);
+        }
     }
 
     /// Adds a member, without the units that another member holds. Such conflicts come from a
@@ -236,6 +260,10 @@ impl Membership {
                 .insert(instance.clone(), member_id.to_owned());
         }
         self.profile_bytes += member.profile_bytes;
+        self.member_bytes += memory::member_bytes(member_id, &member.profile);
+        if std::mem::take(&mut self.header.emptied_at).0 != 0 {
+            self.changes.insert(MembershipKey::Header);
+        }
         self.wake_by(member.deadline());
         self.members.insert(member_id.to_owned(), member);
         self.changes.extend(MembershipKey::of_member(member_id));
@@ -251,6 +279,7 @@ impl Membership {
             self.instances.remove(instance);
         }
         self.profile_bytes -= member.profile_bytes;
+        self.member_bytes -= memory::member_bytes(member_id, &member.profile);
         self.changes.extend(MembershipKey::of_member(member_id));
         self.departure = true;
         self.streams.endpoints = None;
@@ -262,6 +291,8 @@ impl Membership {
         self.bump_epoch();
         if self.members.is_empty() {
             self.header.target_epoch = self.header.epoch;
+            // Free what only members need, because an empty group may stay for days.
+            (self.members, self.instances, self.claims, self.target_units) = Default::default();
         }
     }
 

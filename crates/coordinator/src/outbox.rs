@@ -83,6 +83,8 @@ pub(crate) enum Purpose {
         write: u64,
         reply: Option<(ReplyToken, Reply)>,
     },
+    /// A group's owner. No request waits for this write.
+    Owner { group_id: String },
     /// An offset commit.
     Commit {
         group_id: String,

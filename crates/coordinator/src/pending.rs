@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{PartitionIndex, ProducerId};
 
-use crate::record::OffsetsRecord;
+use crate::{memory::heap, record::OffsetsRecord};
 
 /// A group id, a topic name and a partition index.
 type Key = (String, String, PartitionIndex);
@@ -20,7 +20,14 @@ pub(crate) struct PendingOffsets {
     /// Each producer's latest record for a key, in log order. The record is `None` once a later
     /// record has been committed, but the offset remains unstable until the marker, as in Kafka.
     by_key: BTreeMap<Key, Vec<(ProducerId, Option<OffsetsRecord>)>>,
-    by_producer: BTreeMap<ProducerId, BTreeSet<Key>>,
+    /// The keys that each producer has written, with the bytes that are charged for each.
+    by_producer: BTreeMap<ProducerId, BTreeMap<Key, usize>>,
+    bytes_by_group: BTreeMap<String, usize>,
+}
+
+/// Returns the memory of a pending offset: its record, two more copies of its key, and tree nodes.
+pub(crate) fn pending_bytes(group_id: &str, topic: &str, metadata: &str) -> usize {
+    1_024 + 3 * (heap(group_id.len()) + heap(topic.len())) + heap(metadata.len())
 }
 
 impl PendingOffsets {
@@ -28,16 +35,33 @@ impl PendingOffsets {
         self.by_key.is_empty()
     }
 
+    pub(crate) fn bytes_of(&self, group_id: &str) -> usize {
+        self.bytes_by_group.get(group_id).copied().unwrap_or(0)
+    }
+
+    /// Returns the groups for which a producer has pending offsets.
+    pub(crate) fn groups_of(&self, producer_id: ProducerId) -> Vec<String> {
+        let keys = self.by_producer.get(&producer_id).into_iter().flatten();
+        let ids = BTreeSet::from_iter(keys.map(|((group_id, ..), _)| group_id));
+        ids.into_iter().cloned().collect()
+    }
+
     /// Adds a transactional record. Only offset commits can be transactional; others are ignored.
     pub(crate) fn add(&mut self, producer_id: ProducerId, record: OffsetsRecord) {
-        let (Some(key), OffsetsRecord::Offset { value: Some(_), .. }) = (key(&record), &record)
+        let (
+            Some(key),
+            OffsetsRecord::Offset {
+                value: Some(value), ..
+            },
+        ) = (key(&record), &record)
         else {
             return;
         };
-        self.by_producer
-            .entry(producer_id)
-            .or_default()
-            .insert(key.clone());
+        let bytes = pending_bytes(&key.0, &key.1, &value.metadata);
+        let keys = self.by_producer.entry(producer_id).or_default();
+        let replaced = keys.insert(key.clone(), bytes).unwrap_or(0);
+        let total = self.bytes_by_group.entry(key.0.clone()).or_default();
+        *total = *total + bytes - replaced;
         let writers = self.by_key.entry(key).or_default();
         writers.retain(|(writer, _)| *writer != producer_id);
         writers.push((producer_id, Some(record)));
@@ -59,7 +83,13 @@ impl PendingOffsets {
     /// Ends a producer's transaction and returns the records that take effect.
     pub(crate) fn end(&mut self, producer_id: ProducerId, commit: bool) -> Vec<OffsetsRecord> {
         let mut committed = Vec::new();
-        for key in self.by_producer.remove(&producer_id).unwrap_or_default() {
+        for (key, bytes) in self.by_producer.remove(&producer_id).unwrap_or_default() {
+            if let Some(total) = self.bytes_by_group.get_mut(&key.0) {
+                *total -= bytes;
+                if *total == 0 {
+                    self.bytes_by_group.remove(&key.0);
+                }
+            }
             let Some(writers) = self.by_key.get_mut(&key) else {
                 continue;
             };
@@ -124,6 +154,7 @@ fn key(record: &OffsetsRecord) -> Option<Key> {
         } => Some((group_id.clone(), topic.clone(), *partition)),
         OffsetsRecord::Group { .. }
         | OffsetsRecord::Membership { .. }
+        | OffsetsRecord::Owner { .. }
         | OffsetsRecord::Share(_) => None,
     }
 }

@@ -5,6 +5,7 @@
 
 mod group_metadata;
 mod offset_commit;
+mod owner;
 pub(crate) mod wire;
 
 use bytes::{BufMut, Bytes};
@@ -14,6 +15,7 @@ use ottla_types::PartitionIndex;
 pub use self::{
     group_metadata::{GroupMetadataValue, MemberMetadata},
     offset_commit::OffsetCommitValue,
+    owner::GroupOwner,
 };
 
 use self::wire::{Reader, put_string};
@@ -26,6 +28,7 @@ const GROUP_METADATA: i16 = 2;
 const MEMBERSHIP_HEADER: i16 = 1_000;
 const MEMBER_PROFILE: i16 = 1_001;
 const MEMBER_ASSIGNMENT: i16 = 1_002;
+const GROUP_OWNER: i16 = 1_003;
 
 /// An error in decoding a record of an internal topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -104,6 +107,13 @@ pub enum OffsetsRecord {
     },
     /// The state of a share partition, or its tombstone.
     Share(ShareRecord),
+    /// The owner of a group of any type, or its tombstone.
+    Owner {
+        /// The group id.
+        group_id: String,
+        /// Who is charged for the group; `None` for a tombstone.
+        value: Option<GroupOwner>,
+    },
     /// A classic group's metadata, or its tombstone.
     Group {
         /// The group id.
@@ -114,6 +124,16 @@ pub enum OffsetsRecord {
 }
 
 impl OffsetsRecord {
+    pub(crate) fn group_id(&self) -> &str {
+        match self {
+            OffsetsRecord::Offset { group_id, .. }
+            | OffsetsRecord::Membership { group_id, .. }
+            | OffsetsRecord::Share(ShareRecord { group_id, .. })
+            | OffsetsRecord::Owner { group_id, .. }
+            | OffsetsRecord::Group { group_id, .. } => group_id,
+        }
+    }
+
     /// Encodes the record's key and value for the log.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(64);
@@ -145,6 +165,11 @@ impl OffsetsRecord {
                 put_string(&mut key, group_id)?;
                 member_id.map_or(Ok(()), |id| put_string(&mut key, id))?;
                 return Ok((key.into(), value.clone()));
+            }
+            OffsetsRecord::Owner { group_id, value } => {
+                key.put_i16(GROUP_OWNER);
+                put_string(&mut key, group_id)?;
+                value.as_ref().map(GroupOwner::encode).transpose()?
             }
             OffsetsRecord::Group { group_id, value } => {
                 key.put_i16(GROUP_METADATA);
@@ -178,6 +203,10 @@ impl OffsetsRecord {
                     _ => MembershipKey::Assignment(reader.string()?),
                 },
                 value: value.map(Bytes::copy_from_slice),
+            },
+            GROUP_OWNER => OffsetsRecord::Owner {
+                group_id: reader.string()?,
+                value: value.map(GroupOwner::decode).transpose()?,
             },
             ShareRecord::KEY_TYPE => OffsetsRecord::Share(ShareRecord::decode(&mut reader, value)?),
             _ => return Ok(None),

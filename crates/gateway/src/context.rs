@@ -8,6 +8,7 @@ use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
 use ottla_broker::BrokerHandle;
+use ottla_budget::{Budget, Lease};
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
@@ -46,6 +47,8 @@ pub(crate) struct Shared {
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
     /// Limits the number of Produce requests that wait for a metadata update.
     pub(crate) metadata_waits: Semaphore,
+    /// Limits the number of listings that are built at a time, since each can have millions of rows.
+    pub(crate) listings: Budget,
     pub(crate) rejections: RejectionLog,
     pub(crate) revocations: Revocations,
     pub(crate) quotas: Arc<QuotaManager>,
@@ -95,6 +98,11 @@ impl RequestContext {
 
     pub(crate) fn transactions(&self) -> &TransactionsHandle {
         &self.shared.transactions
+    }
+
+    /// Waits for the client's turn to build a listing of groups, transactions or producers.
+    pub(crate) async fn listing_slot(&self) -> Lease {
+        self.shared.listings.acquire(&self.peer.tenant, 1).await
     }
 
     pub(crate) fn image(&self) -> Arc<Image> {

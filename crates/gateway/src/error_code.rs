@@ -222,6 +222,7 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
         GroupError::InconsistentGroupProtocol => ErrorCode::InconsistentGroupProtocol,
         GroupError::InvalidSessionTimeout => ErrorCode::InvalidSessionTimeout,
         GroupError::GroupMaxSizeReached => ErrorCode::GroupMaxSizeReached,
+        GroupError::OverLimit(_) => ErrorCode::PolicyViolation,
         GroupError::MemberIdRequired { .. } => ErrorCode::MemberIdRequired,
         GroupError::GroupIdNotFound => ErrorCode::GroupIdNotFound,
         GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
@@ -263,6 +264,7 @@ pub(crate) fn transaction(error: TxnError) -> ErrorCode {
         TxnError::ProducerFenced => ErrorCode::ProducerFenced,
         TxnError::InvalidState => ErrorCode::InvalidTxnState,
         TxnError::Abortable => ErrorCode::TransactionAbortable,
+        TxnError::OverLimit => ErrorCode::PolicyViolation,
         TxnError::NotFound => ErrorCode::TransactionalIdNotFound,
     }
 }

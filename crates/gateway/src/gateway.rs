@@ -116,6 +116,7 @@ impl Gateway {
             sessions: FetchSessions::new(slots),
             rules: TopicRulesCache::default(),
             auto_creating: parking_lot::Mutex::default(),
+            listings: ottla_budget::Budget::new("listing_slots", 2),
             metadata_waits: Semaphore::new(METADATA_WAITS_MAX),
             rejections: RejectionLog::default(),
             tasks: TaskTracker::new(),

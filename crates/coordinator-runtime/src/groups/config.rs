@@ -38,6 +38,8 @@ pub struct GroupsConfig {
     pub offsets_topic_segment_bytes: u64,
     /// Maximum size of one batch in the internal topic (`message.max.bytes`).
     pub offsets_batch_bytes_max: usize,
+    /// `ottla.state.bytes.max`.
+    pub state_bytes_max: usize,
     /// Minimum interval between two checkpoints of one offsets partition.
     pub checkpoint_interval_ms: u64,
     /// Minimum number of new records that justifies a checkpoint.
@@ -62,6 +64,7 @@ impl Default for GroupsConfig {
             brokers_expected: 1,
             offsets_topic_segment_bytes: 104_857_600,
             offsets_batch_bytes_max: rules.group_bytes_max,
+            state_bytes_max: 1 << 30,
             checkpoint_interval_ms: 30_000,
             checkpoint_records_min: 1_000,
         }
@@ -82,6 +85,8 @@ impl GroupsConfig {
             batch_bytes_max: self.offsets_batch_bytes_max,
             write_timeout_ms: self.offsets_commit_timeout_ms,
             expiry_interval_ms: self.offsets_retention_check_interval_ms,
+            resources: ["group_bytes", "group_member_bytes"],
+            state_bytes_max: self.state_bytes_max,
             checkpoint_interval_ms: self.checkpoint_interval_ms,
             checkpoint_records_min: self.checkpoint_records_min,
         }

@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, convert::Infallible, fmt::Display};
 
 use bytes::Bytes;
 
+use ottla_budget::Tenant;
 use ottla_coordinator::{
     Coordinator, CoordinatorError, Effect, GroupError, GroupState, GroupType, Now, OffsetsRecord,
-    PersistToken, Reply,
+    PersistToken, Reply, StateBudget,
 };
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, MonotonicMs, ProducerId};
@@ -55,8 +56,12 @@ impl StateMachine for Coordinator {
         config.runtime()
     }
 
-    fn new(config: &GroupsConfig) -> Coordinator {
-        Coordinator::new(config.rules())
+    fn new(config: &GroupsConfig, budget: StateBudget) -> Coordinator {
+        Coordinator::with_budget(config.rules(), budget)
+    }
+
+    fn set_caller(&mut self, caller: Option<Tenant>) {
+        Coordinator::set_caller(self, caller);
     }
 
     /// These errors stop a consumer or make it drop its partitions (G-10).

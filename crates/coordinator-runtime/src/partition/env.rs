@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_broker::{ReplicaRole, ReplicaStatus};
-use ottla_coordinator::Now;
+use ottla_coordinator::{Now, StateBudget};
 use ottla_metadata::Image;
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId};
 
@@ -17,6 +17,7 @@ pub(crate) struct Env<S: StateMachine> {
     pub(crate) broker_id: BrokerId,
     pub(crate) config: RuntimeConfig,
     pub(crate) machine_config: S::Config,
+    pub(crate) budget: StateBudget,
     /// Returns the last published state of a local replica, without blocking.
     pub(crate) replica_status: Box<dyn Fn(PartitionId) -> Option<ReplicaStatus> + Send>,
     pub(crate) image: Arc<Image>,

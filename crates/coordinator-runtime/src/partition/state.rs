@@ -12,6 +12,8 @@ use crate::{
     tail::{DecodedBatch, Position},
 };
 
+use super::Env;
+
 /// The state derived from one partition's log. A reload replaces it as a whole.
 pub(crate) struct ReplayedState<S> {
     pub(crate) machine: S,
@@ -30,9 +32,9 @@ pub(crate) struct ReplayedState<S> {
 }
 
 impl<S: StateMachine> ReplayedState<S> {
-    pub(crate) fn new(config: &S::Config) -> ReplayedState<S> {
+    pub(crate) fn new(env: &Env<S>) -> ReplayedState<S> {
         ReplayedState {
-            machine: S::new(config),
+            machine: S::new(&env.machine_config, env.budget.clone()),
             position: None,
             matches_log: false,
             purged_offset: Offset::ZERO,

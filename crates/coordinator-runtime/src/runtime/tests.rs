@@ -51,7 +51,7 @@ fn apply_many_records(runtime: &mut Runtime<Coordinator>, now: Now) {
 #[test]
 fn a_busy_partition_is_checkpointed_once_per_interval_and_at_shutdown() {
     let mut runtime = runtime();
-    let mut partition = Partition::new(id(), &runtime.env.machine_config);
+    let mut partition = Partition::new(id(), &runtime.env);
     partition
         .state
         .restore(at(1), &ReplicaStatus::default(), None);

@@ -152,7 +152,7 @@ async fn a_new_coordinator_serves_no_offsets_until_loaded() {
         assert!(rejected.contains(&early), "G-6: {early:?}");
     }
     assert_eq!(
-        second.list().await,
+        second.list(|_| true).await,
         Err(GroupError::CoordinatorLoadInProgress)
     );
     assert_eq!(

@@ -79,7 +79,7 @@ async fn single_broker() -> (std::sync::Arc<Cluster>, Groups, GroupsHandle) {
     let deadline = Instant::now() + Duration::from_secs(5);
     eventually(|| handle.find_coordinator(GROUP, deadline)).await;
     cluster.lead(BROKERS[0]);
-    eventually(|| handle.list()).await;
+    eventually(|| handle.list(|_| true)).await;
     eventually(|| fetch(&handle, "t", 0)).await;
     (cluster, groups, handle)
 }
@@ -89,7 +89,7 @@ async fn looking_for_a_coordinator_creates_the_internal_topic() {
     let cluster = Cluster::new();
     let groups = cluster.host(BROKERS[0]);
     let handle = groups.handle();
-    assert_eq!(handle.list().await, Ok(Vec::new()));
+    assert_eq!(handle.list(|_| true).await, Ok(Vec::new()));
     assert_eq!(
         handle.call(DescribeGroup(GROUP.to_string())).await,
         Err(GroupError::NotCoordinator)
@@ -351,7 +351,7 @@ async fn calls_fail_after_a_rejected_write_and_after_shutdown() {
     assert_eq!(rejected, Err(GroupError::CoordinatorNotAvailable));
     groups.stop().await;
     assert_eq!(
-        handle.list().await,
+        handle.list(|_| true).await,
         Err(GroupError::CoordinatorNotAvailable)
     );
 }

@@ -38,7 +38,7 @@ impl StateMachine for Ids {
         Coordinator::runtime_config(config)
     }
 
-    fn new(_: &GroupsConfig) -> Ids {
+    fn new(_: &GroupsConfig, _: ottla_coordinator::StateBudget) -> Ids {
         Ids::default()
     }
 

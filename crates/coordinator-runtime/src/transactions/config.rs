@@ -27,6 +27,8 @@ pub struct TransactionsConfig {
     pub segment_bytes: u64,
     /// Without a replication factor, topic creation waits up to 30 s for this many brokers.
     pub brokers_expected: usize,
+    /// `ottla.state.bytes.max`.
+    pub state_bytes_max: usize,
     /// Minimum interval between two checkpoints of one partition.
     pub checkpoint_interval_ms: u64,
     /// Minimum number of new records that justifies a checkpoint.
@@ -43,6 +45,7 @@ impl Default for TransactionsConfig {
             min_isr: 2,
             segment_bytes: 104_857_600,
             brokers_expected: 1,
+            state_bytes_max: 1 << 30,
             checkpoint_interval_ms: 30_000,
             checkpoint_records_min: 1_000,
         }
@@ -67,6 +70,8 @@ impl TransactionsConfig {
             batch_bytes_max: self.rules.batch_bytes_max,
             write_timeout_ms: WRITE_TIMEOUT_MS,
             expiry_interval_ms: self.expiry_interval_ms,
+            resources: ["transactional_id_bytes", "open_transaction_bytes"],
+            state_bytes_max: self.state_bytes_max,
             checkpoint_interval_ms: self.checkpoint_interval_ms,
             checkpoint_records_min: self.checkpoint_records_min,
         }

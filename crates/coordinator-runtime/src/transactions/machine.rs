@@ -4,8 +4,9 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 
+use ottla_budget::Tenant;
 use ottla_coordinator::{
-    CoordinatorError, Effect, Now, PersistToken,
+    CoordinatorError, Effect, Now, PersistToken, StateBudget,
     transaction::{
         Cluster, Route, TxnCompletion, TxnCoordinator, TxnError, TxnOutbound, TxnRecord, TxnReply,
     },
@@ -49,8 +50,12 @@ impl StateMachine for TxnCoordinator {
         config.runtime()
     }
 
-    fn new(config: &TransactionsConfig) -> TxnCoordinator {
-        TxnCoordinator::new(config.rules)
+    fn new(config: &TransactionsConfig, budget: StateBudget) -> TxnCoordinator {
+        TxnCoordinator::new(config.rules, budget)
+    }
+
+    fn set_caller(&mut self, caller: Option<Tenant>) {
+        TxnCoordinator::set_caller(self, caller);
     }
 
     fn is_fatal(error: &TxnError) -> bool {

@@ -13,13 +13,14 @@ use ottla_rpc::{
 use ottla_types::{LeaderEpoch, PartitionId};
 
 /// The errors that a partition leader passes on to its client. It retries all others.
-const ERRORS: [(Outcome, TxnError); 5] = [
+const ERRORS: [(Outcome, TxnError); 6] = [
     (Outcome::Concurrent, TxnError::Concurrent),
     (Outcome::ProducerFenced, TxnError::ProducerFenced),
     (
         Outcome::InvalidProducerIdMapping,
         TxnError::InvalidProducerIdMapping,
     ),
+    (Outcome::OverLimit, TxnError::OverLimit),
     (Outcome::NotInTransaction, TxnError::Abortable),
     (
         Outcome::TransactionTooLarge,

@@ -1,6 +1,6 @@
 //! Administrative operations: listing, describing and deleting groups and offsets.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Bound};
 
 use ottla_types::PartitionIndex;
 
@@ -15,9 +15,16 @@ use super::{Coordinator, Topics, check_group_id};
 impl Coordinator {
     /// Lists all groups except those being deleted.
     pub fn list(&self) -> impl Iterator<Item = GroupListing> {
+        self.list_after(None)
+    }
+
+    /// Like [`Coordinator::list`], but starts after a group id.
+    pub fn list_after(&self, after: Option<&str>) -> impl Iterator<Item = GroupListing> + use<'_> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let living = self
             .groups
-            .values()
+            .range::<str, _>((start, Bound::Unbounded))
+            .map(|(_, group)| group)
             .filter(|group| group.state() != GroupState::Dead);
         living.map(Group::listing)
     }
@@ -92,6 +99,7 @@ impl Coordinator {
             key,
             value: None,
         }));
+        records.extend(self.owner_tombstone(group_id));
         let purpose = Purpose::DeleteGroup {
             group_id: group_id.to_owned(),
             token,

@@ -1,11 +1,13 @@
 //! Expiry of committed offsets and empty groups (G-8).
 //!
-//! Age is measured on the monotonic clock, from when this process applied the record. A wall-clock
-//! jump therefore deletes nothing, and a restart can only delay expiry.
+//! Age is measured on the monotonic clock, from when this process applied the record, so a
+//! wall-clock jump deletes nothing. State from before this leadership may be older than that. It also
+//! expires by its timestamp and the cluster's clock (P-35), but only after a grace period, in which
+//! consumers can return from an outage.
 
 use std::collections::BTreeSet;
 
-use ottla_types::{MonotonicMs, PartitionIndex};
+use ottla_types::{MonotonicMs, PartitionIndex, WallClockMs};
 
 use crate::{
     CommittedGroup, CommittedOffset, GroupState, Now, OffsetsRecord, group::Group, outbox::Purpose,
@@ -13,12 +15,18 @@ use crate::{
 
 use super::{Coordinator, Topics, admin::tombstone};
 
+/// How far a timestamp may be behind the cluster's clock.
+const CLOCK_TOLERANCE_MS: u64 = 30_000;
+/// The grace period is a quarter of the retention, up to this.
+const GRACE_MS_MAX: u64 = 30 * 60_000;
+
 /// Which of a group's offsets are eligible for expiry.
 enum ExpiryPolicy {
     /// No offset may expire, because the members may still need any of them.
     Nothing,
     /// All offsets may expire, measured from this time or their commit time, whichever is later.
-    AllSince(MonotonicMs),
+    /// A timestamp of zero is unknown.
+    AllSince(MonotonicMs, WallClockMs),
     /// Only offsets outside these subscribed topics may expire, measured from their commit time.
     Unsubscribed(BTreeSet<String>),
 }
@@ -31,8 +39,10 @@ impl ExpiryPolicy {
             return ExpiryPolicy::Unsubscribed(membership.subscribed_topics());
         }
         match group.state() {
-            GroupState::Empty if group.is_simple() => ExpiryPolicy::AllSince(MonotonicMs(0)),
-            GroupState::Empty => ExpiryPolicy::AllSince(group.state_since()),
+            GroupState::Empty if group.is_simple() => {
+                ExpiryPolicy::AllSince(MonotonicMs(0), WallClockMs(1))
+            }
+            GroupState::Empty => ExpiryPolicy::AllSince(group.state_since(), group.emptied_at()),
             GroupState::Stable if group.is_consumer_group() => group
                 .subscribed_topics()
                 .map_or(ExpiryPolicy::Nothing, ExpiryPolicy::Unsubscribed),
@@ -45,18 +55,27 @@ impl ExpiryPolicy {
 
     fn has_expired(
         &self,
-        now: MonotonicMs,
+        (now, activated_at): (Now, MonotonicMs),
         topic: &str,
         offset: &CommittedOffset,
         retention_ms: u64,
     ) -> bool {
-        let since = match self {
+        let (since, emptied_at) = match self {
             ExpiryPolicy::Nothing => return false,
-            ExpiryPolicy::AllSince(since) => (*since).max(offset.seen_at),
+            ExpiryPolicy::AllSince(since, at) => ((*since).max(offset.seen_at), *at),
             ExpiryPolicy::Unsubscribed(topics) if topics.contains(topic) => return false,
-            ExpiryPolicy::Unsubscribed(_) => offset.seen_at,
+            ExpiryPolicy::Unsubscribed(_) => (offset.seen_at, offset.commit_timestamp),
         };
-        now.ms_since(since) >= offset.retention_ms(retention_ms)
+        let retention_ms = offset.retention_ms(retention_ms);
+        let margin_ms = now.uncertainty_ms.saturating_add(CLOCK_TOLERANCE_MS);
+        let cutoff = (now.wall.0).saturating_sub_unsigned(retention_ms.saturating_add(margin_ms));
+        let is_old = |timestamp: WallClockMs| (1..=cutoff).contains(&timestamp.0);
+        let grace_ms = GRACE_MS_MAX.min(retention_ms / 4);
+        now.monotonic.ms_since(since) >= retention_ms
+            || (since <= activated_at
+                && now.monotonic.ms_since(activated_at) >= grace_ms
+                && is_old(offset.commit_timestamp)
+                && is_old(emptied_at))
     }
 }
 
@@ -67,6 +86,7 @@ impl Coordinator {
         let ids: Vec<String> = self.groups.keys().cloned().collect();
         for group_id in ids {
             self.expire_group(now, &group_id, topics);
+            self.store_owner(&group_id);
         }
         self.delete_orphaned_shares(topics);
         if !self.in_doubt.is_empty() {
@@ -99,12 +119,12 @@ impl Coordinator {
             return;
         }
         let policy = ExpiryPolicy::for_group(group);
-        let retention = self.rules.offsets_retention_ms;
+        let (times, retention) = ((now, self.activated_at), self.rules.offsets_retention_ms);
         let due: Vec<(String, PartitionIndex)> = offsets_of(stored)
             .filter(|(topic, partition, offset)| {
                 !group.has_pending_offset(topic, *partition)
                     && (is_orphan(topic, offset, topics)
-                        || policy.has_expired(now.monotonic, topic, offset, retention))
+                        || policy.has_expired(times, topic, offset, retention))
             })
             .map(|(topic, partition, _)| (topic.clone(), partition))
             .collect();

@@ -3,7 +3,7 @@
 use crate::{
     GroupError, GroupState, GroupType, JOIN_EPOCH, JoinRequest, MemberHeartbeat, Membership,
     MembershipKey, Now, Reply, ReplyToken, TopicHeartbeat, assignor::assign, group::Group,
-    streams::StreamsRequest,
+    memory::Cost, streams::StreamsRequest,
 };
 
 use super::{Coordinator, Topics, check_group_id};
@@ -27,7 +27,7 @@ impl Coordinator {
             group.subscribe(now, beat, &request.subscription, index)?;
             if beat.epoch >= JOIN_EPOCH {
                 let interval_ms = beat.settings.assignment_interval_ms;
-                group.update_target(now, interval_ms, |group| assign(group, default, topics));
+                group.update_target(now, interval_ms, |group| assign(group, default, topics))?;
                 group.revoke_unsubscribed(now, &beat.member_id, topics);
             }
             group.reconcile(now, beat)
@@ -59,12 +59,18 @@ impl Coordinator {
         serve: impl FnOnce(&mut Membership) -> Result<T, GroupError>,
     ) {
         let group_id = &beat.group_id;
+        if beat.epoch == JOIN_EPOCH
+            && let Err(error) = self.admit(group_id, Cost::default())
+        {
+            return self.outbox.reply(token, reply(Err(error)));
+        }
         let result = match self.membership_mut(group_id, beat.group_type) {
             Some(membership) => serve(membership),
             None if beat.epoch != JOIN_EPOCH => Err(GroupError::GroupIdNotFound),
             None => self
                 .vacancy(now, group_id, beat.group_type, topics)
                 .and_then(|mut membership| {
+                    membership.allow(self.accounts.allowance(group_id));
                     let response = serve(&mut membership)?;
                     self.install(now, group_id, membership);
                     Ok(response)
@@ -124,7 +130,9 @@ impl Coordinator {
             .groups
             .get_mut(group_id)
             .filter(|group| serves(group, group_type));
-        group?.membership.as_deref_mut()
+        let membership = group?.membership.as_deref_mut()?;
+        membership.allow(self.accounts.allowance(group_id));
+        Some(membership)
     }
 
     /// Returns all consumer, share and streams groups.
@@ -191,16 +199,22 @@ impl Coordinator {
     pub fn reassign(&mut self, now: Now, metadata_index: u64, topics: &dyn Topics) {
         self.metadata_index = metadata_index;
         let default = self.rules.consumer.assignor;
-        for membership in self
-            .groups
-            .values_mut()
-            .filter_map(|group| group.membership.as_mut())
-        {
-            membership.recheck();
-            // The heartbeats of classic members do not run the assignor.
-            if membership.has_classic_members() {
-                membership.update_target(now, 0, |group| assign(group, default, topics));
+        let mut with_classic_members = Vec::new();
+        for (group_id, group) in &mut self.groups {
+            if let Some(membership) = &mut group.membership {
+                membership.recheck();
+                if membership.has_classic_members() {
+                    with_classic_members.push(group_id.clone());
+                }
             }
+        }
+        // The heartbeats of classic members do not run the assignor.
+        for group_id in with_classic_members {
+            if let Some(membership) = self.membership_mut(&group_id, GroupType::Consumer) {
+                // Over the limit, the group keeps its target and the refusal is logged.
+                let _ = membership.update_target(now, 0, |group| assign(group, default, topics));
+            }
+            self.recharge_members(&group_id);
         }
     }
 }

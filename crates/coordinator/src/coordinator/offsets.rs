@@ -11,7 +11,8 @@ use ottla_types::{PartitionIndex, WallClockMs};
 use crate::{
     CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedGroup, CommittedTopic,
     FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError, Now, OffsetCommitValue,
-    OffsetsRecord, Reply, ReplyToken, group::Group, outbox::Purpose,
+    OffsetsRecord, Reply, ReplyToken, committed::costs, group::Group, memory::Cost,
+    outbox::Purpose, pending::pending_bytes,
 };
 
 use super::{Coordinator, GROUP_ID_BYTES_MAX, Topics};
@@ -32,6 +33,10 @@ impl Coordinator {
             return;
         }
         let last = last_entries(&request.topics);
+        let reservation = match self.admit_commit(&request.group_id, &last, kind, topics) {
+            Ok(reservation) => reservation,
+            Err(error) => return self.outbox.reply(token, Reply::Commit(Err(error))),
+        };
         let mut records = Vec::new();
         let mut response = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -73,7 +78,38 @@ impl Coordinator {
             token,
             response,
         };
-        self.outbox.persist(records, purpose);
+        let write = self.outbox.persist(records, purpose);
+        self.reserve(&request.group_id, write, reservation);
+    }
+
+    /// Fails if the valid offsets do not fit. Returns what to reserve while they are written.
+    fn admit_commit(
+        &mut self,
+        group_id: &str,
+        offsets: &BTreeMap<(&str, PartitionIndex), &CommitPartition>,
+        kind: CommitKind,
+        topics: &dyn Topics,
+    ) -> Result<Cost, GroupError> {
+        let stored = self.committed.group(group_id);
+        let (mut growth, mut write_bytes, mut last_topic) = (Cost::default(), 0, None);
+        for (&(topic, index), partition) in offsets {
+            if self.check_offset(topic, partition, topics).is_err() {
+                continue;
+            }
+            let known = stored.and_then(|group| group.offsets.get(topic));
+            if last_topic.replace(topic) != Some(topic) && known.is_none() {
+                growth = growth + costs::topic(topic);
+            }
+            let cost = |metadata: &str| costs::offset(group_id, topic, metadata);
+            let old = known.and_then(|partitions| partitions.get(&index));
+            let new = cost(&partition.metadata);
+            growth = growth + (new - old.map_or_else(Cost::default, |old| cost(&old.metadata)));
+            write_bytes += new.stored;
+            if kind == CommitKind::Transactional {
+                growth.active += pending_bytes(group_id, topic, &partition.metadata);
+            }
+        }
+        self.admit_write(group_id, growth, write_bytes)
     }
 
     fn check_commit(
@@ -210,14 +246,15 @@ fn offset_value(
     partition: &CommitPartition,
     topics: &dyn Topics,
 ) -> OffsetCommitValue {
+    let commit_timestamp = now.confirmed_wall();
     OffsetCommitValue {
         offset: partition.offset,
         leader_epoch: partition.leader_epoch,
         metadata: partition.metadata.clone(),
-        commit_timestamp: now.wall,
+        commit_timestamp,
         expire_timestamp: request
             .retention_ms
-            .map(|retention| WallClockMs(now.wall.0.saturating_add(retention))),
+            .map(|retention| WallClockMs(commit_timestamp.0.saturating_add(retention))),
         topic_id: topics.topic_id(topic),
     }
 }

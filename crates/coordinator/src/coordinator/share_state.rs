@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
 use crate::{
-    GroupError, GroupType, Now, OffsetsRecord, Reply, ReplyToken,
+    GroupError, GroupType, Now, OffsetsRecord, PersistToken, Reply, ReplyToken,
+    committed::costs,
+    memory::Cost,
     outbox::Purpose,
     share::{
-        SyncShareState,
+        SyncItem, SyncResult, SyncShareState,
         store::{Committed, ShareWrite, ShareWrites},
     },
 };
@@ -29,13 +31,35 @@ impl Coordinator {
         // A session can outlive its member, and must not recreate offsets that were deleted since.
         let has_members =
             self.check_empty_share_group(&request.group_id) == Err(GroupError::NonEmptyGroup);
-        self.write_shares(&request.group_id, Some(token), |write| {
-            let results = request
-                .items
-                .into_iter()
-                .map(|(id, item)| write.sync(id, item, has_members, topics));
+        let group_id = &request.group_id;
+        let growth = |(id, item): &(PartitionId, SyncItem)| match item {
+            SyncItem::Load(..) if has_members => self.share_growth(group_id, *id, 0),
+            SyncItem::Load(..) => Cost::default(),
+            SyncItem::Store(state) => self.share_growth(group_id, *id, state.runs_bytes()),
+        };
+        let growths = Vec::from_iter(request.items.iter().map(growth));
+        let admitted = self.admit_write(group_id, growths.iter().copied().sum(), 0);
+        let write = self.write_shares(group_id, Some(token), |write| {
+            let items = request.items.into_iter().zip(growths);
+            let results = items.map(|((id, item), growth)| {
+                if admitted.is_ok() || growth == Cost::default() {
+                    write.sync(id, item, has_members, topics)
+                } else {
+                    SyncResult::Fenced
+                }
+            });
             Reply::SyncShares(Ok(results.collect()))
         });
+        if let (Some(write), Ok(reservation)) = (write, admitted) {
+            self.reserve(group_id, write, reservation);
+        }
+    }
+
+    fn share_growth(&self, group_id: &str, id: PartitionId, runs_bytes: usize) -> Cost {
+        let stored = self.committed.group(group_id);
+        let old = stored.and_then(|group| group.shares.get(&id));
+        let old = old.map(|state| costs::share(group_id, state.runs_bytes()));
+        costs::share(group_id, runs_bytes) - old.unwrap_or_default()
     }
 
     /// Sets start offsets in an empty share group, which is created if it is missing. `None` deletes
@@ -48,7 +72,12 @@ impl Coordinator {
         topics: &dyn Topics,
         token: ReplyToken,
     ) {
+        let set = offsets.iter().filter(|(_, offset)| offset.is_some());
+        let growth = set.map(|(id, _)| self.share_growth(group_id, *id, 0)).sum();
         let mut result = self.check_empty_share_group(group_id);
+        if let Ok(()) | Err(GroupError::GroupIdNotFound) = result {
+            result = self.admit(group_id, growth).and(result);
+        }
         if result == Err(GroupError::GroupIdNotFound) {
             result = self
                 .vacancy(now, group_id, GroupType::Share, topics)
@@ -57,7 +86,7 @@ impl Coordinator {
                     self.schedule(group_id);
                 });
         }
-        self.write_shares(group_id, Some(token), |write| {
+        let write = self.write_shares(group_id, Some(token), |write| {
             Reply::AlterShares(result.map(|()| {
                 write.delete(|id| offsets.get(&id) == Some(&None));
                 for (id, offset) in offsets
@@ -68,6 +97,9 @@ impl Coordinator {
                 }
             }))
         });
+        if let Some(write) = write {
+            self.reserve(group_id, write, growth);
+        }
     }
 
     /// Deletes the state of topics in an empty share group. The reply has those that had any.
@@ -128,7 +160,7 @@ impl Coordinator {
         group_id: &str,
         token: Option<ReplyToken>,
         build: impl FnOnce(&mut ShareWrite<'_>) -> Reply,
-    ) {
+    ) -> Option<PersistToken> {
         let mut write = self.begin_share_write(group_id);
         let reply = token.zip(Some(build(&mut write)));
         let (write, records) = write.finish();
@@ -136,17 +168,15 @@ impl Coordinator {
             if let Some((token, reply)) = reply {
                 self.outbox.reply(token, reply);
             }
-            return;
+            return None;
         }
         let purpose = Purpose::Shares {
             group_id: group_id.to_owned(),
             write,
             reply,
         };
-        self.outbox.persist(
-            records.into_iter().map(OffsetsRecord::Share).collect(),
-            purpose,
-        );
+        let records = records.into_iter().map(OffsetsRecord::Share).collect();
+        Some(self.outbox.persist(records, purpose))
     }
 
     fn begin_share_write<'a>(&'a mut self, group_id: &'a str) -> ShareWrite<'a> {

@@ -2,7 +2,7 @@
 
 use crate::{
     GroupError, GroupRules, JoinRequest, Joined, JoinedMember, ReplyToken,
-    config::{NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_ID_TIMEOUT_MS},
+    config::{NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_ID_TIMEOUT_MS, PENDING_IDS_MAX},
     outbox::{Outbox, Purpose},
     subscribed_topics,
 };
@@ -10,8 +10,7 @@ use crate::{
 use super::{Group, GroupState, Now, member::Member};
 
 impl Group {
-    /// Handles a JoinGroup request; `unique` is the suffix for a generated member id. Returns that
-    /// id if the client must rejoin with it (KIP-394).
+    /// Handles a JoinGroup request; `unique` is the suffix for a generated member id.
     pub(crate) fn join(
         &mut self,
         now: Now,
@@ -20,13 +19,12 @@ impl Group {
         unique: &str,
         token: ReplyToken,
         out: &mut Outbox,
-    ) -> Option<String> {
+    ) {
         if let Err(error) = self.check_joinable(rules, request, out) {
             out.join(token, Err(error));
             self.complete_if_all_joined(now, rules, out);
-            return None;
+            return;
         }
-        let mut given = None;
         let result = match (&request.member_id, &request.group_instance_id) {
             (None, Some(instance)) => {
                 self.join_static(now, rules, request, instance, unique, token, out);
@@ -36,7 +34,6 @@ impl Group {
                 let member_id = format!("{}-{unique}", request.client_id);
                 if request.member_id_required {
                     self.await_id(now, request, &member_id);
-                    given = Some(member_id.clone());
                     Err(GroupError::MemberIdRequired { member_id })
                 } else {
                     self.admit(now, rules, request, member_id, token, out);
@@ -53,31 +50,20 @@ impl Group {
         if let Err(error) = result {
             out.join(token, Err(error));
         }
-        given
     }
 
     fn await_id(&mut self, now: Now, request: &JoinRequest, member_id: &str) {
         let session = u64::try_from(request.session_timeout_ms).unwrap_or(0);
         let until = now.monotonic.plus_ms(session.min(PENDING_ID_TIMEOUT_MS));
+        // A client whose id is evicted gets UNKNOWN_MEMBER_ID and starts again.
+        if self.pending_members.len() >= PENDING_IDS_MAX {
+            let first = self.pending_members.iter().min_by_key(|(_, until)| **until);
+            if let Some(evicted) = first.map(|(id, _)| id.clone()) {
+                self.pending_members.remove(&evicted);
+            }
+        }
         self.pending_members.insert(member_id.to_owned(), until);
         self.pending_until = Some(self.pending_until.map_or(until, |at| at.min(until)));
-    }
-
-    /// Returns whether this member id was issued but not yet used to join.
-    pub(crate) fn awaits_id(&self, member_id: &str) -> bool {
-        self.pending_members.contains_key(member_id)
-    }
-
-    /// Evicts a pending member id, which may allow the join phase to complete.
-    pub(crate) fn forget_id(
-        &mut self,
-        now: Now,
-        rules: &GroupRules,
-        member_id: &str,
-        out: &mut Outbox,
-    ) {
-        self.pending_members.remove(member_id);
-        self.complete_if_all_joined(now, rules, out);
     }
 
     fn check_joinable(

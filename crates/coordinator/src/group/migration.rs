@@ -12,13 +12,14 @@ impl Group {
         rules: &GroupRules,
         stored: &CommittedGroup,
     ) -> Group {
-        let membership = Membership::load(now, id, rules, &stored.membership);
+        let mut membership = Membership::load(now, id, rules, &stored.membership);
         let mut group = match (&membership, &stored.metadata) {
             (None, Some((seen_at, value))) => Group::load(id, now, *seen_at, value),
             _ => Group::new(id, now),
         };
-        if membership.is_none() {
-            group.writes.add(stored.membership.keys().cloned()); // Left by a partial write.
+        match &mut membership {
+            Some(membership) => membership.stamp_if_empty(now),
+            None => group.writes.add(stored.membership.keys().cloned()), // Left by a partial write.
         }
         group.membership = membership.map(Box::new);
         group
@@ -86,6 +87,7 @@ impl Group {
             && membership.take_departure()
         {
             self.state_since = now.monotonic;
+            membership.stamp_if_empty(now);
             if rules.consumer.downgrade
                 && let Some(classic) = membership.downgraded(now)
             {

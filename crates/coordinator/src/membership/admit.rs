@@ -4,10 +4,10 @@ use crate::{GroupError, MembershipKey, Now};
 
 use super::{
     GroupType, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberHeartbeat, Membership, Profile,
-    STATIC_LEAVE_EPOCH, Subscription, storage,
+    STATIC_LEAVE_EPOCH, Subscription, memory::member_bytes, storage,
 };
 
-/// Maximum memory of one group's profiles. It also bounds the number of members, to 65,536.
+/// Maximum size of one group's profiles, which bounds the assignor's time. It allows 65,536 members.
 const PROFILE_BYTES_MAX: usize = 64 << 20;
 
 impl Membership {
@@ -159,6 +159,13 @@ impl Membership {
         if self.profile_bytes - freed + bytes > PROFILE_BYTES_MAX {
             return Err(GroupError::GroupMaxSizeReached);
         }
+        let old = self.members.get(old_id);
+        let others = self.member_bytes - old.map_or(0, |old| member_bytes(old_id, &old.profile));
+        self.check_memory(self.bytes_with(
+            self.members.len() + usize::from(old.is_none()),
+            others + member_bytes(member_id, &profile),
+            self.target_units,
+        ))?;
         let mut member = self.take(old_id).unwrap_or_default();
         if member.profile.assignor_input() != profile.assignor_input() {
             self.bump_epoch();

@@ -83,6 +83,7 @@ impl Membership {
             }
             self.insert(&stored.member_id, member);
         }
+        self.target_units = all_assigned.len();
         self.recheck();
         Some(self)
     }
@@ -218,7 +219,7 @@ impl Membership {
         {
             member.rebalance_deadline = None;
         }
-        self.update_target(now, beat.settings.assignment_interval_ms, assign);
+        self.update_target(now, beat.settings.assignment_interval_ms, assign)?;
         self.revoke_unsubscribed(now, member_id, topics);
         Ok(Joined {
             generation: GenerationId(self.reconcile(now, &beat)?.epoch),

@@ -105,7 +105,7 @@ pub struct Member {
     /// The assignment towards which the member moves.
     pub target: Units,
     pub(super) holding: Holding,
-    /// The memory that is charged for the member.
+    /// The profile's share of the limit on a group's size.
     pub(super) profile_bytes: usize,
     pub(super) session_deadline: MonotonicMs,
     /// When the member must have reported or revoked its units or, if it is classic, have rejoined.

@@ -13,6 +13,7 @@ use crate::{GroupError, GroupRules, MembershipKey, Now};
 use super::{
     Member, Membership, Profile, Role, Unit, Units,
     member::{HeldUnits, Holding},
+    memory::topology_bytes,
 };
 
 pub(super) const MEMBER_ID_BYTES_MAX: usize = 1_024;
@@ -44,6 +45,7 @@ impl Membership {
         let mut group = Membership {
             header: rmp_serde::from_slice(records.get(&MembershipKey::Header)?).ok()?,
             value_bytes_max: value_bytes_max(group_id, rules),
+            group_id_bytes: group_id.len(),
             recheck: true,
             ..Membership::default()
         };
@@ -78,6 +80,8 @@ impl Membership {
         }
         repairs.remove(&MembershipKey::Header);
         group.changes = repairs;
+        group.target_units = group.members.values().map(|it| it.target.len()).sum();
+        group.streams.topology_bytes = topology_bytes(&group.header.topology);
         Some(group)
     }
 
@@ -129,7 +133,7 @@ pub(super) fn value_bytes_max(group_id: &str, rules: &GroupRules) -> usize {
         .saturating_sub(group_id.len() + MEMBER_ID_BYTES_MAX + FRAMING_BYTES)
 }
 
-/// Returns the memory to charge for a member whose profile has this encoded size.
+/// Returns what a profile of this encoded size counts towards the limit on a group's size.
 pub(super) fn charge(encoded_bytes: usize) -> usize {
     encoded_bytes.max(1_024)
 }

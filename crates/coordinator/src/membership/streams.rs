@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_types::MonotonicMs;
 
-use crate::{GroupError, MembershipKey, Now, Topics};
+use crate::{GroupError, MembershipKey, Now, Topics, memory::heap};
 
 pub use self::{
     endpoints::{Endpoint, Endpoints, TopicPartitions},
@@ -21,7 +21,9 @@ pub use self::{
 };
 
 use self::assignor::Tasks;
-use super::{Assigned, JOIN_EPOCH, MemberHeartbeat, Membership, Role, Unit, Units};
+use super::{
+    Assigned, JOIN_EPOCH, MemberHeartbeat, Membership, Role, Unit, Units, memory::topology_bytes,
+};
 
 /// A StreamsGroupHeartbeat request, apart from its [`MemberHeartbeat`]. `None` means unchanged.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +65,9 @@ pub(super) struct StreamsState {
     pub(super) layout: Arc<Layout>,
     /// `None` after a change of members, assignments or topics.
     pub(super) endpoints: Option<Arc<Endpoints>>,
+    pub(super) topology_bytes: usize,
+    /// An upper bound on the memory of `endpoints`.
+    pub(super) input_bytes: usize,
     standby_replicas: usize,
     /// The end of the initial rebalance delay.
     delayed_until: MonotonicMs,
@@ -84,7 +89,7 @@ impl Membership {
         self.admit_thread(now, beat, request)?;
         let mut statuses = Vec::new();
         if beat.epoch >= JOIN_EPOCH {
-            self.update_tasks(now, beat, request.standby_replicas, topics);
+            self.update_tasks(now, beat, request.standby_replicas, topics)?;
             let is_delayed = self.header.epoch > self.header.target_epoch;
             statuses.extend(is_delayed.then_some(Status::AssignmentDelayed));
             statuses.extend(self.streams.layout.problem.clone());
@@ -144,6 +149,8 @@ impl Membership {
         let is_first = self.members.is_empty();
         if is_first {
             self.check_size(&request.topology)?;
+            let others = self.memory_bytes() - self.streams.topology_bytes;
+            self.check_memory(others + request.topology.as_deref().map_or(0, topology_bytes))?;
         } else if request
             .topology
             .as_ref()
@@ -161,6 +168,7 @@ impl Membership {
         })?;
         if is_first {
             self.header.topology = request.topology.clone().unwrap_or_default();
+            self.streams.topology_bytes = topology_bytes(&self.header.topology);
             self.streams.delayed_until = now.monotonic.plus_ms(request.initial_delay_ms);
             self.recheck();
         }
@@ -177,7 +185,7 @@ impl Membership {
         beat: &MemberHeartbeat,
         standby_replicas: usize,
         topics: &dyn Topics,
-    ) {
+    ) -> Result<(), GroupError> {
         self.recheck |= self.streams.standby_replicas != standby_replicas;
         self.streams.standby_replicas = standby_replicas;
         if self.recheck {
@@ -186,6 +194,7 @@ impl Membership {
                 .topology
                 .layout(&|name| topics.partition_count(name));
             if layout != *self.streams.layout {
+                self.reserve_tasks(&layout)?;
                 (self.streams.layout, self.streams.endpoints) = (Arc::new(layout), None);
             }
         }
@@ -194,8 +203,28 @@ impl Membership {
                 now,
                 beat.settings.assignment_interval_ms,
                 Membership::assign_tasks,
-            );
+            )?;
         }
+        Ok(())
+    }
+
+    /// Checks that a layout's tasks fit before the assignor spends time on them.
+    fn reserve_tasks(&mut self, layout: &Layout) -> Result<(), GroupError> {
+        let topology = &self.header.topology;
+        let usable = |count: Option<i32>| {
+            let count = count.filter(|_| layout.problem.is_none());
+            usize::try_from(count.unwrap_or(0)).unwrap_or(0)
+        };
+        let subtopologies = topology.subtopologies.iter();
+        let tasks = subtopologies.map(|sub| usable(sub.task_count(&layout.partitions)));
+        let inputs = topology
+            .inputs()
+            .map(|name| usable(layout.partitions.get(name).copied()) * (80 + heap(name.len())));
+        let input_bytes: usize = inputs.sum();
+        let bytes = self.bytes_with(self.members.len(), self.member_bytes, tasks.sum());
+        self.check_memory((bytes + input_bytes).saturating_sub(self.streams.input_bytes))?;
+        self.streams.input_bytes = input_bytes;
+        Ok(())
     }
 
     fn assign_tasks(&self) -> Vec<Units> {

@@ -64,6 +64,10 @@ type Process = Option<Arc<str>>;
 pub(super) struct Claims(BTreeSet<(u128, i32, Process)>);
 
 impl Claims {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn is_free(&self, unit: Unit, process: &Process) -> bool {
         locks(unit, process).all(|lock| !self.0.contains(&lock))
     }

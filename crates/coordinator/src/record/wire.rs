@@ -20,6 +20,10 @@ impl<'a> Reader<'a> {
         self.rest.len()
     }
 
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.rest
+    }
+
     fn take(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
         let (head, tail) = self
             .rest

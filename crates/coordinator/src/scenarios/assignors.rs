@@ -41,7 +41,7 @@ proptest! {
             let admitted = group.subscribe(now, &request.member, &request.subscription, 0);
             prop_assert!(admitted.is_ok() || leaves);
             let before = targets(&group);
-            group.update_target(now, 0, |group| assign(group, assignor, &topics));
+            group.update_target(now, 0, |group| assign(group, assignor, &topics)).unwrap();
             let after = targets(&group);
             prop_assert_eq!(&assign(&group, assignor, &topics), &after);
 

@@ -31,10 +31,10 @@ fn a_pending_id_expires_within_a_minute_regardless_of_session_timeout() {
 fn pending_ids_are_bounded_and_evicted_oldest_first() {
     let mut world = World::new();
     let first = send(&mut world, GROUP.to_owned());
-    for number in 0..10_000 {
-        send(&mut world, format!("g{number}"));
+    world.advance(1);
+    for _ in 0..crate::config::PENDING_IDS_MAX {
+        send(&mut world, GROUP.to_owned());
     }
-    assert_eq!(world.coordinator.states().count(), 10_000);
     let late = world.rejoin(&first);
     assert_eq!(world.joined(late), Err(GroupError::UnknownMemberId));
     // A client that rejoins immediately is still admitted.
@@ -46,8 +46,13 @@ fn pending_ids_are_bounded_and_evicted_oldest_first() {
 #[test]
 fn ids_in_groups_with_long_names_do_not_fill_the_memory() {
     let mut world = World::new();
+    world.budget = crate::StateBudget::new(["stored", "active"], 32 << 20);
+    world.fail_over();
     for number in 0..300 {
-        send(&mut world, format!("{number:032000}"));
+        world.join(&JoinRequest {
+            group_id: format!("{number:032000}"),
+            ..join_request("a")
+        });
     }
     let kept = world.coordinator.states().count();
     assert!((100..150).contains(&kept), "{kept}");

@@ -10,8 +10,8 @@ use ottla_types::{MonotonicMs, PartitionIndex, TopicId, WallClockMs};
 use crate::{
     CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedTopic, Coordinator, Effect,
     FetchOffsetsRequest, GenerationId, GroupError, GroupRules, HeartbeatRequest, JoinRequest,
-    Joined, Now, OffsetsRecord, PersistToken, Protocol, Reply, ReplyToken, SyncRequest, Synced,
-    Topics,
+    Joined, Now, OffsetsRecord, PersistToken, Protocol, Reply, ReplyToken, StateBudget,
+    SyncRequest, Synced, Topics,
 };
 
 pub(super) const GROUP: &str = "g";
@@ -77,6 +77,8 @@ pub(super) enum AppendOutcome {
 pub(super) struct World {
     pub(super) rules: GroupRules,
     pub(super) coordinator: Coordinator,
+    /// The budget of the coordinators that follow a failover.
+    pub(super) budget: StateBudget,
     pub(super) now: Now,
     pub(super) topics: TestTopics,
     /// Every committed record.
@@ -101,6 +103,7 @@ impl World {
     pub(super) fn with_rules(rules: GroupRules) -> World {
         let mut world = World {
             coordinator: Coordinator::new(rules.clone()),
+            budget: StateBudget::default(),
             rules,
             now: Now {
                 monotonic: MonotonicMs(1_000),
@@ -195,7 +198,7 @@ impl World {
         // In this harness, in-flight appends are lost on failover.
         self.appends.clear();
         self.settle();
-        let mut successor = Coordinator::new(self.rules.clone());
+        let mut successor = Coordinator::with_budget(self.rules.clone(), self.budget.clone());
         for record in &self.log {
             successor.apply(self.now, record.clone());
         }

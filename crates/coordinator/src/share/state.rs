@@ -36,6 +36,10 @@ pub struct ShareState {
 }
 
 impl ShareState {
+    pub(crate) fn runs_bytes(&self) -> usize {
+        self.runs.len()
+    }
+
     /// Returns the number of unfinished offsets in `log`, a partition's readable range (KIP-1226).
     #[must_use]
     pub fn lag(&self, log: std::ops::Range<Offset>) -> i64 {

@@ -130,6 +130,9 @@ pub enum TxnError {
     /// The producer wrote to a partition that it had not added to its transaction.
     #[error("the partition was not added to the transaction")]
     Abortable,
+    /// The owner has used its share of the coordinator's memory. Nothing was added.
+    #[error("the client has used its share of the transaction coordinator's memory")]
+    OverLimit,
     /// The transactional id to describe does not exist.
     #[error("no such transactional id")]
     NotFound,

@@ -5,9 +5,13 @@ use std::{
     ops::Bound,
 };
 
+use ottla_budget::Tenant;
 use ottla_types::{LeaderEpoch, MonotonicMs};
 
-use crate::effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken};
+use crate::{
+    effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken},
+    memory::{Charges, Cost, StateBudget},
+};
 
 use super::{
     api::{Cluster, TxnCompletion, TxnRequest, TxnRules},
@@ -25,26 +29,42 @@ pub struct TxnCoordinator {
     live: BTreeMap<String, Live>,
     timers: BTreeSet<(MonotonicMs, String)>,
     outbox: Outbox,
+    charges: Charges,
+    /// The tenant whose request is being served.
+    caller: Option<Tenant>,
 }
 
 impl TxnCoordinator {
-    /// Creates the standby of an empty partition.
+    /// Creates the standby of an empty partition, which charges its transactional ids to `budget`.
     #[must_use]
-    pub fn new(rules: TxnRules) -> TxnCoordinator {
+    pub fn new(rules: TxnRules, budget: StateBudget) -> TxnCoordinator {
         TxnCoordinator {
             rules,
             committed: BTreeMap::new(),
             live: BTreeMap::new(),
             timers: BTreeSet::new(),
             outbox: Outbox::default(),
+            charges: Charges::new(budget),
+            caller: None,
         }
+    }
+
+    /// Names the tenant whose requests follow, which owns the transactional ids that they create.
+    pub fn set_caller(&mut self, caller: Option<Tenant>) {
+        self.caller = caller;
     }
 
     /// Applies a committed record.
     pub fn apply(&mut self, record: TxnRecord) {
-        match record.value {
-            Some(value) => self.committed.insert(record.transactional_id, value),
-            None => self.committed.remove(&record.transactional_id),
+        let (id, mut value) = (record.transactional_id, record.value);
+        if let Some(txn) = &mut value {
+            txn.tenant = txn.tenant.take().map(|tenant| self.charges.intern(tenant));
+        }
+        let old = charge(&id, self.committed.get(&id));
+        self.charges.replace(old, charge(&id, value.as_ref()));
+        match value {
+            Some(value) => self.committed.insert(id, value),
+            None => self.committed.remove(&id),
         };
     }
 
@@ -87,7 +107,13 @@ impl TxnCoordinator {
 
     /// Stops serving and drops all uncommitted state. Unfinished requests get no response.
     pub fn deactivate(&mut self) {
-        self.live.clear();
+        for (owner, cost) in std::mem::take(&mut self.live)
+            .into_values()
+            .map(|it| it.charged)
+        {
+            self.charges
+                .replace((owner.as_ref(), cost), (None, Cost::default()));
+        }
         self.timers.clear();
         self.outbox = Outbox::default();
     }
@@ -225,15 +251,29 @@ impl TxnCoordinator {
             now,
             rules: self.rules,
             cluster,
+            charges: &self.charges,
             outbox: &mut self.outbox,
         };
+        live.caller = self.caller.clone().or(live.caller.take());
         input(live, &mut step);
         live.advance(&mut step);
         if let Some(deadline) = live.next_deadline() {
             self.timers.insert((deadline, id.to_owned()));
         }
+        let (owner, mut cost) = charge(id, live.current.as_ref());
+        cost = match live.is_idle() {
+            true => Cost::default(),
+            false => cost - charge(id, self.committed.get(id)).1,
+        };
+        let old = (live.charged.0.as_ref(), live.charged.1);
+        self.charges.replace(old, (owner, cost));
+        live.charged = (owner.cloned(), cost);
         if live.is_idle() {
             self.live.remove(id);
         }
     }
+}
+
+fn charge<'a>(id: &str, txn: Option<&'a TxnMetadata>) -> (Option<&'a Tenant>, Cost) {
+    txn.map_or_else(Default::default, |txn| (txn.tenant.as_ref(), txn.cost(id)))
 }

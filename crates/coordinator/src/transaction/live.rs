@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ottla_budget::Tenant;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, MonotonicMs, ProducerId};
 
-use crate::effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken};
+use crate::{
+    effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken},
+    memory::{Charges, Cost},
+};
 
 use super::{
     api::{Cluster, TxnError, TxnOutbound, TxnReply, TxnRequest, TxnRules},
@@ -49,6 +53,7 @@ pub(super) struct Step<'a> {
     pub(super) now: Now,
     pub(super) rules: TxnRules,
     pub(super) cluster: &'a dyn Cluster,
+    pub(super) charges: &'a Charges,
     pub(super) outbox: &'a mut Outbox,
 }
 
@@ -68,6 +73,10 @@ pub(super) struct Live {
     pub(super) markers: Option<PendingMarkers>,
     fresh_id: Option<ProducerId>,
     is_allocating_id: bool,
+    /// The tenant of the latest request that named one.
+    pub(super) caller: Option<Tenant>,
+    /// The owner and the cost by which `current` exceeds the committed state.
+    pub(super) charged: (Option<Tenant>, Cost),
 }
 
 impl Live {
@@ -141,6 +150,8 @@ impl Live {
             rules: step.rules,
             cluster: step.cluster,
             now: step.now.wall,
+            charges: step.charges,
+            caller: self.caller.as_ref(),
             current: self.current.as_ref(),
             fresh_id: self.fresh_id,
         }

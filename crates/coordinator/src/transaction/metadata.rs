@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_budget::Tenant;
 use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, WallClockMs};
+
+use crate::memory::{Cost, entry, heap};
 
 /// A producer id together with one of its epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -131,9 +134,26 @@ pub struct TxnMetadata {
     pub updated_at: WallClockMs,
     /// 2 if the producer's last EndTxn used transaction version 2, else 0. Informational.
     pub client_version: i16,
+    /// Who is charged for the transactional id; `None` in the record of an older version.
+    pub tenant: Option<Tenant>,
 }
 
 impl TxnMetadata {
+    /// Returns the memory of this state. An open transaction has several copies on the leader, and
+    /// later a marker for each partition.
+    pub(super) fn cost(&self, transactional_id: &str) -> Cost {
+        let id = heap(transactional_id.len());
+        let topics = self.partitions.iter();
+        let topics = topics.map(|(name, set)| 3 * (192 + heap(name.len())) + 256 * set.len());
+        Cost {
+            stored: entry::<(String, TxnMetadata)>() + id,
+            active: match self.partitions.is_empty() {
+                true => 0,
+                false => (4 << 10) + 5 * id + topics.sum::<usize>(),
+            },
+        }
+    }
+
     /// Returns the id and epoch that the client's next request must carry.
     pub(super) fn owner(&self) -> Producer {
         self.next_producer_id.map_or(self.producer, Producer::first)
@@ -156,6 +176,7 @@ impl TxnMetadata {
                 TxnState::CompleteAbort
             },
             partitions: BTreeMap::new(),
+            tenant: self.tenant.clone(),
             ..*self
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes};
 
+use ottla_budget::Tenant;
 use ottla_types::{PartitionIndex, ProducerId, WallClockMs};
 
 use crate::record::{
@@ -20,6 +21,8 @@ const TAG_NEXT_PRODUCER_ID: u32 = 1;
 const TAG_CLIENT_VERSION: u32 = 2;
 /// An Ottla extension, which lets a new coordinator recognize retries. Kafka's tools skip it.
 const TAG_PREVIOUS_EPOCH: u32 = 10_000;
+/// An Ottla extension: the name of the tenant, in UTF-8.
+const TAG_TENANT: u32 = 10_001;
 
 /// A decoded record of `__transaction_state`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +62,8 @@ impl TxnRecord {
 pub(super) fn batch_bytes_bound(transactional_id: &str, value: &TxnMetadata) -> usize {
     let topics = value.partitions.iter();
     let topics = topics.map(|(topic, partitions)| 8 + topic.len() + 4 * partitions.len());
-    256 + transactional_id.len() + topics.sum::<usize>()
+    let tenant = value.tenant.as_ref().map_or(0, |it| it.as_str().len());
+    256 + tenant + transactional_id.len() + topics.sum::<usize>()
 }
 
 fn encode_value(value: &TxnMetadata) -> Result<Bytes, EncodeError> {
@@ -98,11 +102,16 @@ fn encode_value(value: &TxnMetadata) -> Result<Bytes, EncodeError> {
     let tags = tags
         .into_iter()
         .filter_map(|(tag, size, field)| Some((tag, size, field?)));
-    put_length(&mut out, tags.clone().count())?;
+    put_length(&mut out, tags.clone().count() + value.tenant.iter().count())?;
     for (tag, size, field) in tags {
         put_uvarint(&mut out, tag);
         put_length(&mut out, size)?;
         out.put_int(field, size);
+    }
+    if let Some(tenant) = &value.tenant {
+        put_uvarint(&mut out, TAG_TENANT);
+        put_length(&mut out, tenant.as_str().len())?;
+        out.put_slice(tenant.as_str().as_bytes());
     }
     Ok(out.into())
 }
@@ -139,12 +148,14 @@ fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
     }
     let (updated_at, started_at) = (reader.i64()?, reader.i64()?);
     let (mut previous_id, mut previous_epoch, mut next_id, mut client_version) = (-1, -1, -1, 0);
+    let mut tenant = None;
     reader.tagged_fields(|tag, mut field| {
         match tag {
             TAG_PREVIOUS_PRODUCER_ID => previous_id = field.i64()?,
             TAG_NEXT_PRODUCER_ID => next_id = field.i64()?,
             TAG_CLIENT_VERSION => client_version = field.i16()?,
             TAG_PREVIOUS_EPOCH => previous_epoch = field.i16()?,
+            TAG_TENANT => tenant = Some(Tenant::named(&String::from_utf8_lossy(field.rest()))),
             _ => {}
         }
         Ok(())
@@ -162,5 +173,6 @@ fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
         started_at: (started_at >= 0).then_some(WallClockMs(started_at)),
         updated_at: WallClockMs(updated_at),
         client_version,
+        tenant,
     })
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ottla_budget::Tenant;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{PartitionId, PartitionIndex, ProducerId, WallClockMs};
 
-use crate::effect::CoordinatorError;
+use crate::{effect::CoordinatorError, memory::Charges};
 
 use super::{
     api::{AddPartitions, Cluster, EndTxn, InitProducer, TxnError, TxnReply, TxnRequest, TxnRules},
@@ -32,6 +33,9 @@ pub(super) struct Decider<'a> {
     pub(super) rules: TxnRules,
     pub(super) cluster: &'a dyn Cluster,
     pub(super) now: WallClockMs,
+    pub(super) charges: &'a Charges,
+    /// The tenant that gets the transactional id if it has no owner.
+    pub(super) caller: Option<&'a Tenant>,
     /// The latest state of the transactional id, which may not be committed yet.
     pub(super) current: Option<&'a TxnMetadata>,
     /// An unused producer id, if one was allocated.
@@ -75,6 +79,7 @@ impl Decider<'_> {
                 return Ok(abort.map_or(Decision::AwaitProducerId, Decision::AbortFirst));
             }
         }
+        let owner = self.current.and_then(|current| current.tenant.as_ref());
         let producer = match (self.current, self.fresh_id) {
             (Some(current), _) if !current.producer.is_exhausted() => current.producer.bumped(),
             (_, Some(id)) => Producer::first(id),
@@ -90,6 +95,7 @@ impl Decider<'_> {
             started_at: None,
             updated_at: self.now,
             client_version: 0,
+            tenant: owner.or(self.caller).cloned(),
         };
         self.check_size(&request.transactional_id, &next)?;
         Ok(Decision::Update(next, TxnReply::Producer(producer)))
@@ -237,11 +243,15 @@ impl Decider<'_> {
             .ok_or(TxnError::UnknownPartition)
     }
 
-    /// Rejects a state that cannot be written, because an accepted transition cannot be undone.
+    /// Rejects a state that cannot be written or held, because an accepted transition cannot be undone.
     fn check_size(&self, transactional_id: &str, next: &TxnMetadata) -> Result<(), TxnError> {
         if batch_bytes_bound(transactional_id, next) > self.rules.batch_bytes_max {
             return Err(CoordinatorError::RecordTooLarge.into());
         }
-        Ok(())
+        let old = self.current.map(|current| current.cost(transactional_id));
+        let growth = next.cost(transactional_id) - old.unwrap_or_default();
+        let tenant = self.charges.payer(next.tenant.as_ref());
+        let admitted = self.charges.budget.check(tenant, growth);
+        admitted.map_err(|_| TxnError::OverLimit)
     }
 }

@@ -359,3 +359,42 @@ fn records_have_kafkas_layout_and_truncation_is_detected() {
         assert!(TxnRecord::decode(&key, Some(&value[..length])).is_err());
     }
 }
+
+#[test]
+fn x20_a_tenant_with_its_share_of_ids_can_still_run_transactions() {
+    let budget = crate::StateBudget::new(["stored", "active"], 100_000);
+    let mut world = World::with_budget(budget.clone());
+    let fill = |world: &mut World, tenant: &str| {
+        let caller = ottla_budget::Tenant::named(tenant);
+        world.coordinator.set_caller(Some(caller));
+        let refused = (0..1_000).find(|number| {
+            let request = TxnRequest::Init(InitProducer {
+                transactional_id: format!("{tenant}{number:049}"),
+                timeout_ms: 1,
+                current: None,
+            });
+            world.call(request) == Err(TxnError::OverLimit)
+        });
+        refused.expect("the tenant is refused")
+    };
+    let used = || budget.usage().map(|usage| usage.used);
+    world.call(init(None)).unwrap();
+    let ids = fill(&mut world, "a");
+    let default_share = (1 << 30) / 4 * 3 / (used()[0] / ids);
+    assert!(
+        default_share > 2_000_000,
+        "ids of 50 bytes: {default_share}"
+    );
+    world.fail_over();
+    assert_eq!(fill(&mut world, "a"), ids);
+    assert!(fill(&mut world, "b").abs_diff(ids / 4) <= 1);
+
+    world.coordinator.set_caller(None);
+    assert_eq!(world.call(add_or_verify(0, &[0], false)), ADDED);
+    assert!(used()[1] > 0);
+    assert_eq!(world.call(init(None)), granted(2));
+    world.wait(5_000);
+    world.input(TxnCoordinator::expire);
+    world.settle();
+    assert_eq!(used(), [0, 0]);
+}

@@ -46,7 +46,7 @@ pub(super) async fn handle(
     ));
     let result = cx
         .groups()
-        .call(AlterShareOffsets { group_id, offsets })
+        .call_as(&cx.peer.tenant, AlterShareOffsets { group_id, offsets })
         .await;
     audit.finish(result.as_ref().err().map(error_code::group));
     let response = AlterShareGroupOffsetsResponse::default();

@@ -39,11 +39,11 @@ async fn serve(cx: &RequestContext, mut request: Request) -> Result<Response, Re
     if let Some(regex) = &request.subscribed_topic_regex {
         beat.subscription.pattern = Some(resolve(cx, regex.to_string()).await?);
     }
-    let mut result = cx.groups().call(beat).await;
+    let mut result = cx.groups().call_as(&cx.peer.tenant, beat).await;
     if let Err(GroupError::StalePattern(regex)) = result {
         let (mut beat, _) = parse(cx, &request)?;
         beat.subscription.pattern = Some(resolve(cx, regex).await?);
-        result = cx.groups().call(beat).await;
+        result = cx.groups().call_as(&cx.peer.tenant, beat).await;
     }
     let assigned = result.map_err(membership::rejection)?;
     let assignment = assigned.units.map(|units| {

@@ -19,16 +19,14 @@ use super::{
 };
 use crate::{context::RequestContext, error_code, lookup};
 
-/// Maximum number of producers in one response, about 40 MB.
-const PRODUCERS_MAX: usize = 1_000_000;
-
-/// Describes the partitions sequentially, to limit the load on the shard threads.
+/// Describes the partitions sequentially, to limit the load on the shard threads. Each is listed
+/// once, so the broker's limit on producer state bounds the response.
 pub(super) async fn handle(
     cx: &RequestContext,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let image = cx.image();
-    let (mut seen, mut capacity) = (BTreeSet::new(), PRODUCERS_MAX);
+    let (_slot, mut seen) = (cx.listing_slot().await, BTreeSet::new());
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut rows = Vec::with_capacity(topic.partition_indexes.len());
@@ -36,11 +34,8 @@ pub(super) async fn handle(
         for index in topic.partition_indexes {
             let row = PartitionResponse::default().with_partition_index(index);
             let id = found.and_then(|topic| lookup::partition(topic, index));
-            rows.push(match describe(cx, id, &mut seen, capacity).await {
-                Ok(producers) => {
-                    capacity -= producers.len();
-                    row.with_active_producers(producers.iter().map(state).collect())
-                }
+            rows.push(match describe(cx, id, &mut seen).await {
+                Ok(producers) => row.with_active_producers(producers.iter().map(state).collect()),
                 Err((code, message)) => row
                     .with_error_code(code.code())
                     .with_error_message(Some(message.into())),
@@ -56,7 +51,6 @@ async fn describe(
     cx: &RequestContext,
     id: Result<PartitionId, ErrorCode>,
     seen: &mut BTreeSet<PartitionId>,
-    capacity: usize,
 ) -> Result<Vec<ActiveProducer>, Rejection> {
     let id = id.or_else(|code| match code {
         ErrorCode::TopicAuthorizationFailed => Err(denial(code)),
@@ -66,13 +60,7 @@ async fn describe(
         return reject(ErrorCode::InvalidRequest, "duplicate partition in request");
     }
     let producers = cx.broker().describe_producers(id).await;
-    let producers =
-        producers.map_err(|error| (error_code::describe_producers(&error), error.to_string()))?;
-    if producers.len() > capacity {
-        let message = "too many producers for one response: request fewer partitions";
-        return reject(ErrorCode::PolicyViolation, message);
-    }
-    Ok(producers)
+    producers.map_err(|error| (error_code::describe_producers(&error), error.to_string()))
 }
 
 fn state(producer: &ActiveProducer) -> ProducerState {

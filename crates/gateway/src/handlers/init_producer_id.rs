@@ -51,7 +51,12 @@ async fn init(cx: &RequestContext, request: InitProducerIdRequest) -> Result<Pro
         timeout_ms: request.transaction_timeout_ms,
         current: Producer::new(request.producer_id.0, request.producer_epoch),
     };
-    match cx.transactions().coordinator().call(call).await {
+    match cx
+        .transactions()
+        .coordinator()
+        .call_as(&cx.peer.tenant, call)
+        .await
+    {
         Err(TxnError::ProducerFenced) if cx.version() < 4 => Err(ErrorCode::InvalidProducerEpoch),
         result => result.map_err(error_code::transaction),
     }

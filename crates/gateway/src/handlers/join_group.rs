@@ -32,7 +32,11 @@ pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> Jo
         member_id_required: version >= 4,
         skip_assignment_supported: version >= 9,
     };
-    match cx.groups().call(JoinGroup::new(join)).await {
+    match cx
+        .groups()
+        .call_as(&cx.peer.tenant, JoinGroup::new(join))
+        .await
+    {
         Ok(joined) => accepted(version, joined),
         Err(error) => rejected(version, member_id, &error),
     }

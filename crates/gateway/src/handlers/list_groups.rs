@@ -11,17 +11,18 @@ use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
     let response = ListGroupsResponse::default();
-    let groups = match cx.groups().list().await {
-        Ok(groups) => groups,
-        Err(error) => return response.with_error_code(error_code::group(&error).code()),
-    };
     let version = cx.version();
     let sees_all = cx.allows_item(Resource::CLUSTER);
-    let listed = groups.into_iter().filter(|group| {
+    let _slot = cx.listing_slot().await;
+    let listed = cx.groups().list(|group| {
         matches_filter(&request.states_filter, group.state.as_str())
             && matches_filter(&request.types_filter, group.group_type.as_str())
             && (sees_all || cx.allows_item(Resource::group(&group.group_id)))
     });
+    let listed = match listed.await {
+        Ok(groups) => groups.into_iter(),
+        Err(error) => return response.with_error_code(error_code::group(&error).code()),
+    };
     let rows = listed.map(|group| {
         let state = if version >= 4 {
             group.state.as_str()

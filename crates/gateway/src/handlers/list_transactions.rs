@@ -4,7 +4,10 @@
 use std::collections::BTreeSet;
 
 use ottla_access::Resource;
-use ottla_coordinator_runtime::transactions::{TxnMetadata, TxnState};
+use ottla_coordinator_runtime::{
+    Rows,
+    transactions::{TxnCoordinator, TxnState},
+};
 use ottla_types::WallClockMs;
 use ottla_wire::{
     ErrorCode,
@@ -43,12 +46,15 @@ async fn list(
     request: &ListTransactionsRequest,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
     let matches = filter(request, cx.broker().time().timestamp);
-    let rows = cx.transactions().coordinator().scan(move |coordinator| {
-        let matching = coordinator.committed(None).filter(|(_, txn)| matches(txn));
-        matching.map(|(id, txn)| row(id, txn)).collect()
-    });
-    let mut rows = rows.await.map_err(error_code::transaction)?;
-    rows.retain(|row| cx.allows_item(Resource::transactional_id(&row.transactional_id)));
+    let _slot = cx.listing_slot().await;
+    let mut rows = Vec::new();
+    let visit = |id: String, txn: Summary| {
+        if matches(&txn) && cx.allows_item(Resource::transactional_id(&id)) {
+            rows.push(row(id, &txn));
+        }
+    };
+    let listed = cx.transactions().coordinator().visit_rows(summaries, visit);
+    listed.await.map_err(error_code::transaction)?;
     let Some(pattern) = request
         .transactional_id_pattern
         .clone()
@@ -59,11 +65,29 @@ async fn list(
     matching(cx, pattern.to_string(), rows, |row| &row.transactional_id).await
 }
 
+/// What the filters and the response need of a transactional id.
+struct Summary {
+    producer_id: i64,
+    state: TxnState,
+    started_at: Option<WallClockMs>,
+}
+
+fn summaries<'a>(coordinator: &'a TxnCoordinator, after: Option<&str>) -> Rows<'a, Summary> {
+    Box::new(coordinator.committed(after).map(|(id, txn)| {
+        let summary = Summary {
+            producer_id: txn.producer.id.get(),
+            state: txn.state,
+            started_at: txn.started_at,
+        };
+        (id.to_owned(), summary)
+    }))
+}
+
 /// Returns the predicate for the request's state, producer id and duration filters.
 fn filter(
     request: &ListTransactionsRequest,
     now: WallClockMs,
-) -> impl Fn(&TxnMetadata) -> bool + use<> {
+) -> impl Fn(&Summary) -> bool + use<> {
     let (mut states, names) = (TxnState::ALL.to_vec(), &request.state_filters);
     states.retain(|state| {
         names.is_empty() || names.iter().any(|name| name.as_str() == state.as_str())
@@ -74,15 +98,15 @@ fn filter(
         // As in Kafka, an id without a start time counts as started at time -1.
         let started_at = txn.started_at.map_or(-1, |time| time.0);
         states.contains(&txn.state)
-            && (producers.is_empty() || producers.contains(&txn.producer.id.get()))
+            && (producers.is_empty() || producers.contains(&txn.producer_id))
             && (duration_ms < 0 || now.0.saturating_sub(started_at) > duration_ms)
     }
 }
 
-fn row(transactional_id: &str, txn: &TxnMetadata) -> TransactionState {
+fn row(transactional_id: String, txn: &Summary) -> TransactionState {
     TransactionState::default()
-        .with_transactional_id(TransactionalId(transactional_id.to_owned().into()))
-        .with_producer_id(ProducerId(txn.producer.id.get()))
+        .with_transactional_id(TransactionalId(transactional_id.into()))
+        .with_producer_id(ProducerId(txn.producer_id))
         .with_transaction_state(txn.state.as_str().into())
 }
 

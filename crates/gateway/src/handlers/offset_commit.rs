@@ -62,7 +62,7 @@ async fn commit_authorized(
         retention_ms: own_retention.filter(|ms| *ms >= 0),
         topics: request.topics.iter().map(commit_topic).collect(),
     };
-    let topics = match cx.groups().call(commit).await {
+    let topics = match cx.groups().call_as(&cx.peer.tenant, commit).await {
         Ok(committed) => committed.into_iter().map(committed_topic).collect(),
         Err(error) => {
             let code = group_code(&error, cx.version());

@@ -44,10 +44,13 @@ async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Reject
     };
     let assigned = cx
         .groups()
-        .call(TopicHeartbeat {
-            member,
-            subscription,
-        })
+        .call_as(
+            &cx.peer.tenant,
+            TopicHeartbeat {
+                member,
+                subscription,
+            },
+        )
         .await
         .map_err(membership::rejection)?;
     let row = |(source, partitions)| {

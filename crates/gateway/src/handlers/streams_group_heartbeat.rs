@@ -39,7 +39,7 @@ async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Reject
     let (beat, interval_ms) = parse(cx, &request)?;
     let reply = cx
         .groups()
-        .call(beat)
+        .call_as(&cx.peer.tenant, beat)
         .await
         .map_err(membership::rejection)?;
     let response = Response::default()

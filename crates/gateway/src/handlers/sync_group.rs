@@ -29,7 +29,7 @@ pub(super) async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> Sy
         assignments: assignments.collect(),
     };
     let response = SyncGroupResponse::default();
-    match cx.groups().call(sync).await {
+    match cx.groups().call_as(&cx.peer.tenant, sync).await {
         Ok(synced) => {
             let response = response.with_assignment(synced.assignment);
             if cx.version() >= 5 {

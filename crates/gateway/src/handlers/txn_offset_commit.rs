@@ -75,10 +75,13 @@ async fn commit(
         topics: request.topics.iter().map(commit_topic).collect(),
     };
     cx.groups()
-        .call(TxnCommit {
-            request,
-            transaction,
-        })
+        .call_as(
+            &cx.peer.tenant,
+            TxnCommit {
+                request,
+                transaction,
+            },
+        )
         .await
         .map_err(group_code)
 }

@@ -168,6 +168,23 @@ impl NodeState {
     }
 }
 
+impl NodeState {
+    /// Returns the usage of the limits on groups, transactions and producers.
+    fn state_usage(&self) -> Vec<Usage> {
+        let broker = self.broker.lock().clone();
+        let of_broker = |broker: &BrokerHandle| {
+            let group_configs = broker.image().group_config_ledger();
+            [broker.producer_usage(), group_configs.usage()]
+        };
+        let pairs = [
+            self.groups.lock().as_ref().map(GroupsHandle::usage),
+            (self.transactions.lock().as_ref()).map(|handle| handle.coordinator().usage()),
+            broker.as_ref().map(of_broker),
+        ];
+        pairs.into_iter().flatten().flatten().collect()
+    }
+}
+
 impl NodeStatus for NodeState {
     fn metrics(&self) -> NodeMetrics {
         let gateway = self.gateway.lock().as_deref().map(GatewayMetrics::snapshot);
@@ -177,7 +194,8 @@ impl NodeStatus for NodeState {
             .as_ref()
             .map(ControllerHandle::metrics);
         let broker = self.broker.lock().clone();
-        let budgets = self.port_budgets();
+        let mut budgets = self.port_budgets();
+        budgets.extend(self.state_usage());
         NodeMetrics {
             budgets,
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),

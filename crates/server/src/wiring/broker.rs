@@ -58,6 +58,7 @@ pub(crate) fn broker_config(
     config.recovery_point_checkpoint_interval_ms =
         server.storage.log_flush_offset_checkpoint_interval_ms;
     config.retention_check_interval_ms = server.storage.log_retention_check_interval_ms;
+    config.producer_bytes_max = server.storage.state_bytes_max;
     config.controlled_shutdown_ms_max = server.cluster.shutdown_timeout_ms;
     // The gateway stops reading sockets at `queued.max.request.bytes`. One shard must be able to
     // queue that many bytes, or it would reject produce requests before back-pressure reaches the
@@ -253,6 +254,7 @@ pub(crate) fn groups_config(server: &ServerConfig) -> GroupsConfig {
         offsets_topic_segment_bytes: groups.offsets_topic_segment_bytes.into(),
         offsets_batch_bytes_max: usize::try_from(topic_defaults.max_message_bytes)
             .unwrap_or(usize::MAX),
+        state_bytes_max: server.storage.state_bytes_max,
         ..GroupsConfig::default()
     }
 }
@@ -271,6 +273,7 @@ pub(crate) fn transactions_config(server: &ServerConfig) -> TransactionsConfig {
         min_isr: transactions.state_log_min_isr,
         segment_bytes: transactions.state_log_segment_bytes,
         brokers_expected: groups.brokers_expected,
+        state_bytes_max: server.storage.state_bytes_max,
         ..TransactionsConfig::default()
     }
 }

@@ -167,6 +167,9 @@ impl Topology {
             Err("a changelog topic must not have a partition count")
         } else if subs.iter().any(|sub| sub.inputs().next().is_none()) {
             Err("a subtopology has no input topic")
+        } else if BTreeSet::from_iter(self.inputs()).len() < self.inputs().count() {
+            // Kafka Streams refuses to build this. It would multiply a topic's partitions into tasks.
+            Err("several subtopologies read the same topic")
         } else if self
             .inputs()
             .any(|name| counts.get(name).is_none_or(|count| *count <= 0))

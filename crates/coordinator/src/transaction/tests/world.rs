@@ -7,7 +7,7 @@ use ottla_types::{
     WallClockMs,
 };
 
-use crate::{CoordinatorError, Effect, Now, PersistToken, ReplyToken, transaction::*};
+use crate::{CoordinatorError, Effect, Now, PersistToken, ReplyToken, StateBudget, transaction::*};
 
 pub(super) const ID: &str = "tx";
 pub(super) const TIMEOUT_MS: u16 = 10_000;
@@ -53,13 +53,17 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new() -> World {
+        World::with_budget(StateBudget::default())
+    }
+
+    pub(super) fn with_budget(budget: StateBudget) -> World {
         let rules = TxnRules {
             id_expiration_ms: 5_000,
             batch_bytes_max: 500,
             ..TxnRules::default()
         };
         let mut world = World {
-            coordinator: TxnCoordinator::new(rules),
+            coordinator: TxnCoordinator::new(rules, budget),
             topic: Topic((0..100).map(|index| (index, 0)).collect()),
             now: Now {
                 monotonic: MonotonicMs(1),

@@ -55,7 +55,9 @@ impl World {
         let mut found = Vec::new();
         let promises = &mut self.groups.promises;
         match record {
-            OffsetsRecord::Membership { .. } | OffsetsRecord::Share(_) => {}
+            OffsetsRecord::Membership { .. }
+            | OffsetsRecord::Owner { .. }
+            | OffsetsRecord::Share(_) => {}
             OffsetsRecord::Group { group_id, value } => {
                 if value.is_none() {
                     self.trace.reach("a group was removed");

@@ -379,6 +379,7 @@ impl Client {
             started_at: None,
             updated_at: now,
             client_version: 0,
+            tenant: None,
         };
         let record = TxnRecord {
             transactional_id: self.job.name.clone(),

@@ -1,0 +1,267 @@
+//! Charges each group to its owner, and admits the requests that make a group larger.
+//!
+//! A group belongs to the tenant that created it. While it has no members, a tenant that joins it
+//! or adds offsets takes it over if its share allows that. The owner's record follows the group's
+//! first write, and no request waits for it.
+
+use std::collections::BTreeMap;
+
+use ottla_budget::Tenant;
+
+use crate::{
+    GroupError, GroupOwner, GroupState, OffsetsRecord, PersistToken, StateBudget,
+    committed::CommittedGroup,
+    group::Group,
+    memory::{Allowance, Charges, Cost, entry, heap},
+    outbox::Purpose,
+};
+
+use super::Coordinator;
+
+/// The stored size of a group's members is rewritten when it is off by a quarter and by this much.
+const MEMBER_BYTES_SLACK: usize = 16 << 10;
+
+#[derive(Debug, Default)]
+struct Account {
+    owner: Option<Tenant>,
+    charged: Cost,
+    /// The part of `charged` that is for the members of a live group.
+    member_bytes: usize,
+    /// The part of `charged` that is for writes in flight.
+    reserved: Cost,
+    is_writing_owner: bool,
+}
+
+/// The owner and the charge of every group of one partition.
+#[derive(Debug)]
+pub(super) struct Accounts {
+    charges: Charges,
+    groups: BTreeMap<String, Account>,
+    reservations: BTreeMap<PersistToken, (String, Cost)>,
+    /// The tenant whose request is being served.
+    caller: Option<Tenant>,
+}
+
+impl Accounts {
+    pub(super) fn new(budget: StateBudget) -> Accounts {
+        Accounts {
+            charges: Charges::new(budget),
+            groups: BTreeMap::new(),
+            reservations: BTreeMap::new(),
+            caller: None,
+        }
+    }
+
+    /// Returns who pays for a group, and what is charged for its members.
+    fn payer(&self, group_id: &str) -> (&Tenant, usize) {
+        match self.groups.get(group_id) {
+            Some(account) => (
+                self.charges.payer(account.owner.as_ref()),
+                account.member_bytes,
+            ),
+            None => (self.charges.payer(self.caller.as_ref()), 0),
+        }
+    }
+
+    pub(super) fn allowance(&self, group_id: &str) -> Allowance {
+        let (tenant, charged) = self.payer(group_id);
+        Allowance {
+            budget: self.charges.budget.clone(),
+            tenant: tenant.clone(),
+            charged,
+        }
+    }
+}
+
+/// Returns the cost of a group without members or offsets, on a leader. Its id is a key in six maps.
+/// Its own maps keep their first node once they were used.
+fn group_cost(group_id: &str) -> Cost {
+    let entries = entry::<(String, Group)>()
+        + entry::<(String, CommittedGroup)>()
+        + entry::<(String, Account)>()
+        + 2 * entry::<(String, u64)>();
+    Cost::stored(entries + 1_024 + 6 * heap(group_id.len()))
+}
+
+impl Coordinator {
+    /// Names the tenant whose requests follow, which owns the groups that they create.
+    pub fn set_caller(&mut self, caller: Option<Tenant>) {
+        self.accounts.caller = caller;
+    }
+
+    /// Fails if the group may not be created or grow by `growth`.
+    pub(super) fn admit(&mut self, group_id: &str, growth: Cost) -> Result<(), GroupError> {
+        let accounts = &mut self.accounts;
+        let growth = match (accounts.groups.get_mut(group_id), &accounts.caller) {
+            (None, _) => growth + group_cost(group_id),
+            (Some(account), Some(caller)) if account.owner.as_ref() != Some(caller) => {
+                let has_members = self.groups.get(group_id).map_or(0, Group::member_count) > 0;
+                let (charges, cost) = (&mut accounts.charges, account.charged);
+                if (!has_members || account.owner.is_none())
+                    && charges.budget.admits(caller, cost + growth)
+                {
+                    charges.replace((account.owner.as_ref(), cost), (Some(caller), cost));
+                    account.owner = Some(caller.clone());
+                }
+                growth
+            }
+            (Some(_), _) => growth,
+        };
+        let (tenant, _) = accounts.payer(group_id);
+        Ok(accounts.charges.budget.check(tenant, growth)?)
+    }
+
+    /// Admits a write that adds `growth` and takes `write_bytes` while it is in flight, and returns
+    /// what to reserve for it. A group's charge covers two rewrites of its state.
+    pub(super) fn admit_write(
+        &mut self,
+        group_id: &str,
+        growth: Cost,
+        write_bytes: usize,
+    ) -> Result<Cost, GroupError> {
+        let account = self.accounts.groups.get(group_id);
+        let (charged, reserved) = account.map_or_else(Default::default, |account| {
+            (account.charged, account.reserved)
+        });
+        let covered = (2 * (charged.stored + growth.stored)).saturating_sub(reserved.active);
+        let checked = growth + Cost::active(write_bytes.saturating_sub(covered));
+        if checked != Cost::default() {
+            self.admit(group_id, checked)?;
+        }
+        Ok(growth + Cost::active(write_bytes))
+    }
+
+    /// Charges `cost` to the group until the write completes.
+    pub(super) fn reserve(&mut self, group_id: &str, write: PersistToken, cost: Cost) {
+        self.recharge(group_id);
+        if let Some(account) = self.accounts.groups.get_mut(group_id) {
+            account.reserved = account.reserved + cost;
+            let reservation = (group_id.to_owned(), cost);
+            self.accounts.reservations.insert(write, reservation);
+            self.recharge(group_id);
+        }
+    }
+
+    pub(super) fn release(&mut self, write: PersistToken) {
+        if let Some((group_id, cost)) = self.accounts.reservations.remove(&write)
+            && let Some(account) = self.accounts.groups.get_mut(&group_id)
+        {
+            account.reserved = account.reserved - cost;
+            self.recharge(&group_id);
+        }
+    }
+
+    /// Updates the charge of a group after a change to anything but its live members.
+    pub(super) fn recharge(&mut self, group_id: &str) {
+        self.update_account(group_id, None);
+    }
+
+    /// Updates the charge of a group after any change to it.
+    pub(super) fn recharge_members(&mut self, group_id: &str) {
+        let member_bytes = self.groups.get(group_id).map(Group::member_bytes);
+        self.update_account(group_id, member_bytes);
+    }
+
+    /// A standby charges what the members take on the leader, because it may have to load them.
+    fn update_account(&mut self, group_id: &str, member_bytes: Option<usize>) {
+        let accounts = &mut self.accounts;
+        let (live, stored) = (self.groups.get(group_id), self.committed.group(group_id));
+        let pending = self.committed.pending.bytes_of(group_id);
+        if live.is_none() && stored.is_none() && pending == 0 {
+            if let Some(old) = accounts.groups.remove(group_id) {
+                let charged = (old.owner.as_ref(), old.charged);
+                accounts.charges.replace(charged, (None, Cost::default()));
+            }
+            return;
+        }
+        let account = match accounts.groups.get_mut(group_id) {
+            Some(account) => account,
+            None => accounts
+                .groups
+                .entry(group_id.to_owned())
+                .or_insert(Account {
+                    owner: accounts.caller.clone(),
+                    ..Account::default()
+                }),
+        };
+        let recorded = stored.and_then(|stored| stored.owner.as_ref());
+        let owner = match account.owner.as_ref().filter(|_| self.active) {
+            Some(owner) => Some(owner.clone()),
+            None => recorded.map(|recorded| recorded.tenant.clone()),
+        };
+        account.member_bytes = match live {
+            Some(_) => member_bytes.unwrap_or(account.member_bytes),
+            None => recorded.map_or(0, |recorded| recorded.member_bytes),
+        };
+        let member_records = stored.map_or(0, |stored| stored.member_bytes);
+        let cost = group_cost(group_id)
+            + stored.map_or_else(Cost::default, |stored| stored.cost)
+            + account.reserved
+            + Cost::active(account.member_bytes.max(member_records) + pending);
+        let charged = (account.owner.as_ref(), account.charged);
+        accounts.charges.replace(charged, (owner.as_ref(), cost));
+        (account.owner, account.charged) = (owner, cost);
+    }
+
+    /// Drops what only the leader had charged.
+    pub(super) fn recharge_all(&mut self) {
+        self.accounts.reservations.clear();
+        for account in self.accounts.groups.values_mut() {
+            (account.reserved, account.is_writing_owner) = (Cost::default(), false);
+        }
+        for group_id in Vec::from_iter(self.accounts.groups.keys().cloned()) {
+            self.recharge(&group_id);
+        }
+    }
+
+    /// Writes the owner's record of a stored group if it is missing or outdated.
+    pub(super) fn store_owner(&mut self, group_id: &str) {
+        let (Some(account), Some(group)) = (
+            self.accounts.groups.get_mut(group_id),
+            self.groups.get(group_id),
+        ) else {
+            return;
+        };
+        let stored = self.committed.group(group_id);
+        let (Some(tenant), member_bytes) = (&account.owner, account.member_bytes) else {
+            return;
+        };
+        let is_current = |recorded: &GroupOwner| {
+            let slack = MEMBER_BYTES_SLACK.max(member_bytes / 4);
+            recorded.tenant == *tenant && recorded.member_bytes.abs_diff(member_bytes) < slack
+        };
+        let is_due = match stored {
+            Some(stored) => !stored.owner.as_ref().is_some_and(is_current),
+            None => self.committed.pending.bytes_of(group_id) > 0,
+        };
+        if is_due && !account.is_writing_owner && group.state() != GroupState::Dead {
+            account.is_writing_owner = true;
+            let (group_id, tenant) = (group_id.to_owned(), tenant.clone());
+            let record = OffsetsRecord::Owner {
+                group_id: group_id.clone(),
+                value: Some(GroupOwner {
+                    tenant,
+                    member_bytes,
+                }),
+            };
+            self.outbox
+                .persist(vec![record], Purpose::Owner { group_id });
+        }
+    }
+
+    /// After a failure, the group's next change or expiry check repeats the write.
+    pub(super) fn on_owner_persisted(&mut self, group_id: &str) {
+        if let Some(account) = self.accounts.groups.get_mut(group_id) {
+            account.is_writing_owner = false;
+        }
+    }
+
+    /// Returns the tombstone of the owner's record, unless the group never had an owner.
+    pub(super) fn owner_tombstone(&self, group_id: &str) -> Option<OffsetsRecord> {
+        self.accounts.groups.get(group_id)?.owner.as_ref()?;
+        Some(OffsetsRecord::Owner {
+            group_id: group_id.to_owned(),
+            value: None,
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! Routes the requests of the classic group protocol.
+
+use crate::{
+    GroupError, GroupState, GroupType, HeartbeatRequest, JoinRequest, LeaveRequest, Now, Reply,
+    ReplyToken, SyncRequest, Topics,
+    committed::costs,
+    group::{Group, check_size},
+    memory::Cost,
+};
+
+use super::{Coordinator, check_group_id};
+
+impl Coordinator {
+    /// Handles a JoinGroup request. `unique` is the suffix for the member id if one has to be
+    /// generated.
+    pub fn join(
+        &mut self,
+        now: Now,
+        request: &JoinRequest,
+        unique: &str,
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
+        if let Err(error) = self
+            .check_join(request)
+            .and_then(|()| self.admit_join(request))
+        {
+            self.outbox.join(token, Err(error));
+            return;
+        }
+        let group_id = &request.group_id;
+        let group = self
+            .groups
+            .entry(group_id.clone())
+            .or_insert_with(|| Group::new(group_id, now));
+        if group.membership.is_some() && group.state() != GroupState::Dead {
+            if !group.is_vacant() {
+                return self.join_other_type(now, request, unique, topics, token);
+            }
+            group.convert(now, None);
+        }
+        group.join(now, &self.rules, request, unique, token, &mut self.outbox);
+        self.reschedule_or_remove(group_id);
+    }
+
+    /// A consumer group checks the growth of its members itself.
+    fn admit_join(&mut self, request: &JoinRequest) -> Result<(), GroupError> {
+        let group = self.groups.get(&request.group_id);
+        if group.is_some_and(|group| group.membership.is_some() && !group.is_vacant()) {
+            return Ok(());
+        }
+        let old_type = group.and_then(Group::protocol_type).unwrap_or_default();
+        let names = costs::protocol_type(&request.protocol_type) - costs::protocol_type(old_type);
+        // An existing group may take a usual protocol type when its owner is at the limit.
+        let growth = names - Cost::stored(group.map_or(0, |_| 128));
+        let members = Cost::active(Group::join_growth(group, request));
+        self.admit(&request.group_id, growth + members)
+    }
+
+    fn check_join(&self, request: &JoinRequest) -> Result<(), GroupError> {
+        check_group_id(&request.group_id)?;
+        let allowed = self.rules.session_timeout_min_ms..=self.rules.session_timeout_max_ms;
+        if !allowed.contains(&request.session_timeout_ms) {
+            return Err(GroupError::InvalidSessionTimeout);
+        }
+        // Only a join without a member id may create the group.
+        if request.member_id.is_some() && !self.groups.contains_key(&request.group_id) {
+            return Err(GroupError::UnknownMemberId);
+        }
+        check_size(&self.rules, request)
+    }
+
+    /// Handles a SyncGroup request. The reply is emitted once the leader's assignment is committed.
+    pub fn sync(
+        &mut self,
+        now: Now,
+        request: &SyncRequest,
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
+        if let Some(group) = self.membership_mut(&request.group_id, GroupType::Consumer) {
+            let reply = Reply::Sync(group.classic_sync(now, request, topics));
+            return self.reply_to_member(now, &request.group_id, &request.member_id, token, reply);
+        }
+        let group = self.groups.get(&request.group_id);
+        let growth = group.map_or(0, |group| group.sync_growth(request));
+        let mut result = check_group_id(&request.group_id);
+        if growth > 0 {
+            result = self.admit(&request.group_id, Cost::active(growth));
+        }
+        match (result, self.groups.get_mut(&request.group_id)) {
+            (Err(error), _) => self.outbox.sync(token, Err(error)),
+            (Ok(()), None) => self.outbox.sync(token, Err(GroupError::UnknownMemberId)),
+            (Ok(()), Some(group)) => {
+                group.sync(now, request, token, &mut self.outbox);
+                self.reschedule_or_remove(&request.group_id);
+            }
+        }
+    }
+
+    /// Handles a Heartbeat request, extending the member's session.
+    pub fn heartbeat(&mut self, now: Now, request: &HeartbeatRequest) -> Result<(), GroupError> {
+        check_group_id(&request.group_id)?;
+        let group = self
+            .groups
+            .get_mut(&request.group_id)
+            .ok_or(GroupError::UnknownMemberId)?;
+        let result = group.heartbeat(now, request);
+        if group.membership.is_some() {
+            self.schedule(&request.group_id); // The member's rebalance timeout may have started.
+        }
+        result
+    }
+
+    /// Handles a LeaveGroup request and returns one result per member.
+    pub fn leave(
+        &mut self,
+        now: Now,
+        request: &LeaveRequest,
+    ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
+        check_group_id(&request.group_id)?;
+        let Some(group) = self.groups.get_mut(&request.group_id) else {
+            return Ok(vec![
+                Err(GroupError::UnknownMemberId);
+                request.members.len()
+            ]);
+        };
+        let response = group.leave(now, &self.rules, &request.members, &mut self.outbox);
+        self.reschedule_or_remove(&request.group_id);
+        response
+    }
+}

@@ -1,0 +1,91 @@
+//! The memory of a group's members, assignments and topology.
+
+use crate::{
+    GroupError,
+    memory::{Allowance, entry, heap, names, tree},
+};
+
+use super::{Member, Membership, Profile, streams::Topology};
+
+/// A partition or task is in a target, an assignment, the unreported units, the claims and a record.
+const UNIT_BYTES: usize = 288;
+/// The first nodes of the maps of a group with members.
+const MAPS_BYTES: usize = 8 << 10;
+/// The first nodes of a member's sets of units, and its entries in the committed state.
+const MEMBER_BYTES: usize = entry::<(String, Member)>() + 1_800;
+
+/// Returns the memory of a member without its units. Its texts count twice, for the record.
+pub(super) fn member_bytes(member_id: &str, profile: &Profile) -> usize {
+    let protocols = profile.classic.iter().flat_map(|it| &it.protocols);
+    let tags = profile.client_tags.iter();
+    let texts = [
+        profile.instance_id.as_deref(),
+        profile.instance_id.as_deref(),
+        profile.process_id.as_deref(),
+        profile.rack_id.as_deref(),
+        profile.endpoint.as_ref().map(|it| it.host.as_str()),
+        Some(profile.client_id.as_str()),
+        Some(profile.regex.as_str()),
+    ];
+    let texts = texts.into_iter().flatten().map(|text| heap(text.len()));
+    let protocols = protocols.map(|(name, metadata)| 64 + heap(name.len()) + heap(metadata.len()));
+    let tags = tags.map(|(key, value)| heap(key.len()) + heap(value.len()));
+    let declared = texts.chain(protocols).chain(tags).sum::<usize>()
+        + tree::<(String, String)>(profile.client_tags.len())
+        + names(profile.topics.iter())
+        + names(profile.matches.iter());
+    MEMBER_BYTES + 4 * heap(member_id.len()) + 2 * declared.max(512)
+}
+
+/// Returns the memory of a topology, of its record and of the layout that follows from it.
+pub(super) fn topology_bytes(topology: &Topology) -> usize {
+    let subtopologies = topology.subtopologies.iter().map(|sub| {
+        let internal = sub.changelogs.iter().chain(&sub.repartition_sources);
+        let internal = internal.map(|(name, topic)| {
+            1_024 + heap(name.len()) + names(topic.configs.keys()) + names(topic.configs.values())
+        });
+        let joined = sub.copartitioned.iter().map(|set| 320 + names(set.iter()));
+        size_of_val(sub)
+            + heap(sub.id.len())
+            + names(sub.sources.iter())
+            + names(sub.repartition_sinks.iter())
+            + internal.chain(joined).sum::<usize>()
+    });
+    2 * subtopologies.sum::<usize>()
+}
+
+impl Membership {
+    /// Takes constant time.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes_with(self.members.len(), self.member_bytes, self.target_units)
+    }
+
+    /// Each member has two records, whose keys repeat the group id.
+    pub(super) fn bytes_with(&self, members: usize, member_bytes: usize, targets: usize) -> usize {
+        let streams = self.streams.topology_bytes;
+        if members == 0 {
+            return streams;
+        }
+        let units = targets.max(self.claims.len());
+        let keys = 2 * members * self.group_id_bytes;
+        MAPS_BYTES + streams + self.streams.input_bytes + member_bytes + keys + units * UNIT_BYTES
+    }
+
+    /// Sets the limit for the request that is about to be served.
+    pub(crate) fn allow(&mut self, allowance: Allowance) {
+        self.allowance = Some(allowance);
+    }
+
+    /// Fails if the group would grow to `bytes`, and its owner's share does not allow that.
+    pub(super) fn check_memory(&self, bytes: usize) -> Result<(), GroupError> {
+        match &self.allowance {
+            Some(allowance) if bytes > self.memory_bytes() => Ok(allowance.check(bytes)?),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Fails if the targets may not have this many units.
+    pub(super) fn check_units(&self, units: usize) -> Result<(), GroupError> {
+        self.check_memory(self.bytes_with(self.members.len(), self.member_bytes, units))
+    }
+}

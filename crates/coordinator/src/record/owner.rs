@@ -1,0 +1,39 @@
+//! The value of the record that names a group's owner.
+
+use bytes::BufMut;
+
+use ottla_budget::Tenant;
+
+use super::{
+    DecodeError, EncodeError,
+    wire::{Reader, put_bytes},
+};
+
+/// Who is charged for a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupOwner {
+    /// A principal, or the address of an anonymous client.
+    pub tenant: Tenant,
+    /// About how much memory the members take on the leader.
+    pub member_bytes: usize,
+}
+
+impl GroupOwner {
+    pub(super) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
+        let mut out = Vec::new();
+        out.put_i16(0);
+        put_bytes(&mut out, self.tenant.as_str().as_bytes())?;
+        out.put_i32(i32::try_from(self.member_bytes).unwrap_or(i32::MAX));
+        Ok(out)
+    }
+
+    /// Later versions may append fields.
+    pub(super) fn decode(bytes: &[u8]) -> Result<GroupOwner, DecodeError> {
+        let mut reader = Reader::new(bytes);
+        reader.i16()?;
+        Ok(GroupOwner {
+            tenant: Tenant::named(&String::from_utf8_lossy(&reader.bytes()?)),
+            member_bytes: reader.array_length()?,
+        })
+    }
+}
