@@ -163,7 +163,7 @@ class Tail:
         self._thread.start()
 
     def catch_up(self, places: Iterable[tuple[int, int]]) -> list[str]:
-        """Waits until these partitions and offsets are read. The verifier judges from the history how long that took."""
+        """Waits until these partitions and offsets are read. The verifier judges how long that took."""
         ends = dict(sorted(places)).items()
         try:
             until("the reader catches up", _FINISH_LIMIT_S, lambda: all(self._read[at] >= end for at, end in ends))
