@@ -2,6 +2,7 @@
 
 mod compare;
 mod decimal;
+mod defaults;
 mod encode;
 mod parse;
 mod print;
@@ -9,7 +10,8 @@ mod read;
 mod types;
 
 pub(crate) use compare::compare;
-pub(crate) use encode::{check_defaults, encode};
+pub(crate) use defaults::check_defaults;
+pub(crate) use encode::encode;
 pub(crate) use parse::parse;
 pub(crate) use print::{Style, print};
 pub(crate) use read::{decode, validate};

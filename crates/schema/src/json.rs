@@ -25,7 +25,11 @@ pub(crate) enum Json {
 impl Json {
     /// Parses a text that is nested at most [`DEPTH_MAX`] levels deep.
     pub(crate) fn parse(text: &[u8]) -> serde_json::Result<Self> {
-        check_depth(text, DEPTH_MAX)?;
+        Self::parse_nested(text, DEPTH_MAX)
+    }
+
+    pub(crate) fn parse_nested(text: &[u8], depth_max: usize) -> serde_json::Result<Self> {
+        check_depth(text, depth_max)?;
         Self::from_raw(serde_json::from_slice(text)?)
     }
 
@@ -80,6 +84,21 @@ impl Json {
                 object.values_mut().for_each(Self::sort);
             }
             _ => {}
+        }
+    }
+}
+
+/// Numbers are equal if they have the same digits. The order of members does not matter.
+impl PartialEq for Json {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Null, Self::Null) => true,
+            (Self::Bool(left), Self::Bool(right)) => left == right,
+            (Self::Number(left), Self::Number(right)) => left.get() == right.get(),
+            (Self::String(left), Self::String(right)) => left == right,
+            (Self::Array(left), Self::Array(right)) => left == right,
+            (Self::Object(left), Self::Object(right)) => left == right,
+            _ => false,
         }
     }
 }

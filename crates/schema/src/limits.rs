@@ -8,6 +8,8 @@ pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 pub const REFERENCES_MAX: usize = 256;
 /// The maximum nesting depth of a JSON text or a payload.
 pub(crate) const DEPTH_MAX: usize = 64;
+/// The maximum nesting depth of an Avro schema's JSON. A nullable record takes four levels.
+pub(crate) const AVRO_DEPTH_MAX: usize = 4 * DEPTH_MAX;
 /// The maximum length of a fully qualified name. Every nested definition stores a copy.
 pub(crate) const NAME_BYTES_MAX: usize = 512;
 /// The maximum number of Avro types, Protobuf declarations or JSON subschemas.

@@ -4,6 +4,7 @@
 //! queue, so recursive and deeply chained schemas need no stack.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
 
 use indexmap::IndexMap;
 
@@ -17,7 +18,7 @@ pub(crate) fn compare(reader: &Types, writer: &Types) -> Vec<Incompatibility> {
     let mut check = Check {
         reader,
         writer,
-        queue: VecDeque::from([(reader.root, writer.root, String::new())]),
+        queue: VecDeque::from([(reader.root, writer.root, Rc::from(""))]),
         seen: BTreeSet::new(),
         found: Vec::new(),
         budget: Budget::SEARCH,
@@ -36,14 +37,14 @@ pub(crate) fn compare(reader: &Types, writer: &Types) -> Vec<Incompatibility> {
 struct Check<'a> {
     reader: &'a Types,
     writer: &'a Types,
-    queue: VecDeque<(TypeId, TypeId, String)>,
+    queue: VecDeque<(TypeId, TypeId, Rc<str>)>,
     seen: BTreeSet<(TypeId, TypeId)>,
     found: Vec<Incompatibility>,
     budget: Budget,
 }
 
 impl Check<'_> {
-    fn pair(&mut self, reader_id: TypeId, writer_id: TypeId, path: &str) {
+    fn pair(&mut self, reader_id: TypeId, writer_id: TypeId, path: &Rc<str>) {
         let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
         if reader.name.is_some() && !self.seen.insert((reader_id, writer_id)) {
             return;
@@ -52,7 +53,7 @@ impl Check<'_> {
         match (&reader.kind, &writer.kind) {
             (_, Kind::Union(branches)) => {
                 self.queue
-                    .extend(branches.iter().map(|&id| (reader_id, id, path.to_owned())));
+                    .extend(branches.iter().map(|&id| (reader_id, id, path.clone())));
             }
             (Kind::Union(branches), _) => match self.branch(branches, writer) {
                 Some(branch) => self.pair(branch, writer_id, path),
@@ -76,8 +77,8 @@ impl Check<'_> {
                 );
             }
             (Kind::Array(reader), Kind::Array(writer)) | (Kind::Map(reader), Kind::Map(writer)) => {
-                self.queue
-                    .push_back((*reader, *writer, join_path(path, "[]")));
+                let path = self.path(path, "[]");
+                self.queue.push_back((*reader, *writer, path));
             }
             (Kind::Fixed(reader), Kind::Fixed(writer)) if reader != writer => {
                 let reason = format!("the reader's size is {reader} and the writer's is {writer}");
@@ -123,7 +124,7 @@ impl Check<'_> {
     ) {
         for (name, field) in reader {
             self.budget.spend(1 + field.aliases.len());
-            let path = join_path(path, name);
+            let path = self.path(path, name);
             match std::iter::once(name)
                 .chain(&field.aliases)
                 .find_map(|name| writer.get(name))
@@ -142,9 +143,17 @@ impl Check<'_> {
         }
     }
 
+    /// Long paths cost steps, which bounds the memory of the queue.
+    fn path(&mut self, parent: &str, child: &str) -> Rc<str> {
+        self.budget.spend((parent.len() + child.len()) / 32);
+        join_path(parent, child).into()
+    }
+
     fn report(&mut self, rule: &'static str, path: &str, reason: String) {
-        self.found
-            .push(Incompatibility::new(rule, reason).within(path));
+        if self.found.len() < REPORTED_MAX {
+            self.found
+                .push(Incompatibility::new(rule, reason).within(path));
+        }
     }
 }
 

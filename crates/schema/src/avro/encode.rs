@@ -1,10 +1,10 @@
-//! Converts JSON to Avro's binary encoding. A field default is valid if it can be encoded.
+//! Converts JSON to Avro's binary encoding.
 
 use indexmap::IndexMap;
 
 use super::decimal::Decimal;
 use super::types::{Field, Kind, Type, TypeId, Types};
-use crate::error::{PayloadResult, SchemaError, invalid, mismatch, too_deep};
+use crate::error::{PayloadResult, mismatch, too_deep};
 use crate::input::{put_size, put_zigzag};
 use crate::json::{Json, Object};
 use crate::limits::{Budget, DEPTH_MAX, OUTPUT_BYTES_MAX};
@@ -22,32 +22,6 @@ pub(crate) fn encode(types: &Types, text: &str, out: &mut Vec<u8>) -> PayloadRes
         in_default: false,
     }
     .value(types.root, &json, 0)
-}
-
-pub(crate) fn check_defaults(types: &Types) -> Result<(), SchemaError> {
-    let out = &mut Vec::new();
-    let mut encoder = Encoder {
-        types,
-        out,
-        budget: Budget::SEARCH,
-        in_default: true,
-    };
-    for record in &types.table[types.first_own..] {
-        let Kind::Record(fields) = &record.kind else {
-            continue;
-        };
-        for (name, field) in fields {
-            if let Some(default) = field.attributes.get("default")
-                && let Err(error) = encoder.value(field.type_id, default, 0)
-            {
-                let record = record.label();
-                return Err(invalid(format!(
-                    "invalid default for {record}.{name}: {error}"
-                )));
-            }
-        }
-    }
-    Ok(())
 }
 
 struct Encoder<'a> {
@@ -92,12 +66,16 @@ impl Encoder<'_> {
             (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
             (Kind::Int, _) => put_zigzag(json.number::<i32>().ok_or_else(wrong)?.into(), self.out),
             (Kind::Long, _) => put_zigzag(json.number().ok_or_else(wrong)?, self.out),
-            (Kind::Float, _) => self
-                .out
-                .extend(float::<f32>(json).ok_or_else(wrong)?.to_le_bytes()),
-            (Kind::Double, _) => self
-                .out
-                .extend(float::<f64>(json).ok_or_else(wrong)?.to_le_bytes()),
+            (Kind::Float, _) => self.out.extend(
+                float::<f32>(json, self.in_default)
+                    .ok_or_else(wrong)?
+                    .to_le_bytes(),
+            ),
+            (Kind::Double, _) => self.out.extend(
+                float::<f64>(json, self.in_default)
+                    .ok_or_else(wrong)?
+                    .to_le_bytes(),
+            ),
             (Kind::String, Json::String(_)) => self.bytes(schema, text.as_bytes())?,
             (Kind::Bytes | Kind::Fixed(_), Json::String(_)) => {
                 let bytes: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();
@@ -225,9 +203,10 @@ impl Encoder<'_> {
     }
 }
 
-fn float<T: std::str::FromStr + Into<f64> + Copy>(json: &Json) -> Option<T> {
+fn float<T: std::str::FromStr + Into<f64> + Copy>(json: &Json, in_default: bool) -> Option<T> {
     match json.as_str() {
         Some(name @ ("NaN" | "Infinity" | "-Infinity")) => name.parse().ok(),
+        Some(text) if in_default => text.parse().ok(),
         _ => json.number().filter(|&value: &T| value.into().is_finite()),
     }
 }

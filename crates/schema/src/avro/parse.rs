@@ -7,7 +7,7 @@ use indexmap::{IndexMap, IndexSet};
 use super::types::{Field, Kind, PRIMITIVES, Type, TypeId, Types, primitive, split_name};
 use crate::error::{SchemaError, invalid};
 use crate::json::{Json, Object};
-use crate::limits::{ELEMENTS_MAX, NAME_BYTES_MAX, at_most};
+use crate::limits::{AVRO_DEPTH_MAX, ELEMENTS_MAX, NAME_BYTES_MAX, at_most};
 use crate::source::Reference;
 
 type Result<T> = std::result::Result<T, SchemaError>;
@@ -20,6 +20,7 @@ pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<Types> {
         table: primitives.collect(),
         names: BTreeMap::new(),
         aliases: 0,
+        forward: IndexMap::new(),
     };
     // One schema may be referenced under several names, one for each type that it defines.
     let mut texts = BTreeSet::new();
@@ -42,11 +43,19 @@ struct Parser {
     table: Vec<Type>,
     names: BTreeMap<String, TypeId>,
     aliases: usize,
+    /// The types that were used before their definition, with the error to report if none follows.
+    forward: IndexMap<String, (TypeId, SchemaError)>,
 }
 
 impl Parser {
     fn document(&mut self, text: &str) -> Result<TypeId> {
-        self.schema(Json::parse(text.as_bytes()).map_err(invalid)?, "")
+        let json = Json::parse_nested(&without_comments(text), AVRO_DEPTH_MAX);
+        let root = self.schema(json.map_err(invalid)?, "")?;
+        let mut forward = self.forward.drain(..);
+        match forward.find(|(name, _)| !self.names.contains_key(name)) {
+            Some((_, (_, error))) => Err(error),
+            None => Ok(root),
+        }
     }
 
     fn schema(&mut self, json: Json, namespace: &str) -> Result<TypeId> {
@@ -58,13 +67,41 @@ impl Parser {
         }
     }
 
-    /// As in Avro's Java library, a simple name falls back to the null namespace.
-    fn resolve(&self, name: &str, namespace: &str) -> Result<TypeId> {
-        let named = |name: &str| self.names.get(name).copied();
-        primitive(name)
-            .or_else(|| named(&qualify(name, namespace)))
-            .or_else(|| named(name))
-            .ok_or_else(|| invalid(format!("type {name} is not defined")))
+    /// As in Avro's Java library, a simple name falls back to the null namespace, and a type may be
+    /// defined after its first use.
+    fn resolve(&mut self, name: &str, namespace: &str) -> Result<TypeId> {
+        let full_name = qualify(name, namespace);
+        let known = primitive(name)
+            .or_else(|| {
+                self.names
+                    .get(&full_name)
+                    .or_else(|| self.names.get(name))
+                    .copied()
+            })
+            .or_else(|| self.forward.get(&full_name).map(|(id, _)| *id));
+        if let Some(id) = known {
+            return Ok(id);
+        }
+        let id = self.add_named(&full_name)?;
+        self.forward.insert(
+            full_name,
+            (id, invalid(format!("type {name} is not defined"))),
+        );
+        Ok(id)
+    }
+
+    /// Names `element` in the errors that `parse` causes now or later.
+    fn within<T>(
+        &mut self,
+        element: &str,
+        parse: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        let earlier = self.forward.len();
+        let parsed = parse(self).map_err(|error| error.within(element));
+        for (_, error) in self.forward[earlier..].values_mut() {
+            *error = std::mem::replace(error, SchemaError::Invalid(String::new())).within(element);
+        }
+        parsed
     }
 
     fn union(&mut self, branches: Vec<Json>, namespace: &str) -> Result<TypeId> {
@@ -107,36 +144,81 @@ impl Parser {
             .and_then(Json::as_str)
             .unwrap_or(enclosing);
         let name = qualify(&take_string(&mut object, "name")?, namespace);
-        at_most(name.len(), NAME_BYTES_MAX, "bytes in a name")?;
         let (namespace, simple) = split_name(&name);
         check_name(simple)?;
         let aliases = take_aliases(&mut object)?;
         self.aliases += aliases.len();
         at_most(self.aliases, ELEMENTS_MAX, "aliases")?;
-        // The type is defined before its fields are parsed, because they may refer to it.
-        let id = self.add(Type {
-            name: Some(name.clone()),
-            aliases: aliases
-                .iter()
-                .map(|alias| qualify(alias, namespace))
-                .collect(),
-            ..Type::unnamed(Kind::Null, Object::new())
-        })?;
-        if primitive(&name).is_some() || self.names.insert(name.clone(), id).is_some() {
-            return Err(invalid(format!("type {name} is already defined")));
+        let earlier = self.names.get(&name).copied();
+        let redefined = || invalid(format!("type {name} is already defined"));
+        if primitive(&name).is_some() {
+            return Err(redefined());
         }
-        let kind = match keyword {
+        // The type is defined before its fields are parsed, because they may refer to it.
+        let id = match earlier.or_else(|| self.forward.get(&name).map(|(id, _)| *id)) {
+            Some(id) => id,
+            None => self.add_named(&name)?,
+        };
+        self.names.insert(name.clone(), id);
+        let kind = self.within(&format!("{keyword} {simple}"), |parser| match keyword {
             "enum" => symbols(&mut object),
             "fixed" => size(&object),
-            _ => self.fields(&mut object, namespace),
-        };
-        self.table[id].kind = kind.map_err(|error| error.within(format!("{keyword} {simple}")))?;
+            _ => parser.fields(&mut object, namespace),
+        })?;
         if keyword == "error" {
             object.insert("type".to_owned(), keyword.into());
         }
         object.shrink_to_fit();
-        self.table[id].attributes = object;
+        let aliases = aliases.iter().map(|alias| qualify(alias, namespace));
+        let defined = Type {
+            kind,
+            name: Some(name.clone()),
+            aliases: aliases.collect(),
+            attributes: object,
+        };
+        match earlier {
+            None => self.table[id] = defined,
+            Some(_) if self.equal(&self.table[id], &defined) => {}
+            Some(_) => return Err(redefined()),
+        }
         Ok(id)
+    }
+
+    /// Whether two definitions agree in all but docs and aliases. Java then accepts both.
+    fn equal(&self, left: &Type, right: &Type) -> bool {
+        let same = |&left: &TypeId, &right: &TypeId| {
+            let types = (&self.table[left], &self.table[right]);
+            left == right || (types.0.name.is_none() && self.equal(types.0, types.1))
+        };
+        let properties = |left: &Object, right: &Object| {
+            let within = |left: &Object, right: &Object| {
+                left.iter()
+                    .all(|(key, value)| key == "doc" || right.get(key) == Some(value))
+            };
+            within(left, right) && within(right, left)
+        };
+        let contents = match (&left.kind, &right.kind) {
+            (Kind::Enum(left), Kind::Enum(right)) => left.iter().eq(right),
+            (Kind::Array(left), Kind::Array(right)) | (Kind::Map(left), Kind::Map(right)) => {
+                same(left, right)
+            }
+            (Kind::Union(left), Kind::Union(right)) => {
+                left.len() == right.len()
+                    && left
+                        .iter()
+                        .zip(right)
+                        .all(|(left, right)| same(left, right))
+            }
+            (Kind::Record(left), Kind::Record(right)) => {
+                left.keys().eq(right.keys())
+                    && left.values().zip(right.values()).all(|(left, right)| {
+                        same(&left.type_id, &right.type_id)
+                            && properties(&left.attributes, &right.attributes)
+                    })
+            }
+            (left, right) => left.keyword() == right.keyword(),
+        };
+        contents && left.name == right.name && properties(&left.attributes, &right.attributes)
     }
 
     fn fields(&mut self, record: &mut Object, namespace: &str) -> Result<Kind> {
@@ -150,8 +232,9 @@ impl Parser {
             if fields.contains_key(&name) {
                 return Err(invalid(format!("field {name} is defined twice")));
             }
-            let field = self.field(*object, namespace);
-            let field = field.map_err(|error| error.within(format!("field {name}")))?;
+            let field = self.within(&format!("field {name}"), |parser| {
+                parser.field(*object, namespace)
+            })?;
             fields.insert(name, field);
         }
         Ok(Kind::Record(fields))
@@ -180,11 +263,43 @@ impl Parser {
         })
     }
 
+    fn add_named(&mut self, name: &str) -> Result<TypeId> {
+        at_most(name.len(), NAME_BYTES_MAX, "bytes in a name")?;
+        self.add(Type {
+            name: Some(name.to_owned()),
+            ..Type::unnamed(Kind::Null, Object::new())
+        })
+    }
+
     fn add(&mut self, new: Type) -> Result<TypeId> {
         self.table.push(new);
         at_most(self.table.len(), ELEMENTS_MAX, "types")?;
         Ok(self.table.len() - 1)
     }
+}
+
+/// Blanks out `//` and `/* */` comments, which Avro's Java library allows.
+fn without_comments(text: &str) -> Vec<u8> {
+    let mut bytes = text.as_bytes().to_vec();
+    let (mut at, mut in_string) = (0, false);
+    while at < bytes.len() {
+        let comment = match (&bytes[at..], in_string) {
+            ([b'/', b'/', ..], false) => text[at..].find(['\n', '\r']).unwrap_or(text.len() - at),
+            ([b'/', b'*', ..], false) => match text[at + 2..].find("*/") {
+                Some(length) => length + 4,
+                None => break,
+            },
+            _ => 0,
+        };
+        bytes[at..at + comment].fill(b' ');
+        in_string ^= bytes[at] == b'"';
+        at += if in_string && bytes[at] == b'\\' {
+            2
+        } else {
+            comment.max(1)
+        };
+    }
+    bytes
 }
 
 fn symbols(object: &mut Object) -> Result<Kind> {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::types::{Field, Kind, Type, TypeId, Types, primitive, split_name};
-use crate::error::SchemaError;
-use crate::json::{Json, Object};
-use crate::limits::{DEPTH_MAX, at_most};
+use crate::error::{SchemaError, invalid};
+use crate::json::{Json, Object, check_depth};
+use crate::limits::{AVRO_DEPTH_MAX, at_most};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
@@ -22,7 +22,10 @@ pub(crate) fn print(types: &Types, style: Style) -> Result<String, SchemaError> 
         style,
         defined: BTreeSet::new(),
     };
-    Ok(printer.schema(types.root, "", 0)?.to_string())
+    let text = printer.schema(types.root, "", 0)?.to_string();
+    // A type is defined at its first use, which may be deeper than where the source defines it.
+    check_depth(text.as_bytes(), AVRO_DEPTH_MAX).map_err(invalid)?;
+    Ok(text)
 }
 
 struct Printer<'a> {
@@ -33,7 +36,7 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     fn schema(&mut self, id: TypeId, enclosing: &str, depth: usize) -> Result<Json, SchemaError> {
-        at_most(depth, DEPTH_MAX, "levels of nesting")?;
+        at_most(depth, AVRO_DEPTH_MAX / 2, "levels of nesting")?;
         let Type {
             kind,
             name,

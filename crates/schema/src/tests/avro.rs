@@ -46,6 +46,60 @@ fn references_are_inlined_only_on_request() {
 }
 
 #[test]
+fn references_may_each_define_the_same_type() {
+    let shared = r#"{"type":"record","name":"S","fields":[{"name":"s","type":["null","S"]}]}"#;
+    let first = RECORD.replace('%', shared);
+    let with = |shared: &str| {
+        let second = RECORD.replace('R', "Q").replace('%', shared);
+        try_parse(
+            Format::Avro,
+            r#"["R","Q"]"#,
+            &[("R", &first), ("Q", &second)],
+        )
+    };
+    let schema = with(&shared.replace(r#""fields""#, r#""doc":"d","fields""#)).unwrap();
+    assert_eq!(
+        schema
+            .formatted("resolved")
+            .unwrap()
+            .matches("null")
+            .count(),
+        1
+    );
+    assert_error(with(&shared.replace("null", "int")), "S is already defined");
+}
+
+#[test]
+fn comments_and_forward_references_are_accepted() {
+    let fixed = r#"{"type":"fixed","name":"F","doc":"/*\"//","size":1}"#;
+    let schema = avro(&format!(
+        r#"/* " */ [{{"type":"array","items":"F"}},{fixed}] // end"#
+    ));
+    assert_eq!(
+        schema.canonical(),
+        format!(r#"[{{"type":"array","items":{fixed}}},"F"]"#)
+    );
+}
+
+#[test]
+fn the_deepest_schemas_fit_the_stack() {
+    let nest = |levels, template: &str| {
+        (0..levels).fold(r#""int""#.to_owned(), |inner, level| {
+            template
+                .replace('R', &format!("R{level}"))
+                .replace('%', &inner)
+        })
+    };
+    avro(&nest(64, &RECORD.replace('%', r#"["null",%]"#)));
+    let array = r#"{"type":"array","items":%}"#;
+    avro(&nest(128, array));
+    assert_error(
+        try_parse(Format::Avro, &nest(256, array), &[]),
+        "128 levels",
+    );
+}
+
+#[test]
 fn invalid_schemas_name_the_field() {
     for (field, expected) in [
         (r#""F""#, "record R: field f: type F is not defined"),
@@ -56,7 +110,7 @@ fn invalid_schemas_name_the_field() {
             r#"{"type":"enum","name":"E","symbols":["a-b"]}"#,
             "not a valid name",
         ),
-        (&("[".repeat(62) + &"]".repeat(62)), "64 levels"),
+        (&("[".repeat(254) + &"]".repeat(254)), "256 levels"),
     ] {
         assert_error(
             try_parse(Format::Avro, &RECORD.replace('%', field), &[]),
@@ -71,6 +125,10 @@ fn defaults_are_checked_separately_and_may_match_any_branch() {
     let check = |field| avro(&RECORD.replace('%', field)).check_defaults();
     assert_error(check(r#""string","default":null"#), "R.f: expected string");
     assert_eq!(check(r#"["string","null"],"default":null"#), Ok(()));
+    assert_eq!(
+        check(r#"{"type":"fixed","name":"F","size":4},"default":"""#),
+        Ok(())
+    );
 }
 
 #[test]
