@@ -58,6 +58,11 @@ pub(crate) fn invalid(reason: impl Display) -> SchemaError {
     SchemaError::Invalid(abbreviate(reason))
 }
 
+/// Fails with [`SchemaError::Invalid`] unless `valid`.
+pub(crate) fn ensure(valid: bool, reason: &str) -> Result<(), SchemaError> {
+    if valid { Ok(()) } else { Err(invalid(reason)) }
+}
+
 #[cold]
 pub(crate) fn mismatch(reason: impl Display) -> Box<PayloadError> {
     Box::new(PayloadError {

@@ -1,21 +1,28 @@
-//! Protocol Buffers. protox parses, and prost-reflect resolves names and converts to and from JSON.
+//! Protocol Buffers. [`compile`] parses and links a file, and lowers it for prost-reflect, which
+//! checks field numbers and converts payloads to and from JSON.
 
 mod compare;
 mod compile;
+mod descriptor;
 mod guard;
 mod imports;
 mod literal;
+mod lower;
 mod messages;
+mod options;
+mod parse;
 mod print;
+mod symbols;
 mod to_json;
+mod tokens;
 mod validate;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost::Message;
-use prost_reflect::{DynamicMessage, FileDescriptor};
+use prost_reflect::DynamicMessage;
 
-use self::compile::{Locations, compile};
+use self::compile::{Compiled, compile};
 use self::messages::Messages;
 use self::print::{Style, print};
 use crate::compatibility::Incompatibility;
@@ -31,8 +38,11 @@ const DECODED_MESSAGES_MAX: usize = 1 << 17;
 
 #[derive(Debug)]
 pub(crate) struct Protobuf {
-    file: FileDescriptor,
+    file: Compiled,
     messages: Messages,
+    decodable_bytes: usize,
+    /// The highest weight of a message, if the schema imports `Any`.
+    any_weight: Option<usize>,
 }
 
 impl Protobuf {
@@ -42,15 +52,24 @@ impl Protobuf {
         text: &str,
         references: &[Reference<'_>],
     ) -> Result<(String, Self), SchemaError> {
-        let mut file = compile(text, references, Locations::Drop)
-            .or_else(|_| compile(text, references, Locations::Keep))?;
+        let mut file = compile(text, references)?;
         let mut canonical = print(&file, Style::Canonical)?;
         if canonical != text {
-            file = compile(&canonical, references, Locations::Drop)?;
+            file = compile(&canonical, references)?;
             canonical = print(&file, Style::Canonical)?;
         }
         let messages = Messages::new(&file)?;
-        Ok((canonical, Self { file, messages }))
+        let pool = file.lowered.parent_pool();
+        let weights = messages.table.iter().map(messages::Message::weight);
+        let schema = Self {
+            decodable_bytes: guard::decodable_bytes(pool),
+            any_weight: pool
+                .get_message_by_name("google.protobuf.Any")
+                .and(weights.max()),
+            file,
+            messages,
+        };
+        Ok((canonical, schema))
     }
 
     pub(crate) fn normalized(&self) -> Option<String> {
@@ -62,11 +81,11 @@ impl Protobuf {
     }
 
     pub(crate) fn serialized(&self) -> String {
-        BASE64_STANDARD.encode(self.file.encode_to_vec())
+        BASE64_STANDARD.encode(self.file.declared.encode_to_vec())
     }
 
     pub(crate) fn compare(&self, writer: &Self) -> Vec<Incompatibility> {
-        compare::compare(&self.file, &writer.file)
+        compare::compare(&self.file.lowered, &writer.file.lowered)
     }
 
     pub(crate) fn message_name(&self, frame: &Frame<'_>) -> Option<String> {
@@ -81,17 +100,14 @@ impl Protobuf {
 
     pub(crate) fn decode(&self, frame: &Frame<'_>) -> PayloadResult<String> {
         let (message, payload) = self.messages.select(frame)?;
-        let mut count = validate::validate(&self.messages, message, payload)?;
-        if self
-            .file
-            .parent_pool()
-            .get_message_by_name("google.protobuf.Any")
-            .is_some()
-        {
+        let mut weight = validate::validate(&self.messages, message, payload)?;
+        if let Some(heaviest) = self.any_weight {
             // Validation does not count inside an `Any`, and a message takes at least two bytes.
-            count = payload.len() / 2;
+            weight = payload.len() / 2 * heaviest;
         }
-        if count > DECODED_MESSAGES_MAX || payload.len() > DECODED_BYTES_MAX {
+        if weight > DECODED_MESSAGES_MAX
+            || payload.len() > self.decodable_bytes.min(DECODED_BYTES_MAX)
+        {
             return Err(mismatch("the value is too large to convert to JSON"));
         }
         let decoded = DynamicMessage::decode(message.descriptor.clone(), payload);
@@ -104,12 +120,13 @@ impl Protobuf {
         name: Option<&str>,
         out: &mut Vec<u8>,
     ) -> PayloadResult {
+        let file = &self.file.lowered;
         let descriptor = match name {
-            None => self.file.messages().next(),
-            Some(name) => [name, &format!("{}.{name}", self.file.package_name())]
+            None => file.messages().next(),
+            Some(name) => [name, &format!("{}.{name}", file.package_name())]
                 .into_iter()
-                .filter_map(|name| self.file.parent_pool().get_message_by_name(name))
-                .find(|message| message.parent_file() == self.file && !message.is_map_entry()),
+                .filter_map(|name| file.parent_pool().get_message_by_name(name))
+                .find(|message| message.parent_file() == *file && !message.is_map_entry()),
         };
         let undefined = || {
             mismatch(format!(
@@ -119,6 +136,9 @@ impl Protobuf {
         };
         let descriptor = descriptor.ok_or_else(undefined)?;
         messages::put_indexes(&descriptor, out);
+        if json.len() > self.decodable_bytes {
+            return Err(mismatch("the value is too large to convert from JSON"));
+        }
         check_depth(json.as_bytes(), DEPTH_MAX).map_err(mismatch)?;
         let mut parser = serde_json::Deserializer::from_str(json);
         let mut track = serde_path_to_error::Track::new();

@@ -32,7 +32,7 @@ pub struct Schema {
 #[derive(Debug)]
 enum Parsed {
     Avro(avro::Types),
-    Protobuf(Protobuf),
+    Protobuf(Box<Protobuf>),
     Json(Box<JsonSchema>),
 }
 
@@ -89,7 +89,7 @@ impl Schema {
             }
             Format::Protobuf => {
                 let (canonical, schema) = Protobuf::parse(text, references)?;
-                (canonical, Parsed::Protobuf(schema))
+                (canonical, Parsed::Protobuf(Box::new(schema)))
             }
             Format::Json => {
                 let canonical = Json::parse(text.as_bytes()).map_err(invalid)?.to_string();

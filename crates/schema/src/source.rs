@@ -16,7 +16,7 @@ pub enum Format {
     /// Apache Avro 1.12.
     #[default]
     Avro,
-    /// Protocol Buffers, `proto2` and `proto3`.
+    /// Protocol Buffers, `proto2`, `proto3`, and editions 2023 and 2024.
     Protobuf,
     /// JSON Schema, drafts 4 to 2020-12.
     Json,

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use prost::encoding::WireType;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 
-use super::print::type_name;
+use super::messages::type_name;
 use crate::compatibility::Incompatibility;
 
 pub(super) fn compare(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<Incompatibility> {
@@ -43,9 +43,12 @@ struct Check {
 
 impl Check {
     fn message(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
-        let oneofs: BTreeSet<_> = reader
-            .oneofs()
-            .map(|oneof| oneof.name().to_owned())
+        // Names are not in payloads, so a oneof also lives on in any oneof that has one of its fields.
+        let names = reader.oneofs().map(|oneof| oneof.name().to_owned());
+        let members = reader.fields().filter(|read| oneof_of(read).is_some());
+        let renamed = members.filter_map(|read| oneof_of(&writer.get_field(read.number())?));
+        let oneofs: BTreeSet<_> = names
+            .chain(renamed.map(|oneof| oneof.name().to_owned()))
             .collect();
         for written in writer.fields() {
             let (read, path) = (reader.get_field(written.number()), written.full_name());
@@ -60,12 +63,8 @@ impl Check {
                 }
                 None => {}
             }
-            if let Some(oneof) = oneof_of(&written)
-                && oneofs.contains(oneof.name())
-                && read
-                    .as_ref()
-                    .and_then(oneof_of)
-                    .is_none_or(|read| read.name() != oneof.name())
+            if read.is_none()
+                && oneof_of(&written).is_some_and(|oneof| oneofs.contains(oneof.name()))
             {
                 self.report(
                     "ONEOF_FIELD_REMOVED",

@@ -1,129 +1,301 @@
-//! Compiles a `.proto` file or a serialized descriptor, with its imports, into a descriptor pool.
+//! Compiles a `.proto` file or a serialized descriptor, with its imports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use prost::Message;
-use prost_reflect::prost_types::FileDescriptorProto;
-use prost_reflect::{DescriptorPool, FileDescriptor};
-use protox::file::{File, FileResolver, GoogleFileResolver};
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor};
 
-use super::guard::{self, Guard, NESTING_MAX};
+use super::descriptor::{Element, File, Options, Syntax};
+use super::guard::{self, Guard};
 use super::imports;
-use crate::error::{SchemaError, invalid};
-use crate::limits::at_most;
+use super::lower::lower;
+use super::options::Encoder;
+use super::parse::{OPEN_END, parse};
+use super::symbols::{FileId, Symbols};
+use crate::error::{SchemaError, ensure, invalid};
+use crate::limits::{DEPTH_MAX, at_most};
 use crate::source::Reference;
+
+type Result<T = ()> = std::result::Result<T, SchemaError>;
 
 /// The file name that Confluent's serializers expect of a schema without a name.
 const ROOT_NAME: &str = "default";
-/// Locating errors is slow in larger files, so their errors name only the element.
-const LOCATED_BYTES_MAX: usize = 32 << 10;
+const DESCRIPTOR_FILE: &str = "google/protobuf/descriptor.proto";
+const META_FILE: &str = "confluent/meta.proto";
+const META_OPTION: &str = "confluent.field_meta";
+const META_NUMBER: u32 = 1088;
+const UNINTERPRETED_OPTION: u32 = 999;
 
-/// Whether descriptors keep source locations, which add line numbers to errors.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Locations {
-    Keep,
-    Drop,
+/// The options messages without extensions. Their file has no options, so it does not need them.
+static STANDARD: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    let mut compiler = Compiler::default();
+    compiler
+        .import(DESCRIPTOR_FILE)
+        .expect("the built-in file is valid");
+    compiler.pool
+});
+
+#[derive(Debug)]
+pub(super) struct Compiled {
+    /// The file as protoc describes it.
+    pub(super) declared: File,
+    pub(super) syntax: Syntax,
+    /// The file and its imports as they apply to payloads; see [`lower`].
+    pub(super) lowered: FileDescriptor,
+    /// The custom options whose names need a leading dot somewhere in the file.
+    pub(super) shadowed: BTreeSet<String>,
+    /// The string fields that may hold any bytes.
+    pub(super) unverified: BTreeSet<String>,
 }
 
-pub(super) fn compile(
-    text: &str,
-    references: &[Reference<'_>],
-    locations: Locations,
-) -> Result<FileDescriptor, SchemaError> {
-    let pool = DescriptorPool::new();
+pub(super) fn compile(text: &str, references: &[Reference<'_>]) -> Result<Compiled> {
     let mut compiler = Compiler {
-        pool,
         references,
-        locations,
-        guard: Guard::default(),
-        stack: Vec::new(),
+        ..Compiler::default()
     };
-    compiler.add(ROOT_NAME, text)?;
-    Ok(compiler
+    let (declared, syntax) = compiler.add(ROOT_NAME, read(text)?)?;
+    let lowered = compiler
         .pool
         .get_file_by_name(ROOT_NAME)
-        .expect("the file was just added"))
+        .expect("the file was just added");
+    let Compiler {
+        shadowed,
+        unverified,
+        ..
+    } = compiler;
+    Ok(Compiled {
+        declared,
+        syntax,
+        lowered,
+        shadowed,
+        unverified,
+    })
 }
 
+/// Decodes the options of an `element` such as `Field`, with the extensions in `pool`.
+pub(super) fn decode_options(
+    pool: &DescriptorPool,
+    element: &str,
+    options: &Options,
+) -> Result<DynamicMessage> {
+    DynamicMessage::decode(options_message(pool, element), options.encoded.as_slice())
+        .map_err(invalid)
+}
+
+fn options_message(pool: &DescriptorPool, element: &str) -> MessageDescriptor {
+    let pool = pool
+        .get_file_by_name(DESCRIPTOR_FILE)
+        .map_or_else(|| &*STANDARD, |_| pool);
+    pool.get_message_by_name(&format!("google.protobuf.{element}Options"))
+        .expect("the built-in file has options for every element")
+}
+
+fn read(text: &str) -> Result<File> {
+    // Every `.proto` statement contains a character outside the base64 alphabet.
+    match BASE64_STANDARD.decode(text.trim()) {
+        Ok(encoded) => File::decode(encoded.as_slice())
+            .map_err(|_| invalid("the text is neither a .proto file nor a base64 descriptor")),
+        Err(_) => parse(text),
+    }
+}
+
+#[derive(Default)]
 struct Compiler<'a> {
-    pool: DescriptorPool,
     references: &'a [Reference<'a>],
-    locations: Locations,
+    pool: DescriptorPool,
+    symbols: Symbols,
     guard: Guard,
+    option_values: usize,
+    /// By [`FileId`].
+    names: Vec<String>,
+    /// What importing a file makes visible: itself and, transitively, its public imports.
+    exports: BTreeMap<String, BTreeSet<FileId>>,
     /// The files whose imports are being compiled.
     stack: Vec<String>,
+    shadowed: BTreeSet<String>,
+    unverified: BTreeSet<String>,
 }
 
 impl Compiler<'_> {
-    fn add(&mut self, name: &str, text: &str) -> Result<(), SchemaError> {
-        // Every `.proto` statement contains a character outside the base64 alphabet.
-        let Ok(mut encoded) = BASE64_STANDARD.decode(text.trim()) else {
-            guard::check_source(text)?;
-            let mut file =
-                FileDescriptorProto::from(File::from_source(name, text).map_err(located)?);
-            let locations = file.source_code_info.take();
-            self.guard.check(&file, true)?;
-            if self.locations == Locations::Keep && text.len() <= LOCATED_BYTES_MAX {
-                file.source_code_info = locations;
-            }
-            return self.add_parsed(file);
+    fn add(&mut self, name: &str, mut file: File) -> Result<(File, Syntax)> {
+        name.clone_into(&mut file.name);
+        let syntax = file.known_syntax();
+        let syntax = syntax
+            .ok_or_else(|| invalid("the syntax must be proto2, proto3, or edition 2023 or 2024"))?;
+        self.guard.check(&mut file)?;
+        self.stack.push(name.to_owned());
+        at_most(self.stack.len(), DEPTH_MAX, "levels of imports")?;
+        let mut for_types = self.import_all(&file.imports)?;
+        // Generated code omits option imports, and then its serializer cannot register them.
+        let mut available = file.option_imports.clone();
+        available.retain(|name| self.reference(name).is_some() || imports::exists(name));
+        let mut for_options = self.import_all(&available)?;
+        for_options.extend(self.import_meta(&mut file)?);
+        self.stack.pop();
+        self.link(&mut file, syntax, &mut for_types)?;
+        for_options.extend(for_types);
+        self.encode_custom_options(&mut file, &for_options)?;
+        Ok((file, syntax))
+    }
+
+    /// Adds `file` to the pool and to the `visible` files.
+    fn link(&mut self, file: &mut File, syntax: Syntax, visible: &mut BTreeSet<FileId>) -> Result {
+        let id = self.symbols.declare(file)?;
+        self.names.push(file.name.clone());
+        let public = file
+            .public_imports
+            .iter()
+            .flat_map(|&at| &self.exports[&file.imports[at as usize]]);
+        let exports = public.copied().chain([id]).collect();
+        self.exports.insert(file.name.clone(), exports);
+        let imports = visible.iter().map(|&id| self.names[id].clone()).collect();
+        visible.insert(id);
+        self.symbols.visible(visible).link(file)?;
+        self.encode_standard_options(file)?;
+        let lowered = File {
+            imports,
+            public_imports: Vec::new(),
+            weak_imports: Vec::new(),
+            ..lower(file.clone(), syntax, &mut self.unverified)?
         };
-        // Only the encoded form holds custom options, so it is renamed by appending a field.
-        prost::encoding::string::encode(1, &name.to_owned(), &mut encoded);
-        let file = FileDescriptorProto::decode(encoded.as_slice())
-            .map_err(|_| invalid("the text is neither a .proto file nor a base64 descriptor"))?;
-        self.guard.check(&file, false)?;
-        self.add_imports(&file)?;
         self.pool
-            .decode_file_descriptor_proto(encoded.as_slice())
+            .decode_file_descriptor_proto(lowered.encode_to_vec().as_slice())
             .map_err(invalid)
     }
 
-    fn add_parsed(&mut self, file: FileDescriptorProto) -> Result<(), SchemaError> {
-        self.add_imports(&file)?;
-        self.pool.add_file_descriptor_proto(file).map_err(located)
+    /// Lowering depends on these options, and custom options depend on the lowered file.
+    fn encode_standard_options(&mut self, file: &mut File) -> Result {
+        let mut count = self.option_values;
+        file.walk(&mut |scope, element| {
+            let (Some(options), element) = element.into_options() else {
+                return Ok(());
+            };
+            if !options.source.is_empty() {
+                let mut encoder = Encoder {
+                    symbols: None,
+                    scope,
+                    values: &mut count,
+                };
+                options.encoded =
+                    encoder.encode(&options_message(&STANDARD, element), &options.source)?;
+            }
+            ensure(
+                options.values(UNINTERPRETED_OPTION).next().is_none(),
+                "the descriptor has uninterpreted options",
+            )
+        })?;
+        file.walk(&mut |_, mut element| {
+            if let Element::Message(message) = &mut element {
+                let end = message.number_max() + 1;
+                let ranges = message
+                    .reserved_ranges
+                    .iter_mut()
+                    .chain(&mut message.extension_ranges);
+                ranges
+                    .filter(|range| range.end == OPEN_END)
+                    .for_each(|range| range.end = end);
+            }
+            guard::check_shape(&element)
+        })
     }
 
-    fn add_imports(&mut self, file: &FileDescriptorProto) -> Result<(), SchemaError> {
-        self.stack.push(file.name().to_owned());
-        at_most(self.stack.len(), NESTING_MAX, "levels of imports")?;
-        for (index, name) in file.dependency.iter().enumerate() {
-            if file.dependency[..index].contains(name) {
+    fn encode_custom_options(&mut self, file: &mut File, visible: &BTreeSet<FileId>) -> Result {
+        let symbols = self.symbols.visible(visible);
+        let (mut bytes, bytes_max) = (0, guard::decodable_bytes(&self.pool));
+        file.walk(&mut |scope, element| {
+            let (Some(options), element) = element.into_options() else {
+                return Ok(());
+            };
+            let source = std::mem::take(&mut options.source);
+            if !source.is_empty() {
+                let mut encoder = Encoder {
+                    symbols: Some(&symbols),
+                    scope,
+                    values: &mut self.option_values,
+                };
+                options.encoded = encoder.encode(&options_message(&self.pool, element), &source)?;
+            }
+            // Only the root file is printed.
+            if self.stack.is_empty() {
+                bytes += options.encoded.len();
+                ensure(
+                    bytes <= bytes_max,
+                    "the options are too large for so many extensions",
+                )?;
+                for (extension, _) in decode_options(&self.pool, element, options)?.extensions() {
+                    if symbols.is_shadowed(scope, extension.full_name()) {
+                        self.shadowed.insert(extension.full_name().to_owned());
+                    }
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Connect's converter uses the options of `confluent/meta.proto` without importing it.
+    fn import_meta(&mut self, file: &mut File) -> Result<Option<FileId>> {
+        let (mut used, mut declared) = (false, false);
+        file.walk(&mut |_, element| {
+            declared |= matches!(&element, Element::Field(field)
+                if !field.extendee.is_empty() && field.number.cast_unsigned() == META_NUMBER);
+            if let (Some(options), _) = element.into_options() {
+                let names_meta = |text: &String| {
+                    text.trim_start_matches(['(', '.', ' '])
+                        .starts_with("confluent.")
+                };
+                used |= options.values(META_NUMBER).next().is_some()
+                    || options.source.iter().any(names_meta);
+            }
+            Ok(())
+        })?;
+        if used
+            && !declared
+            && self
+                .pool
+                .all_extensions()
+                .all(|each| each.number() != META_NUMBER)
+        {
+            self.import(META_FILE)?;
+        }
+        Ok(self.symbols.file_of(META_OPTION))
+    }
+
+    /// Returns the files that become visible.
+    fn import_all(&mut self, names: &[String]) -> Result<BTreeSet<FileId>> {
+        let (mut visible, mut seen) = (BTreeSet::new(), BTreeSet::new());
+        for name in names {
+            if !seen.insert(name) {
                 return Err(invalid(format!("{name} is imported twice")));
             }
             self.import(name)
                 .map_err(|error| error.within(format!("import {name}")))?;
+            visible.extend(&self.exports[name]);
         }
-        self.stack.pop();
-        Ok(())
+        Ok(visible)
     }
 
-    fn import(&mut self, name: &str) -> Result<(), SchemaError> {
-        if self.stack.iter().any(|importer| importer == name) {
-            Err(invalid("the imports form a cycle"))
-        } else if self.pool.get_file_by_name(name).is_some() {
-            Ok(())
-        } else if let Ok(file) = GoogleFileResolver::new().open_file(name) {
-            self.add_parsed(FileDescriptorProto {
-                source_code_info: None,
-                ..file.into()
-            })
-        } else if let Some(reference) = self.references.iter().find(|each| each.name == name) {
-            self.add(name, reference.text)
-        } else if let Some(text) = imports::built_in(name) {
-            self.add(name, &text)
-        } else {
-            Err(invalid("no reference has this name"))
+    fn import(&mut self, name: &str) -> Result {
+        ensure(
+            self.stack.iter().all(|importer| importer != name),
+            "the imports form a cycle",
+        )?;
+        if self.exports.contains_key(name) {
+            return Ok(());
         }
+        let file = match (imports::built_in(name), self.reference(name)) {
+            (Some(file), _) if name.starts_with("google/protobuf/") => file,
+            (_, Some(text)) => read(text)?,
+            (Some(file), None) => file,
+            (None, None) => return Err(invalid("no reference has this name")),
+        };
+        self.add(name, file).map(drop)
     }
-}
 
-/// The libraries' `Debug` output is `file:line:column: message`.
-fn located(error: impl std::fmt::Debug) -> SchemaError {
-    let text = format!("{error:?}");
-    invalid(
-        text.strip_prefix(&format!("{ROOT_NAME}:"))
-            .unwrap_or(&text)
-            .trim_start(),
-    )
+    fn reference(&self, name: &str) -> Option<&str> {
+        let found = self.references.iter().find(|each| each.name == name);
+        found.map(|reference| reference.text)
+    }
 }

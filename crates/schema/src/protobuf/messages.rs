@@ -1,10 +1,11 @@
 //! The messages of a Protobuf schema as a flat table, and the message indexes that select one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost::encoding::WireType;
-use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{Kind, MessageDescriptor};
 
+use super::compile::Compiled;
 use crate::error::{PayloadResult, SchemaError, mismatch};
 use crate::framing::Frame;
 use crate::input::{Input, put_size, put_zigzag};
@@ -24,7 +25,7 @@ pub(super) struct Messages {
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) descriptor: MessageDescriptor,
-    /// Sorted by number.
+    /// Fields and extensions, sorted by number.
     pub(super) fields: Vec<Field>,
     pub(super) required_count: usize,
     is_map_entry: bool,
@@ -33,8 +34,10 @@ pub(super) struct Message {
 
 #[derive(Debug)]
 pub(super) struct Field {
-    pub(super) descriptor: FieldDescriptor,
-    number: usize,
+    pub(super) name: Box<str>,
+    pub(super) kind: Kind,
+    pub(super) is_list: bool,
+    pub(super) number: usize,
     pub(super) wire_type: WireType,
     pub(super) content: Content,
     /// Whether the field is a repeated number, which may be packed or not.
@@ -51,7 +54,8 @@ pub(super) enum Content {
 }
 
 impl Messages {
-    pub(super) fn new(file: &FileDescriptor) -> Result<Self, SchemaError> {
+    pub(super) fn new(compiled: &Compiled) -> Result<Self, SchemaError> {
+        let file = &compiled.lowered;
         let all: Vec<_> = file.parent_pool().all_messages().collect();
         let ids: BTreeMap<_, _> = all
             .iter()
@@ -61,7 +65,7 @@ impl Messages {
         let id = |message: MessageDescriptor| ids[message.full_name()];
         let table = all
             .iter()
-            .map(|message| Message::new(message, &id))
+            .map(|message| Message::new(message, &compiled.unverified, &id))
             .collect::<Result<_, _>>()?;
         Ok(Self {
             table,
@@ -97,30 +101,51 @@ impl Messages {
 impl Message {
     fn new(
         message: &MessageDescriptor,
+        unverified: &BTreeSet<String>,
         id: &dyn Fn(MessageDescriptor) -> MessageId,
     ) -> Result<Self, SchemaError> {
+        let describe = |full_name: &str, number: u32, kind: Kind, is_list, is_group| Field {
+            name: full_name.rsplit('.').next().unwrap_or(full_name).into(),
+            number: number as usize,
+            is_list,
+            wire_type: if is_group {
+                WireType::StartGroup
+            } else {
+                kind.wire_type()
+            },
+            packable: is_list && kind.wire_type() != WireType::LengthDelimited,
+            content: match &kind {
+                Kind::String if !unverified.contains(full_name) => Content::Text,
+                Kind::Message(message) => Content::Message(id(message.clone())),
+                _ => Content::Opaque,
+            },
+            kind,
+            required: None,
+        };
         let mut required = 0;
         let mut fields = Vec::new();
-        for field in message.fields() {
-            let kind = field.kind();
+        for each in message.fields() {
             fields.push(Field {
-                number: field.number() as usize,
-                wire_type: if field.is_group() {
-                    WireType::StartGroup
-                } else {
-                    kind.wire_type()
-                },
-                packable: field.is_list() && kind.wire_type() != WireType::LengthDelimited,
-                content: match kind {
-                    Kind::String => Content::Text,
-                    Kind::Message(message) => Content::Message(id(message)),
-                    _ => Content::Opaque,
-                },
-                required: field.is_required().then_some(required),
-                descriptor: field.clone(),
+                required: each.is_required().then_some(required),
+                ..describe(
+                    each.full_name(),
+                    each.number(),
+                    each.kind(),
+                    each.is_list(),
+                    each.is_group(),
+                )
             });
-            required += usize::from(field.is_required());
+            required += usize::from(each.is_required());
         }
+        fields.extend(message.extensions().map(|each| {
+            describe(
+                each.full_name(),
+                each.number(),
+                each.kind(),
+                each.is_list(),
+                each.is_group(),
+            )
+        }));
         at_most(
             required,
             REQUIRED_FIELDS_MAX,
@@ -134,6 +159,12 @@ impl Message {
             is_map_entry: message.is_map_entry(),
             nested: message.child_messages().map(id).collect(),
         })
+    }
+
+    /// The cost of converting one such message to JSON, which visits absent fields too.
+    #[inline]
+    pub(super) fn weight(&self) -> usize {
+        1 + self.fields.len() / 256
     }
 
     #[inline]
@@ -150,6 +181,15 @@ impl Message {
                 .ok()?;
             self.fields.get(index)
         })
+    }
+}
+
+/// A scalar's keyword, or a fully qualified name.
+pub(super) fn type_name(kind: &Kind) -> String {
+    match kind {
+        Kind::Message(message) => format!(".{}", message.full_name()),
+        Kind::Enum(definition) => format!(".{}", definition.full_name()),
+        scalar => format!("{scalar:?}"),
     }
 }
 

@@ -6,13 +6,12 @@ use std::cell::Cell;
 
 use prost::encoding::WireType;
 
-use super::messages::{Content, Field, Message, Messages, REQUIRED_FIELDS_MAX};
-use super::print::type_name;
+use super::messages::{Content, Field, Message, Messages, REQUIRED_FIELDS_MAX, type_name};
 use crate::error::{PayloadError, PayloadResult, mismatch, too_deep};
 use crate::input::{Input, check_utf8};
 use crate::limits::DEPTH_MAX;
 
-/// Returns the number of messages in the payload.
+/// Returns the total [weight](Message::weight) of the messages in the payload.
 pub(super) fn validate(
     messages: &Messages,
     message: &Message,
@@ -46,7 +45,8 @@ impl Level<'_> {
         if self.depth > DEPTH_MAX {
             return Err(too_deep());
         }
-        self.count.set(self.count.get() + 1);
+        self.count
+            .set(self.count.get() + message.map_or(1, Message::weight));
         let start = *input;
         let mut present = [0_u64; REQUIRED_FIELDS_MAX / 64];
         while !input.0.is_empty() || group.is_some() {
@@ -77,7 +77,7 @@ impl Level<'_> {
                 .iter()
                 .find(|field| field.required == Some(bit))
         {
-            return Err(mismatch("the required field is missing").within(field.descriptor.name()));
+            return Err(mismatch("the required field is missing").within(&field.name));
         }
         Ok(())
     }
@@ -114,7 +114,7 @@ impl Level<'_> {
 
     fn packed(self, field: &Field, wire_type: WireType, input: &mut Input<'_>) -> PayloadResult {
         if !field.packable || wire_type != WireType::LengthDelimited {
-            let expected = type_name(&field.descriptor.kind());
+            let expected = type_name(&field.kind);
             return Err(mismatch(format!(
                 "expected {expected}, found wire type {wire_type:?}"
             )));
@@ -134,16 +134,16 @@ impl Level<'_> {
         field: &Field,
         mut preceding: Input<'_>,
     ) -> Box<PayloadError> {
-        if field.descriptor.is_list() && !field.packable {
+        if field.is_list && !field.packable {
             let mut index = 0;
             while let Ok(tag) = tag(&mut preceding)
                 && self.value(Content::Opaque, tag, &mut preceding).is_ok()
             {
-                index += usize::from(tag.0 == field.descriptor.number() as usize);
+                index += usize::from(tag.0 == field.number);
             }
             error = error.within(format!("[{index}]"));
         }
-        error.within(field.descriptor.name())
+        error.within(&field.name)
     }
 }
 

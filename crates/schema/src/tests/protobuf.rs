@@ -71,16 +71,135 @@ fn changes_in_imported_messages_count() {
 }
 
 #[test]
+fn public_imports_are_transitive_and_others_are_not() {
+    let with = |forwarder| {
+        let references = [
+            ("a", "message A {}"),
+            ("b", "import public 'a';"),
+            ("c", forwarder),
+        ];
+        try_parse(
+            Format::Protobuf,
+            "import 'c'; message M { optional A a = 1; }",
+            &references,
+        )
+    };
+    with("import public 'b';").unwrap();
+    assert_error(with("import 'b';"), "A is not defined");
+}
+
+#[test]
+fn connect_may_use_its_options_without_importing_them() {
+    let option = r#"[(confluent.field_meta) = { params: { key: "scale", value: "2" } }]"#;
+    let listed = option
+        .replace("params: {", "params: [{")
+        .replace("} }", "}] }");
+    let schema = proto(&format!(
+        "syntax = 'proto3'; message M {{ bytes a = 1 {listed}; }}"
+    ));
+    assert!(schema.canonical().contains(option) && !schema.canonical().contains("import"));
+    assert_eq!(
+        proto(&schema.formatted("serialized").unwrap()).canonical(),
+        schema.canonical()
+    );
+}
+
+#[test]
+fn features_apply_to_payloads() {
+    let schema = proto(
+        "edition = '2024';
+        option features = { field_presence: IMPLICIT message_encoding: DELIMITED };
+        message M {
+          int32 id = 1 [features.field_presence = LEGACY_REQUIRED];
+          N part = 2;
+          string raw = 3 [features.utf8_validation = NONE];
+          repeated int32 packed = 4;
+          map<bool, N> parts = 5;
+          int32 absent = 6 [features.field_presence = EXPLICIT];
+          local message N {}
+        }",
+    );
+    let value = r#"{"id":0,"part":{},"raw":"","packed":[1],"parts":{}}"#;
+    assert_eq!(round_trip(&schema, value), value);
+    assert_eq!(
+        schema.encode(1, value, None).unwrap()[6..],
+        *b"\x08\0\x13\x14\x22\x01\x01"
+    );
+    assert_eq!(
+        validate(&schema, b"\0\x08\0\x1a\x01\xff\x2a\x02\x12\0"),
+        Ok(())
+    );
+    assert_error(validate(&schema, b"\0"), "id: the required");
+    assert_error(validate(&schema, b"\0\x08\0\x12\0"), "part: expected");
+}
+
+#[test]
+fn verdicts_compare_encodings_across_syntaxes() {
+    let old = proto("message M { required int32 a = 1; optional group G = 2 {} }");
+    let edition = |first, second| {
+        proto(&format!(
+            "edition = '2023'; message M {{ int32 a = 1 {first}; G g = 2 {second}; message G {{}} }}"
+        ))
+    };
+    let same = edition(
+        "[features.field_presence = LEGACY_REQUIRED]",
+        "[features.message_encoding = DELIMITED]",
+    );
+    assert_eq!(verdict(&same, &old, Policy::Strict), "ok");
+    assert_eq!(verdict(&old, &same, Policy::Strict), "ok");
+    assert_eq!(
+        verdict(&old, &edition("", ""), Policy::Strict),
+        "FIELD_KIND_CHANGED M.g, REQUIRED_FIELD_ADDED M.a"
+    );
+}
+
+#[test]
+fn options_are_limited_in_depth_and_printed_size() {
+    let name = "n".repeat(500);
+    let with = |value: &str| {
+        let text = format!(
+            "import 'google/protobuf/descriptor.proto'; option (m) = {value};
+            message M {{ optional M m = 1; repeated bool {name} = 2; }}
+            extend google.protobuf.FileOptions {{ optional M m = 1000; }}"
+        );
+        try_parse(Format::Protobuf, &text, &[])
+    };
+    let nested = |levels| "{ m ".repeat(levels) + "{}" + &"}".repeat(levels);
+    with(&nested(64)).unwrap();
+    assert_error(with(&nested(65)), "64 levels");
+    assert_error(
+        with(&format!("{{ {name}: [{}t] }}", "t,".repeat(2200))),
+        "bytes in canonical form",
+    );
+}
+
+#[test]
 fn invalid_schemas_are_explained() {
     for (text, expected) in [
-        ("message M {\n  optional X x = 1;\n}", "2:12"),
+        (
+            "message M {\n  optional X x = 1;\n}",
+            "M.x: X is not defined",
+        ),
+        (
+            "message M {\n  optional X x = y;\n}",
+            "2:18: expected an integer",
+        ),
         ("message M {", "end of file"),
         ("import 'Cargo.toml';", "no reference has this name"),
         ("import 'loop';", "cycle"),
         ("////", "neither a .proto file nor"),
         ("", "empty"),
         ("message M { reserved 1 to 2, 2; }", "overlap"),
-        (&"message M {".repeat(33), "32 levels"),
+        (&("message M {".repeat(33) + &"}".repeat(33)), "32 levels"),
+        (&"message M {".repeat(40), "34 levels"),
+        (
+            "edition = '2023'; message M { int32 a = 1 [packed = true]; }",
+            "editions replace",
+        ),
+        (
+            "option features.field_presence = IMPLICIT;",
+            "only editions",
+        ),
         (&format!("message {} {{}}", "M".repeat(513)), "512 bytes"),
     ] {
         assert_error(
@@ -143,6 +262,28 @@ fn damaged_payloads_are_rejected_with_their_path() {
         validate(&order, b"\0\x08\x01\x2b\x2c"),
         "line[0].item: the required",
     );
+}
+
+#[test]
+fn conversion_is_limited_by_the_fields_and_extensions_that_it_visits() {
+    let fields = |first| {
+        (first..first + 300)
+            .map(|n| format!("optional bool f{n} = {n};"))
+            .collect::<String>()
+    };
+    let narrow = "message M { repeated M m = 1; }";
+    let wide = format!("message M {{ repeated M m = 1; {} }}", fields(2));
+    let extended = format!(
+        "{narrow} message N {{ extensions 2 to max; }} extend N {{ {} }}",
+        fields(2)
+    );
+    for (text, count) in [(wide, 1 << 16), (extended, 60_000)] {
+        let record = [vec![0; 6], [0x0a, 0].repeat(count)].concat();
+        assert_error(
+            proto(&text).decode(&Frame::parse(&record, None).unwrap()),
+            "too large",
+        );
+    }
 }
 
 #[test]

@@ -1,0 +1,274 @@
+//! Rewrites a linked file for prost-reflect, which knows no editions. Each feature that affects
+//! payloads becomes the label, type or option that means the same in proto2 and proto3.
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+
+use super::descriptor::{
+    Enum, FIELD_NUMBER_MAX, Field, File, Label, Message, Options, Syntax, Type, flag, qualify,
+};
+use crate::error::{SchemaError, ensure, invalid};
+
+type Result<T = ()> = std::result::Result<T, SchemaError>;
+
+// Field numbers in the options messages.
+const FILE_FEATURES: u32 = 50;
+const MESSAGE_FEATURES: u32 = 12;
+const FIELD_FEATURES: u32 = 21;
+const ENUM_FEATURES: u32 = 7;
+const MAP_ENTRY: u32 = 7;
+const LEGACY_JSON_CONFLICTS: u32 = 11;
+const PACKED: u32 = 2;
+const ALLOW_ALIAS: u32 = 2;
+
+// Values of features.
+const IMPLICIT: i32 = 2;
+const LEGACY_REQUIRED: i32 = 3;
+const CLOSED: i32 = 2;
+const EXPANDED: i32 = 2;
+const NOT_VERIFIED: i32 = 3;
+const DELIMITED: i32 = 2;
+const BEST_EFFORT: i32 = 2;
+
+/// Part of `FeatureSet`. Zero stands for the default of editions 2023 and 2024.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct Features {
+    #[prost(int32, tag = "1")]
+    presence: i32,
+    #[prost(int32, tag = "2")]
+    enum_type: i32,
+    #[prost(int32, tag = "3")]
+    repeated_encoding: i32,
+    #[prost(int32, tag = "4")]
+    utf8_validation: i32,
+    #[prost(int32, tag = "5")]
+    message_encoding: i32,
+    #[prost(int32, tag = "6")]
+    json_format: i32,
+}
+
+/// Adds the full names of the string fields that may hold any bytes to `unverified`.
+pub(super) fn lower(
+    mut file: File,
+    syntax: Syntax,
+    unverified: &mut BTreeSet<String>,
+) -> Result<File> {
+    let mut lowering = Lowering {
+        syntax,
+        unverified,
+        fits_proto3: syntax != Syntax::Proto2,
+    };
+    let mut defaults = Features::default();
+    match syntax {
+        Syntax::Proto2 => {
+            (defaults.enum_type, defaults.repeated_encoding) = (CLOSED, EXPANDED);
+            defaults.json_format = BEST_EFFORT;
+        }
+        Syntax::Proto3 => defaults.presence = IMPLICIT,
+        Syntax::Edition2023 | Syntax::Edition2024 => {}
+    }
+    let features = lowering.inherit(defaults, &file.options, FILE_FEATURES)?;
+    ensure(
+        features.presence != LEGACY_REQUIRED,
+        "fields cannot be required by default",
+    )?;
+    let definitions = (&mut file.messages, &mut file.enums, &mut file.extensions);
+    lowering.definitions(&file.package, features, definitions)?;
+    // In proto2 every field has presence. JSON then omits absent fields, and nothing else changes.
+    file.syntax = if lowering.fits_proto3 {
+        "proto3"
+    } else {
+        "proto2"
+    }
+    .to_owned();
+    file.options = None;
+    file.services.clear();
+    Ok(file)
+}
+
+struct Lowering<'a> {
+    syntax: Syntax,
+    unverified: &'a mut BTreeSet<String>,
+    /// Whether prost-reflect accepts the file as proto3.
+    fits_proto3: bool,
+}
+
+impl Lowering<'_> {
+    fn definitions(
+        &mut self,
+        scope: &str,
+        features: Features,
+        (messages, enums, extensions): (&mut Vec<Message>, &mut Vec<Enum>, &mut Vec<Field>),
+    ) -> Result {
+        for message in messages {
+            self.message(&qualify(scope, &message.name), features, message)?;
+        }
+        for definition in enums {
+            let result = self.enumeration(features, definition);
+            result.map_err(|error| error.within(qualify(scope, &definition.name)))?;
+        }
+        // Higher numbers occur only in a MessageSet, whose items are read as unknown fields.
+        extensions.retain(|extension| extension.number <= FIELD_NUMBER_MAX);
+        extensions
+            .iter_mut()
+            .try_for_each(|extension| self.field(scope, features, extension, false))
+    }
+
+    fn message(&mut self, name: &str, outer: Features, message: &mut Message) -> Result {
+        let features = self.inherit(outer, &message.options, MESSAGE_FEATURES);
+        let features = features.map_err(|error| error.within(name))?;
+        if features
+            != (Features {
+                json_format: features.json_format,
+                ..outer
+            })
+        {
+            return Err(invalid("a message cannot set the features of its fields").within(name));
+        }
+        let entries = message
+            .messages
+            .iter()
+            .filter(|nested| nested.is_map_entry());
+        let entries: BTreeSet<_> = entries
+            .map(|entry| format!(".{name}.{}", entry.name))
+            .collect();
+        let is_entry = message.is_map_entry();
+        let mut folded = BTreeSet::new();
+        for field in &mut message.fields {
+            self.fits_proto3 &= folded.insert(field.name.replace('_', "").to_ascii_lowercase());
+            let in_map = is_entry || entries.contains(&field.type_name);
+            self.field(name, features, field, in_map)?;
+        }
+        if features.json_format == BEST_EFFORT
+            || flag(&message.options, LEGACY_JSON_CONFLICTS) == Some(true)
+        {
+            // JSON names may conflict. Such a field goes only by its own name.
+            let mut taken: BTreeSet<_> = message
+                .fields
+                .iter()
+                .map(|field| field.name.clone())
+                .collect();
+            for field in &mut message.fields {
+                if !taken.insert(field.json_name().to_owned()) {
+                    field.json_name = Some(field.name.clone());
+                }
+            }
+        }
+        message.options = is_entry.then(|| only(MAP_ENTRY, true));
+        message
+            .oneofs
+            .iter_mut()
+            .for_each(|oneof| oneof.options = None);
+        message
+            .extension_ranges
+            .iter_mut()
+            .for_each(|range| range.options = None);
+        self.definitions(
+            name,
+            features,
+            (
+                &mut message.messages,
+                &mut message.enums,
+                &mut message.extensions,
+            ),
+        )
+    }
+
+    fn field(&mut self, scope: &str, outer: Features, field: &mut Field, in_map: bool) -> Result {
+        let features = self.field_features(outer, field, in_map);
+        let features = features.map_err(|error| error.within(qualify(scope, &field.name)))?;
+        let repeated = field.label() == Label::Repeated;
+        let packed = flag(&field.options, PACKED).unwrap_or(features.repeated_encoding != EXPANDED);
+        field.options = repeated.then(|| only(PACKED, packed));
+        if field.kind() == Type::String {
+            let text = field.default_value.as_deref().map(String::from_utf8_lossy);
+            field.default_value = text.map(|text| text.into_owned().into_bytes());
+            if features.utf8_validation == NOT_VERIFIED {
+                self.unverified.insert(qualify(scope, &field.name));
+            }
+        }
+        if self.syntax < Syntax::Edition2023 || in_map {
+            return Ok(());
+        }
+        if field.kind() == Type::Message && features.message_encoding == DELIMITED {
+            field.set_kind(Type::Group);
+        }
+        if features.presence == LEGACY_REQUIRED {
+            field.set_label(Label::Required);
+        }
+        field.proto3_optional = features.presence != IMPLICIT && !repeated && field.oneof.is_none();
+        Ok(())
+    }
+
+    fn field_features(&self, outer: Features, field: &Field, in_map: bool) -> Result<Features> {
+        let own = self.inherit(Features::default(), &field.options, FIELD_FEATURES)?;
+        let features = self.inherit(outer, &field.options, FIELD_FEATURES)?;
+        let (repeated, is_message) = (
+            field.label() == Label::Repeated,
+            field.kind() == Type::Message,
+        );
+        let plain = !repeated && field.oneof.is_none() && field.extendee.is_empty();
+        let implicit = plain && features.presence == IMPLICIT;
+        ensure(
+            field.default_value.is_none() || !(repeated || implicit),
+            "this field cannot have a default",
+        )?;
+        ensure(
+            self.syntax < Syntax::Edition2023 || flag(&field.options, PACKED).is_none(),
+            "editions replace packed with features.repeated_field_encoding",
+        )?;
+        let misplaced = (own.presence != 0 && !plain)
+            || (own.presence == IMPLICIT && is_message)
+            || (own.repeated_encoding != 0 && !repeated && !in_map)
+            || (own.utf8_validation != 0 && field.kind() != Type::String && !in_map)
+            || (own.message_encoding != 0 && (!is_message || in_map))
+            || (own.enum_type, own.json_format) != (0, 0);
+        ensure(!misplaced, "a feature does not apply to this field")?;
+        Ok(features)
+    }
+
+    fn enumeration(&mut self, outer: Features, definition: &mut Enum) -> Result {
+        let features = self.inherit(outer, &definition.options, ENUM_FEATURES)?;
+        let starts_at_zero = definition
+            .values
+            .first()
+            .is_none_or(|value| value.number == 0);
+        ensure(
+            starts_at_zero || features.enum_type == CLOSED,
+            "the first value of an open enum must be 0",
+        )?;
+        self.fits_proto3 &= starts_at_zero;
+        definition.options =
+            flag(&definition.options, ALLOW_ALIAS).map(|value| only(ALLOW_ALIAS, value));
+        definition
+            .values
+            .iter_mut()
+            .for_each(|value| value.options = None);
+        Ok(())
+    }
+
+    /// Overrides `features` with those in the option `number`.
+    fn inherit(
+        &self,
+        mut features: Features,
+        options: &Option<Options>,
+        number: u32,
+    ) -> Result<Features> {
+        for encoded in options.iter().flat_map(|options| options.values(number)) {
+            ensure(
+                self.syntax >= Syntax::Edition2023,
+                "only editions have features",
+            )?;
+            features.merge_length_delimited(encoded).map_err(invalid)?;
+        }
+        Ok(features)
+    }
+}
+
+/// Options that consist of one boolean.
+fn only(number: u32, value: bool) -> Options {
+    let mut options = Options::default();
+    prost::encoding::bool::encode(number, &value, &mut options.encoded);
+    options
+}
