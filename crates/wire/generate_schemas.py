@@ -16,6 +16,22 @@ Json = dict[str, Any]
 
 # Messages that travel inside the `bytes` fields of the classic group protocol.
 EMBEDDED = ["ConsumerProtocolSubscription", "ConsumerProtocolAssignment"]
+# APIs that keep the versions which Kafka 4 dropped (KIP-896), from version 0.
+FROM_VERSION_0 = [
+    "ListOffsets", "OffsetCommit", "OffsetFetch", "CreateTopics", "DeleteTopics", "OffsetForLeaderEpoch",
+    "DescribeAcls", "CreateAcls", "DeleteAcls", "DescribeConfigs", "DescribeLogDirs",
+]
+# The fields that were dropped with those versions, by struct: the preceding field, and the definition.
+DROPPED_FIELDS = {
+    "ListOffsetsPartition": ("Timestamp", {"name": "MaxNumOffsets", "type": "int32", "versions": "0", "default": 1}),
+    "ListOffsetsPartitionResponse": ("ErrorCode", {"name": "OldStyleOffsets", "type": "[]int64", "versions": "0"}),
+    "OffsetCommitRequestPartition": (
+        "CommittedLeaderEpoch", {"name": "CommitTimestamp", "type": "int64", "versions": "1", "default": -1},
+    ),
+    "DescribeConfigsResourceResult": (
+        "ReadOnly", {"name": "IsDefault", "type": "bool", "versions": "0", "ignorable": True},
+    ),
+}
 NEVER = 32767
 WIDTH = 120
 
@@ -62,12 +78,23 @@ def render_struct(head: str, fields: list[Json], versions: range) -> Iterator[st
     for field in fields:
         if "fields" in field:
             name = field["type"].removeprefix("[]")
-            yield from render_struct(f"  struct {name}", field["fields"], versions_of(field, versions))
+            yield from render_struct(f"  struct {name}", fields_of(name, field), versions_of(field, versions))
+
+
+def fields_of(name: str, struct: Json) -> list[Json]:
+    """Return a struct's fields, including the one that Kafka dropped."""
+    fields = list(struct["fields"])
+    if name in DROPPED_FIELDS:
+        preceding, dropped = DROPPED_FIELDS[name]
+        fields.insert([field["name"] for field in fields].index(preceding) + 1, dropped)
+    return fields
 
 
 def render_message(message: Json, is_latest_unstable: bool = False) -> Iterator[str]:
     """Render the stable versions of a message."""
     first, last = version_range(message["validVersions"])
+    if re.sub("(Request|Response)$", "", message["name"]) in FROM_VERSION_0:
+        first = 0
     versions = range(first, last if is_latest_unstable else last + 1)
     head = f"message {message['name']}" + (f" key={message['apiKey']}" if message["type"] == "request" else "")
     head += f" since={first} until={versions[-1]} flexible={version_range(message['flexibleVersions'])[0]}"

@@ -23,9 +23,29 @@ differs.
 `bash tests/python.sh -m compat.page` runs the tests and generates this page. The full test tier also runs them on both
 systems, and every tier checks that each test has a row.
 
-Stateful Kafka Streams, Connect, MirrorMaker 2 and quixstreams are tested as
+Stateful Kafka Streams, Connect, MirrorMaker 2, quixstreams and Faust are tested as
 [examples](../../tests/examples/README.md). KIP-848 consumers, share consumers and schema registry clients have
 [their own suites](../../tests/README.md).
+"""
+
+_OLD_VERSIONS = """\
+### Old versions
+
+Ottla serves these versions, which Kafka 4 dropped (KIP-896), so that clients such as Faust start unchanged.
+[Each is tested](../../tests/contract/test_old_versions.py) with kafka-python. The old message formats (Produce 0-2,
+Fetch 0-3) are not served.
+
+| API | versions | notes |
+|---|---|---|
+| ListOffsets | 0 | returns one offset, the earliest or the latest; a timestamp gets UNSUPPORTED_VERSION |
+| OffsetCommit | 0-1 | version 0 goes to the coordinator, not to ZooKeeper; version 1's timestamp is ignored |
+| OffsetFetch | 0 | the same as version 1 |
+| CreateTopics | 0-1 | |
+| DeleteTopics | 0 | |
+| OffsetForLeaderEpoch | 0-1 | |
+| DescribeAcls, CreateAcls, DeleteAcls | 0 | literal resource patterns only |
+| DescribeConfigs | 0 | |
+| DescribeLogDirs | 0 | |
 """
 
 _MISSING_APIS = """\
@@ -86,7 +106,7 @@ def render(
     keys = sorted({key for column in columns for key in column})
     apis = [(key, NAMES.get(key, "?"), *(column.get(key, "–") for column in columns)) for key in keys]
     parts.append(_table(("key", "API", "Ottla", "Apache Kafka"), apis))
-    return "\n".join([*parts, _MISSING_APIS])
+    return "\n".join([*parts, _OLD_VERSIONS, _MISSING_APIS])
 
 
 def listed(page: str) -> list[tuple[str, str, str]]:

@@ -1,12 +1,17 @@
 """Starts the example applications, and fails a wait as soon as one of them exits."""
 
+import hashlib
 import os
 import signal
+import subprocess
+import sys
+import tempfile
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TypeVar
 
 from harness.kafka import QUICK_JVM, kafka_home
+from harness.local import cache_directory
 from harness.process import Process
 from harness.waiting import until
 
@@ -14,6 +19,20 @@ T = TypeVar("T")
 EXAMPLES = Path(__file__).parent
 #: Timeout for each wait. It allows for JVM startup on a busy machine.
 LIMIT_S = 240
+
+
+def install(example: str) -> Path:
+    """Returns a directory with the packages of the example's requirements.txt, installed on first use."""
+    requirements = EXAMPLES / example / "requirements.txt"
+    key = hashlib.sha256(requirements.read_bytes() + sys.version.encode()).hexdigest()[:16]
+    directory = cache_directory() / f"{example}-{key}"
+    if not directory.exists():
+        with tempfile.TemporaryDirectory(dir=cache_directory()) as unfinished:
+            command = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
+            subprocess.run([*command, "--target", unfinished, "--requirement", requirements], check=True)
+            if not directory.exists():  # A concurrent run may have installed the packages.
+                Path(unfinished).rename(directory)
+    return directory
 
 
 class Applications:

@@ -1,10 +1,7 @@
 """quixstreams: quix/mileage.py survives a broker failure and restores its state from a compacted changelog."""
 
-import hashlib
 import json
-import subprocess
 import sys
-import tempfile
 from collections import Counter
 from functools import partial
 from pathlib import Path
@@ -12,11 +9,10 @@ from pathlib import Path
 import pytest
 
 from examples import clients
-from examples.applications import EXAMPLES, Applications
+from examples.applications import EXAMPLES, Applications, install
 from examples.exactly_once import run_with_crashes
 from harness import topics
 from harness.cluster import Cluster
-from harness.local import cache_directory
 from transactions.brokers import Brokers
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
@@ -27,16 +23,7 @@ CHANGELOG = "changelog__mileage--flights--default"
 @pytest.fixture(scope="module")
 def packages() -> Path:
     """A directory with the packages of quix/requirements.txt, installed on first use."""
-    requirements = EXAMPLES / "quix/requirements.txt"
-    key = hashlib.sha256(requirements.read_bytes() + sys.version.encode()).hexdigest()[:16]
-    directory = cache_directory() / f"quixstreams-{key}"
-    if not directory.exists():
-        with tempfile.TemporaryDirectory(dir=cache_directory()) as unfinished:
-            install = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
-            subprocess.run([*install, "--target", unfinished, "--requirement", requirements], check=True)
-            if not directory.exists():  # A concurrent run may have installed the packages.
-                Path(unfinished).rename(directory)
-    return directory
+    return install("quix")
 
 
 def test_mileage_equals_an_offline_computation(packages: Path, cluster: Cluster, apps: Applications) -> None:

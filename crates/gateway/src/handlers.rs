@@ -113,10 +113,10 @@ use route::{Route, routes};
 pub(crate) static ROUTES: &[Route] = routes! {
     Produce 3..=13 => produce::admit [each Write Topic | TransactionalId];
     Fetch 4..=18 => fetch::admit [each Read Topic];
-    ListOffsets 1..=11 => list_offsets [each Describe Topic];
+    ListOffsets 0..=11 => list_offsets [each Describe Topic];
     Metadata 0..=13 => metadata [each Describe Topic];
-    OffsetCommit 2..=10 => offset_commit [Read Group(group_id), each Read Topic];
-    OffsetFetch 1..=10 => offset_fetch [each Describe Group | Topic];
+    OffsetCommit 0..=10 => offset_commit [Read Group(group_id), each Read Topic];
+    OffsetFetch 0..=10 => offset_fetch [each Describe Group | Topic];
     FindCoordinator 0..=6 => find_coordinator [each Describe Group | TransactionalId];
     JoinGroup 0..=9 => join_group [Read Group(group_id)];
     Heartbeat 0..=4 => heartbeat [Read Group(group_id)];
@@ -126,11 +126,11 @@ pub(crate) static ROUTES: &[Route] = routes! {
     ListGroups 0..=5 => list_groups [each Describe Group | Cluster];
     SaslHandshake 0..=1 => sasl_handshake [open] no_throttle_field;
     ApiVersions 0..=4 => api_versions [open];
-    CreateTopics 2..=7 => create_topics [each Create Topic | Cluster];
-    DeleteTopics 1..=6 => delete_topics [each Delete Topic | Cluster];
+    CreateTopics 0..=7 => create_topics [each Create Topic | Cluster];
+    DeleteTopics 0..=6 => delete_topics [each Delete Topic | Cluster];
     DeleteRecords 0..=2 => delete_records [each Delete Topic];
     InitProducerId 0..=5 => init_producer_id [each Write TransactionalId];
-    OffsetForLeaderEpoch 2..=4 => offset_for_leader_epoch [each Describe Topic];
+    OffsetForLeaderEpoch 0..=4 => offset_for_leader_epoch [each Describe Topic];
     AddPartitionsToTxn 0..=3 => add_partitions_to_txn
         [Write TransactionalId(v3_and_below_transactional_id), each Write Topic];
     AddOffsetsToTxn 0..=4 => add_offsets_to_txn
@@ -139,12 +139,12 @@ pub(crate) static ROUTES: &[Route] = routes! {
     WriteTxnMarkers 1..=2 => write_txn_markers [each ClusterAction Cluster] no_throttle_field;
     TxnOffsetCommit 0..=5 => txn_offset_commit
         [Write TransactionalId(transactional_id), Read Group(group_id), each Read Topic];
-    DescribeAcls 1..=3 => describe_acls [Describe Cluster];
-    CreateAcls 1..=3 => create_acls [Alter Cluster];
-    DeleteAcls 1..=3 => delete_acls [Alter Cluster];
-    DescribeConfigs 1..=4 => describe_configs [each DescribeConfigs Topic | Group | Cluster];
+    DescribeAcls 0..=3 => describe_acls [Describe Cluster];
+    CreateAcls 0..=3 => create_acls [Alter Cluster];
+    DeleteAcls 0..=3 => delete_acls [Alter Cluster];
+    DescribeConfigs 0..=4 => describe_configs [each DescribeConfigs Topic | Group | Cluster];
     AlterConfigs 0..=2 => alter_configs [each AlterConfigs Topic | Group | Cluster];
-    DescribeLogDirs 1..=5 => describe_log_dirs [Describe Cluster];
+    DescribeLogDirs 0..=5 => describe_log_dirs [Describe Cluster];
     SaslAuthenticate 0..=2 => sasl_authenticate [open] no_throttle_field;
     CreatePartitions 0..=3 => create_partitions [each Alter Topic];
     DeleteGroups 0..=2 => delete_groups [each Delete Group];

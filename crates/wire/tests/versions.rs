@@ -160,10 +160,22 @@ fn hex(message: &impl Message, version: i16) -> String {
         .map_or("rejected".to_owned(), |()| format!("{body:x}"))
 }
 
+/// Kafka 4 dropped old versions that Ottla keeps (KIP-896); `test_old_versions.py` checks those.
+fn first_version_in_kafka(api: Api) -> i16 {
+    match api {
+        Api::OffsetCommit | Api::CreateTopics | Api::OffsetForLeaderEpoch => 2,
+        Api::ListOffsets | Api::OffsetFetch | Api::DeleteTopics => 1,
+        Api::DescribeAcls | Api::CreateAcls | Api::DeleteAcls => 1,
+        Api::DescribeConfigs | Api::DescribeLogDirs => 1,
+        _ => api.versions().min,
+    }
+}
+
 #[test]
 #[ignore = "needs Java and KAFKA_HOME; the full tier runs it"]
 fn apache_kafka_encodes_every_message_to_the_same_bytes() {
-    let samples = cases().flat_map(|case| (0..5).map(move |seed| (case, case.sample(seed))));
+    let shared = cases().filter(|case| case.version >= first_version_in_kafka(case.api));
+    let samples = shared.flat_map(|case| (0..5).map(move |seed| (case, case.sample(seed))));
     let (inputs, ours): (Vec<_>, Vec<_>) = samples
         .map(|(case, body)| case.api.visit(OracleLines(case, body)))
         .unzip();

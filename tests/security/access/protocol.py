@@ -134,13 +134,17 @@ class Client:
         flexible = version >= schema.flexible
         frame = struct.pack(">hhi", schema.key, version, 0) + _encode("string", self._client_id, 0, False)
         frame += bytes(flexible) + _encode(schema.request, fields, version, flexible)
-        self._stream.write(len(frame).to_bytes(4) + frame)
-        self._stream.flush()
-        body = self._stream.read(int.from_bytes(self._stream.read(4)))
+        body = self.exchange(frame)
         if not body:
             raise ConnectionError(f"the broker closed the connection after {api} v{version}")
         header_bytes = 4 + (flexible and api != "ApiVersions")
         return _decode(schema.response, io.BytesIO(body[header_bytes:]), version, flexible)
+
+    def exchange(self, frame: bytes) -> bytes:
+        """Sends a frame and returns the next one, both without their lengths. Empty if the connection closes."""
+        self._stream.write(len(frame).to_bytes(4) + frame)
+        self._stream.flush()
+        return self._stream.read(int.from_bytes(self._stream.read(4)))
 
     def succeed(self, api: str, version: int, **fields: Any) -> Message:
         """Sends a request whose response must have no error."""

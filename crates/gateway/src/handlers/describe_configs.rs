@@ -169,6 +169,7 @@ fn row(entry: ConfigEntry, request: &DescribeConfigsRequest) -> DescribeConfigsR
         .with_name(entry.name.into())
         .with_value(entry.value.map(Into::into))
         .with_read_only(entry.read_only)
+        .with_is_default(entry.source == ConfigSource::Default)
         .with_config_source(source(entry.source))
         .with_is_sensitive(entry.sensitive)
         .with_synonyms(synonyms.collect())

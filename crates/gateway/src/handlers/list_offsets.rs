@@ -93,7 +93,25 @@ pub(super) async fn handle(
             *slot = found;
         }
     }
+    if cx.version() == 0 {
+        let rows = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        let requested = request.topics.iter().flat_map(|topic| &topic.partitions);
+        for (row, requested) in rows.zip(requested) {
+            *row = version_0_row(row, requested);
+        }
+    }
     ListOffsetsResponse::default().with_topics(topics)
+}
+
+/// Converts a row to version 0, which has a list of offsets and no timestamp.
+fn version_0_row(
+    row: &ListOffsetsPartitionResponse,
+    requested: &ListOffsetsPartition,
+) -> ListOffsetsPartitionResponse {
+    let is_listed = row.offset >= 0 && requested.max_num_offsets > 0;
+    empty_row(requested)
+        .with_error_code(row.error_code)
+        .with_old_style_offsets(Vec::from_iter(is_listed.then_some(row.offset)))
 }
 
 impl Lookups<'_> {
@@ -170,7 +188,8 @@ fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode>
         -4 if version >= 8 => Ok(Some(OffsetQuery::Earliest)),
         -5 if version >= 9 => Ok(None),
         -6 if version >= 11 => Ok(None),
-        time if time < 0 => Err(ErrorCode::UnsupportedVersion),
+        // With a timestamp, version 0 asks for the segments that were last modified before it.
+        time if time < 0 || version == 0 => Err(ErrorCode::UnsupportedVersion),
         time => Ok(Some(OffsetQuery::Timestamp(time))),
     }
 }

@@ -144,7 +144,7 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
             if cx.version() >= 2 {
                 return response.with_error_code(code.code());
             }
-            // OffsetFetch v1 has no top-level error code, so set the error on every partition.
+            // OffsetFetch v0-1 have no top-level error code, so set the error on every partition.
             let requested = request.topics.unwrap_or_default();
             response.with_topics(
                 requested
