@@ -99,6 +99,14 @@ def test_acquire_modes_send_whole_batches(partition: Partition, mode: int, last:
     assert [(found.base_offset, found.last_offset) for found in batches({"records": member.records})] == [(0, 9)]
 
 
+def test_zero_max_bytes_acquires_nothing(partition: Partition) -> None:
+    member = Member(Queue(partition, 1, 1, 1))
+    assert member.take(MaxBytes=1) == [(0, 0, 1)]
+    assert member.poll((0, 0, ACCEPT), MaxBytes=0, MaxWaitMs=60_000) == []
+    assert member.take() == [(1, 2, 1)]
+    assert member.queue.progress()[1] == 2
+
+
 def test_a_lock_expires_unless_it_is_renewed(partition: Partition) -> None:
     member, other = Member(queue := Queue(partition, 2, configs={"share.record.lock.duration.ms": 2000})), Member(queue)
     began = time.monotonic()

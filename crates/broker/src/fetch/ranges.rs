@@ -97,9 +97,15 @@ impl BrokerHandle {
                 .flatten(),
             read => read,
         };
-        let read = read.unwrap_or(Err(FetchError::ShuttingDown))?;
-        self.shared.metrics.bytes_out.add_len(read.0.records.len());
-        Ok(read)
+        read.unwrap_or(Err(FetchError::ShuttingDown))
+    }
+
+    /// Counts the records of a [`BrokerHandle::read_range`] that a consumer receives.
+    pub fn count_bytes_out(&self, id: PartitionId, bytes: usize) {
+        self.shared.metrics.bytes_out.add_len(bytes);
+        if let Some(partition) = self.shared.registry.get(id) {
+            partition.topic_metrics.bytes_out.add_len(bytes);
+        }
     }
 
     /// Runs a job that may block on the disk. Returns `None` if the broker is shutting down.

@@ -309,7 +309,9 @@ impl Exchange<'_> {
                 });
                 continue;
             }
-            let mut counters = self.group.env.counters.lock();
+            let env = &self.group.env;
+            env.broker.count_bytes_out(id, delivery.records.len());
+            let mut counters = env.counters.lock();
             for acquired in &delivery.acquired {
                 let records = length(acquired).unsigned_abs();
                 counters.delivered += records;

@@ -157,7 +157,9 @@ fn fetch_limits(
     if !matches!(request.share_acquire_mode, 0 | 1) {
         return reject(ErrorCode::InvalidRequest, "unknown acquire mode");
     }
-    Ok((request.max_records > 0).then(|| FetchLimits {
+    // Unlike Fetch, which always returns one batch, Kafka returns no records for a limit of 0 bytes.
+    let acquires = request.max_records > 0 && request.max_bytes > 0;
+    Ok(acquires.then(|| FetchLimits {
         acquire: AcquireLimit {
             records: request.max_records.into(),
             is_exact: request.share_acquire_mode == 1,
