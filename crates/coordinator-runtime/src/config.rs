@@ -5,7 +5,7 @@
 pub struct RuntimeConfig {
     /// The internal topic that stores the coordinator's state.
     pub topic: TopicSpec,
-    /// Maximum size of one record batch in the internal topic.
+    /// Maximum size of one record batch in the internal topic, unless a dynamic config sets it.
     pub batch_bytes_max: usize,
     /// How long a write waits for replication before it fails.
     pub write_timeout_ms: u64,

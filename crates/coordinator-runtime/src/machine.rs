@@ -102,6 +102,10 @@ pub trait StateMachine: Sized + Send + 'static {
         false
     }
 
+    /// Limits new state to what fits in a batch of this size. Called before each activation, and
+    /// when the topic's `max.message.bytes` changes.
+    fn set_batch_bytes_max(&mut self, _bytes: usize) {}
+
     /// Starts serving: this broker leads the partition in `epoch` and has replayed its log.
     fn activate(&mut self, cx: Context<'_>, epoch: LeaderEpoch);
 

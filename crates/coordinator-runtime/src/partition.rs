@@ -107,6 +107,7 @@ impl<S: StateMachine> Partition<S> {
             let partition = self.id.partition;
             info!(coordinator = S::NAME, %partition, leader_epoch = %epoch, "became coordinator");
             self.role = Role::Active(epoch, env.ticket(self.id));
+            self.state.machine.set_batch_bytes_max(env.batch_bytes_max);
             self.if_active(|machine| machine.activate(env.context(), epoch));
         }
     }
@@ -179,7 +180,7 @@ impl<S: StateMachine> Partition<S> {
         let mut batcher = Batcher::<S>::new(
             self.id,
             epoch,
-            env.config.batch_bytes_max,
+            env.write_bytes_max,
             env.now.wall,
             transaction,
         );

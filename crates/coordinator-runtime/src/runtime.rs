@@ -100,6 +100,8 @@ impl<S: StateMachine> Runtime<S> {
             env: Env {
                 broker_id,
                 budget: StateBudget::new(config.resources, config.state_bytes_max),
+                batch_bytes_max: config.batch_bytes_max,
+                write_bytes_max: config.batch_bytes_max,
                 config,
                 machine_config,
                 replica_status: Box::new(replica_status),
@@ -240,6 +242,7 @@ impl<S: StateMachine> Runtime<S> {
 
     fn on_image(&mut self, image: Arc<Image>) {
         let old = std::mem::replace(&mut self.env.image, image);
+        self.update_batch_limit();
         let env = &self.env;
         let local = env.config.topic.replicas_on(&env.image, env.broker_id);
         self.partitions.retain(|id, partition| {
@@ -259,6 +262,19 @@ impl<S: StateMachine> Runtime<S> {
             self.for_each_active(|machine, cx| machine.on_metadata(cx, &old));
         }
         self.tailer.needs_update = true;
+    }
+
+    fn update_batch_limit(&mut self) {
+        let env = &mut self.env;
+        let dynamic = env
+            .config
+            .topic
+            .max_message_bytes(&env.image, env.broker_id);
+        let bytes = dynamic.unwrap_or(env.config.batch_bytes_max);
+        env.write_bytes_max = env.write_bytes_max.max(bytes);
+        if std::mem::replace(&mut env.batch_bytes_max, bytes) != bytes {
+            self.for_each_active(|machine, _| machine.set_batch_bytes_max(bytes));
+        }
     }
 
     fn on_request(&mut self, request: Request<S>) {

@@ -11,7 +11,9 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use ottla_coordinator::partition_for_group;
-use ottla_metadata::{Command, CommandError, CreateTopic, Image, Outcome, PartitionRecord};
+use ottla_metadata::{
+    Command, CommandError, ConfigResource, CreateTopic, Image, Outcome, PartitionRecord,
+};
 use ottla_types::{BrokerId, PartitionId, TopicId};
 
 use crate::{broker::BrokerAccess, config::TopicSpec};
@@ -43,6 +45,21 @@ impl TopicSpec {
             partition: partition_for_group(key, i32::try_from(topic.partitions.len()).ok()?),
         };
         Some((id, topic.partitions.get(&id.partition)?))
+    }
+
+    /// Returns the topic's `max.message.bytes` on a broker, if a dynamic config sets it.
+    pub(crate) fn max_message_bytes(&self, image: &Image, broker_id: BrokerId) -> Option<usize> {
+        let levels = [
+            (
+                ConfigResource::Topic(self.name.clone()),
+                "max.message.bytes",
+            ),
+            (ConfigResource::Broker(broker_id), "message.max.bytes"),
+            (ConfigResource::ClusterDefault, "message.max.bytes"),
+        ];
+        levels
+            .iter()
+            .find_map(|(resource, key)| image.configs_of(resource)?.get(*key)?.trim().parse().ok())
     }
 
     /// Returns the topic's partitions that have a replica on the given broker.

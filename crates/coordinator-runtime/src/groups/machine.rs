@@ -106,6 +106,10 @@ impl StateMachine for Coordinator {
         self.committed().has_pending_offsets()
     }
 
+    fn set_batch_bytes_max(&mut self, bytes: usize) {
+        self.set_group_bytes_max(bytes);
+    }
+
     fn activate(&mut self, cx: Context<'_>, epoch: LeaderEpoch) {
         self.activate_shares(cx.now, epoch);
         Coordinator::activate(self, cx.now);

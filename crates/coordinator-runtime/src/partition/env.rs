@@ -16,6 +16,10 @@ use crate::{
 pub(crate) struct Env<S: StateMachine> {
     pub(crate) broker_id: BrokerId,
     pub(crate) config: RuntimeConfig,
+    /// The internal topic's current `max.message.bytes`, which limits new state.
+    pub(crate) batch_bytes_max: usize,
+    /// Its highest value so far, which limits writes: accepted state must stay writable.
+    pub(crate) write_bytes_max: usize,
     pub(crate) machine_config: S::Config,
     pub(crate) budget: StateBudget,
     /// Returns the last published state of a local replica, without blocking.

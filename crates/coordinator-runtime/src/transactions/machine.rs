@@ -85,6 +85,10 @@ impl StateMachine for TxnCoordinator {
         Some((id, vec![record]))
     }
 
+    fn set_batch_bytes_max(&mut self, bytes: usize) {
+        TxnCoordinator::set_batch_bytes_max(self, bytes);
+    }
+
     fn activate(&mut self, cx: Context<'_>, epoch: LeaderEpoch) {
         TxnCoordinator::activate(self, cx.now, &cx, epoch);
     }

@@ -142,6 +142,16 @@ impl Coordinator {
             .filter_map(|group| group.membership.as_deref())
     }
 
+    /// Changes [`crate::GroupRules::group_bytes_max`] for later requests, also in existing groups.
+    pub fn set_group_bytes_max(&mut self, bytes: usize) {
+        self.rules.group_bytes_max = bytes;
+        for (group_id, group) in &mut self.groups {
+            if let Some(membership) = &mut group.membership {
+                membership.update_size_limit(group_id, &self.rules);
+            }
+        }
+    }
+
     /// Handles JoinGroup for a group of another type.
     pub(super) fn join_other_type(
         &mut self,

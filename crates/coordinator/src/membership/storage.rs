@@ -117,6 +117,10 @@ impl Membership {
         })
     }
 
+    pub(crate) fn update_size_limit(&mut self, group_id: &str, rules: &GroupRules) {
+        self.value_bytes_max = value_bytes_max(group_id, rules);
+    }
+
     /// Returns the encoded size of a value. A value that no batch can hold must not enter the state.
     pub(super) fn check_size(&self, value: &impl Serialize) -> Result<usize, GroupError> {
         Some(encode(value).len())

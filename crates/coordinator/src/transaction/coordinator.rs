@@ -54,6 +54,11 @@ impl TxnCoordinator {
         self.caller = caller;
     }
 
+    /// Changes [`TxnRules::batch_bytes_max`] for later requests.
+    pub fn set_batch_bytes_max(&mut self, bytes: usize) {
+        self.rules.batch_bytes_max = bytes;
+    }
+
     /// Applies a committed record.
     pub fn apply(&mut self, record: TxnRecord) {
         let (id, mut value) = (record.transactional_id, record.value);
