@@ -20,6 +20,9 @@ use crate::{
     worker_pool::WorkerPool,
 };
 
+/// A dynamic `log.cleaner.threads` starts at most this many threads; further passes share them.
+const THREADS_MAX: usize = 64;
+
 /// Limits how many partitions are compacted concurrently.
 pub(crate) struct Cleaner {
     /// Thread pool for the I/O and decoding of compaction passes.
@@ -51,6 +54,10 @@ impl Cleaner {
     }
 
     pub(crate) fn configure(&self, settings: CleanerSettings) {
+        let threads = settings.threads.min(THREADS_MAX);
+        if let Err(error) = self.pool.grow_in_background("cleaner", threads) {
+            tracing::warn!(%error, "start cleaner thread");
+        }
         self.update(|state| state.settings = settings);
     }
 

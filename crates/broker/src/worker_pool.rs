@@ -62,22 +62,24 @@ impl WorkerPool {
 
     /// Starts a pool whose threads have a lower CPU priority than request threads.
     pub(crate) fn start_in_background(name: &str, threads: usize) -> std::io::Result<WorkerPool> {
-        // On Linux the nice value belongs to the calling thread. Failure only costs latency.
-        WorkerPool::start_with(name, threads, || {
-            let _ = rustix::process::nice(10);
-        })
+        WorkerPool::start_with(name, threads, lower_priority)
+    }
+
+    /// Adds background threads until there are `count`. A manual or closed pool gets none.
+    pub(crate) fn grow_in_background(&self, name: &str, count: usize) -> std::io::Result<()> {
+        let mut threads = self.threads.lock();
+        while (1..count).contains(&threads.len()) {
+            let thread = self.inner.spawn(name, threads.len(), lower_priority)?;
+            threads.push(thread);
+        }
+        Ok(())
     }
 
     fn start_with(name: &str, threads: usize, setup: fn()) -> std::io::Result<WorkerPool> {
         let inner = Arc::new(Inner::default());
         let mut started = Vec::new();
         for number in 0..threads.max(1) {
-            let inner = Arc::clone(&inner);
-            let builder = std::thread::Builder::new().name(format!("{name}-{number}"));
-            started.push(builder.spawn(move || {
-                setup();
-                inner.run();
-            })?);
+            started.push(inner.spawn(name, number, setup)?);
         }
         Ok(WorkerPool {
             inner,
@@ -196,7 +198,26 @@ impl<W: Fn(usize)> ForEach<W> {
     }
 }
 
+/// On Linux the nice value belongs to the calling thread. Failure only costs latency.
+fn lower_priority() {
+    let _ = rustix::process::nice(10);
+}
+
 impl Inner {
+    fn spawn(
+        self: &Arc<Self>,
+        name: &str,
+        number: usize,
+        setup: fn(),
+    ) -> std::io::Result<JoinHandle<()>> {
+        let inner = Arc::clone(self);
+        let builder = std::thread::Builder::new().name(format!("{name}-{number}"));
+        builder.spawn(move || {
+            setup();
+            inner.run();
+        })
+    }
+
     fn submit(&self, job: impl FnOnce() + Send + 'static) {
         let mut queue = self.queue.lock();
         if queue.inline && !queue.closed {
@@ -251,6 +272,19 @@ mod tests {
         assert_eq!(pool.run(|| 40 + 2).await, Some(42));
         pool.close();
         assert_eq!(pool.run(|| 1).await, None);
+    }
+
+    #[test]
+    fn only_a_running_pool_grows() {
+        let size_after = |pool: &WorkerPool, count| {
+            pool.grow_in_background("test", count).unwrap();
+            pool.threads.lock().len()
+        };
+        let pool = WorkerPool::start_in_background("test", 1).unwrap();
+        assert_eq!([3, 2].map(|count| size_after(&pool, count)), [3, 3]);
+        pool.close();
+        assert_eq!(size_after(&pool, 3), 0);
+        assert_eq!(size_after(&WorkerPool::manual(), 3), 0);
     }
 
     #[test]
