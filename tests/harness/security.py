@@ -9,6 +9,7 @@ from pathlib import Path
 
 LOOPBACK = "DNS:localhost,IP:127.0.0.1"
 _EC_KEY = ("ec", "-pkeyopt", "ec_paramgen_curve:P-256")
+_BIT_STRING, _SEQUENCE = 0x03, 0x30
 _MODULES = {
     "PLAIN": "plain.PlainLoginModule", "SCRAM": "scram.ScramLoginModule",
     "OAUTHBEARER": "oauthbearer.OAuthBearerLoginModule",
@@ -59,6 +60,16 @@ class Pki:
         new.replace(store)
         return Identity(key, certificate, store)
 
+    def issue_version_1(self, name: str, days: int = 30) -> Identity:
+        """Issues an X.509 v1 certificate, as `openssl x509 -req` does before OpenSSL 3.2."""
+        identity = self.issue(name, days=days)
+        tbs, algorithm, _ = _elements(ssl.PEM_cert_to_DER_cert(identity.certificate.read_text()))
+        tbs = _der(_SEQUENCE, b"".join(_elements(tbs)[1:7]))  # Without the version and the extensions.
+        signature = _der(_BIT_STRING, b"\0" + openssl("dgst", "-sha256", "-sign", self.key, stdin=tbs))
+        identity.certificate.write_text(ssl.DER_cert_to_PEM_cert(_der(_SEQUENCE, tbs + algorithm + signature)))
+        identity.store.write_bytes(identity.key.read_bytes() + identity.certificate.read_bytes())
+        return identity
+
     def settings(self, identity: Identity | None = None) -> dict[str, str]:
         """Returns the `ssl.*` properties of a node or Java client that trusts this authority."""
         trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(self.ca)}
@@ -70,6 +81,24 @@ class Pki:
         if identity:
             context.load_cert_chain(identity.store)
         return context
+
+
+def _der(tag: int, contents: bytes) -> bytes:
+    size = len(contents).to_bytes(1 + (len(contents) > 255))
+    return bytes([tag] if len(contents) < 128 else [tag, 128 + len(size)]) + size + contents
+
+
+def _elements(sequence: bytes) -> list[bytes]:
+    """Splits a DER sequence."""
+
+    def span(at: int) -> tuple[int, int]:
+        start = at + 2 + max(sequence[at + 1] - 128, 0)
+        return start, start + (int.from_bytes(sequence[at + 2 : start]) or sequence[at + 1])
+
+    found, (at, end) = [], span(0)
+    while at < end:
+        found.append(sequence[at : (at := span(at)[1])])
+    return found
 
 
 def jaas(mechanism: str, **options: str) -> str:

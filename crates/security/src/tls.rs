@@ -5,6 +5,7 @@ mod mapper;
 mod reload;
 mod stores;
 mod verify;
+mod version1;
 
 pub(crate) use config::{ServerTls, client_config, explain, own_certificate, server_config};
 pub use mapper::PrincipalMapper;

@@ -3,6 +3,7 @@
 //! * A certificate that is itself in the trust store is trusted during its validity period, but
 //!   can issue others only if it is a certificate authority.
 //! * A certificate without DNS names is matched by its common name (RFC 2818, section 3.1).
+//! * The peer's own certificate may be in X.509 version 1 (`version1.rs`).
 //! * `ssl.endpoint.identification.algorithm=` turns off only the host name check.
 
 use std::sync::Arc;
@@ -22,9 +23,10 @@ use rustls::{
         danger::{ClientCertVerified, ClientCertVerifier},
     },
 };
+use webpki::KeyUsage;
 use x509_parser::{extensions::GeneralName, time::ASN1Time, x509::X509Version};
 
-use super::stores::parse_certificate;
+use super::{stores::parse_certificate, version1::Version1};
 
 /// Delegates the verification of handshake signatures to the `webpki` field.
 macro_rules! delegate_signatures {
@@ -35,6 +37,8 @@ macro_rules! delegate_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
+            let old = Version1::parse(certificate);
+            let certificate = old.as_ref().map_or(certificate, |old| &old.copy);
             self.webpki
                 .verify_tls12_signature(message, certificate, signature)
         }
@@ -45,6 +49,8 @@ macro_rules! delegate_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
+            let old = Version1::parse(certificate);
+            let certificate = old.as_ref().map_or(certificate, |old| &old.copy);
             self.webpki
                 .verify_tls13_signature(message, certificate, signature)
         }
@@ -93,16 +99,29 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(leaf)?;
-        if !is_pinned(&self.trusted, leaf) {
-            let algorithms = self.provider.signature_verification_algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &self.roots,
-                intermediates,
-                now,
-                algorithms,
-            )?;
+        let (old, roots) = (Version1::parse(leaf), &self.roots);
+        let parsed = ParsedCertificate::try_from(old.as_ref().map_or(leaf, |old| &old.copy))?;
+        match &old {
+            _ if is_pinned(&self.trusted, leaf) => {}
+            Some(old) => {
+                old.verify_chain(
+                    intermediates,
+                    roots,
+                    &self.provider,
+                    KeyUsage::server_auth(),
+                    now,
+                )?;
+            }
+            None => {
+                let algorithms = self.provider.signature_verification_algorithms.all;
+                verify_server_cert_signed_by_trust_anchor(
+                    &parsed,
+                    roots,
+                    intermediates,
+                    now,
+                    algorithms,
+                )?;
+            }
         }
         // webpki does not apply name constraints to common names, so they rule out the fallback.
         let is_unconstrained = |der: &CertificateDer<'_>| {
@@ -130,6 +149,8 @@ pub(super) struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
     /// Verifies chains; `None` if the trust store has no certificate authority.
     chains: Option<Arc<dyn ClientCertVerifier>>,
+    provider: Arc<CryptoProvider>,
+    roots: Arc<RootCertStore>,
     trusted: Vec<CertificateDer<'static>>,
     required: bool,
 }
@@ -143,9 +164,12 @@ impl ClientVerifier {
         let build = |roots| {
             WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider)).build()
         };
+        let authorities = authorities(&trusted);
         Ok(Self {
             webpki: build(roots(&trusted))?,
-            chains: build(authorities(&trusted)).ok(),
+            chains: build(Arc::clone(&authorities)).ok(),
+            provider,
+            roots: authorities,
             trusted,
             required,
         })
@@ -168,6 +192,11 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         if is_pinned(&self.trusted, leaf) {
+            return Ok(ClientCertVerified::assertion());
+        }
+        if let Some(old) = Version1::parse(leaf) {
+            let usage = KeyUsage::client_auth();
+            old.verify_chain(intermediates, &self.roots, &self.provider, usage, now)?;
             return Ok(ClientCertVerified::assertion());
         }
         let chains = self
