@@ -8,14 +8,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from confluent_kafka import KafkaException
-from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka import Producer
 
-from harness import http, topics
+from compat.by_hand.requests import BROKER, DELETE, SET, ConfigRequests
+from harness import http
 from harness.ottla import OttlaProcesses
 from harness.security import Identity, Pki, for_listener, openssl
 from harness.waiting import until
-from security.listeners import PASSWORD, Listeners
+from security.listeners import PASSWORD, Listeners, Session
 
 Start = Callable[..., tuple[Listeners, OttlaProcesses]]
 
@@ -149,15 +149,52 @@ def test_x13_stores_are_reloaded_without_closing_connections(pki: Pki, start: St
         assert session.is_served() and not is_served(listeners, "SSL", revoked) and days_left() == 90
 
 
-def test_kafkas_reload_request_is_accepted_for_the_configured_path(pki: Pki, start: Start) -> None:
-    def set_location(path: Path) -> None:
-        key = "listener.name.ssl.ssl.keystore.location"
-        entry = ConfigEntry(key, str(path), incremental_operation=AlterConfigOpType.SET)
-        resource = ConfigResource("broker", "1", incremental_configs=[entry])
-        admin.incremental_alter_configs([resource])[resource].result(20)
+def test_x13_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start, tmp_path: Path) -> None:
+    def alter(op: int, **locations: Path) -> int:
+        changes = [(f"listener.name.ssl.ssl.{store}.location", op, str(path)) for store, path in locations.items()]
+        with ConfigRequests(("127.0.0.1", listeners.ports["PLAINTEXT"])) as requests:
+            return requests.alter_incrementally([((BROKER, "1"), changes)])[0]
 
-    broker = pki.issue("broker")
-    admin = topics.admin(start(SSL=pki.settings(broker))[0].address("PLAINTEXT"))
-    set_location(broker.store)
-    with pytest.raises(KafkaException, match="reloaded automatically"):
-        set_location(pki.ca)
+    broker, successor = pki.issue("broker"), Pki(tmp_path / "successor")
+    renewed = successor.issue("broker")
+    before, after, revoked = pki.context(broker), successor.context(renewed), successor.context(broker)
+    listeners, cluster = start(SSL=pki.settings(broker))
+    assert alter(SET, keystore=broker.store) == 0
+    assert [alter(SET, keystore=path) for path in (pki.ca, Path("/dev/null"), tmp_path / "absent")] == [42] * 3
+    with listeners.connect("SSL", before) as session:
+        assert alter(SET, keystore=renewed.store, truststore=successor.ca) == 0
+        until("the new stores are in use", 10, lambda: is_served(listeners, "SSL", after))
+        assert session.is_served() and not is_served(listeners, "SSL", revoked)
+    cluster.kill(1)
+    cluster.restart(1)
+    assert is_served(listeners, "SSL", after)
+    assert alter(DELETE, keystore=renewed.store, truststore=successor.ca) == 0
+    until("the static stores are in use", 10, lambda: is_served(listeners, "SSL", before))
+
+
+@pytest.mark.full
+def test_x13_version_1_certificates_serve_clients_and_nodes(
+    pki: Pki, start_cluster: Callable[..., OttlaProcesses], tmp_path: Path
+) -> None:
+    settings = pki.settings(pki.issue_version_1("node")) | {
+        "listener.security.protocol.map": "PLAINTEXT:SSL,CONTROLLER:SSL", "ssl.client.auth": "required",
+        "ssl.endpoint.identification.algorithm": "",
+    }
+    cluster = start_cluster(settings)
+
+    def produce(identity: Identity) -> bool:
+        errors = []
+        producer = Producer({
+            "bootstrap.servers": cluster.bootstrap, "security.protocol": "SSL", "ssl.ca.location": str(pki.ca),
+            "ssl.certificate.location": str(identity.certificate), "ssl.key.location": str(identity.key),
+            "ssl.endpoint.identification.algorithm": "none", "on_delivery": lambda error, _: errors.append(error),
+        })
+        producer.produce("replicated", b"v")
+        return producer.flush(30) == 0 and errors == [None]
+
+    assert produce(pki.issue_version_1("app"))
+    for identity in (pki.issue_version_1("late", days=-1), Pki(tmp_path / "other").issue_version_1("stranger")):
+        context = pki.context(identity)
+        context.check_hostname = False
+        with Session(cluster.nodes[1].kafka_port, context) as session:
+            assert not session.is_served()

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    dynamic::{CONNECTION_LIMITS, UNCLEAN_ELECTION, Update},
     error::ConfigError,
-    key::{ConfigKey, Dynamic},
-    server::parse_overrides_per_ip,
-    tables::{broker_key, nearest, topic_key, topic_keys},
+    key::Dynamic,
+    server::{ServerConfig, parse_overrides_per_ip},
+    tables::{LISTENER_PREFIX, dynamic_key, nearest, topic_key, topic_keys},
+    text::parse_bool,
 };
 
 /// Maximum length of a config value, as in Kafka.
@@ -65,40 +67,55 @@ pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), Con
     Ok(())
 }
 
-/// Validates a dynamic broker config. Unknown keys are accepted unchecked, as Kafka does for
-/// plug-ins.
+/// Validates a dynamic broker config, given the current cluster-wide defaults. Unknown keys are
+/// accepted unchecked, as Kafka does for plug-ins.
 pub fn check_broker_config(
     name: &str,
     value: &str,
     scope: BrokerScope,
+    cluster_default: Option<&BTreeMap<String, String>>,
+    server: &ServerConfig,
 ) -> Result<(), AlterBrokerError> {
     use AlterBrokerError::{InvalidConfig, InvalidRequest};
     check_length(name, value).map_err(InvalidConfig)?;
-    if THROTTLE_RATES.contains(&name) {
-        if value.trim().parse::<i64>().is_ok_and(|rate| rate >= 0) {
-            return Ok(());
-        }
-        let reason = "expected a number of bytes per second";
-        return Err(InvalidRequest(ConfigError::new(name, value, reason)));
-    }
-    if name.starts_with("listener.name.") {
-        let reason = "listener settings are static; to rotate a certificate, replace the store \
-                      file, which is reloaded automatically";
-        return Err(InvalidRequest(ConfigError::without_value(name, reason)));
-    }
-    let Some(key) = broker_key(name) else {
-        return Ok(());
+    let reject = |reason: &str| Err(InvalidRequest(ConfigError::without_value(name, reason)));
+    let key = dynamic_key(name);
+    let is_per_broker = if name.starts_with(LISTENER_PREFIX) {
+        !key.is_some_and(|key| {
+            CONNECTION_LIMITS.contains(&key.name) || key.name == "num.network.threads"
+        })
+    } else {
+        key.is_some_and(|key| key.dynamic == Dynamic::PerBroker)
     };
+    if is_per_broker && scope == BrokerScope::All {
+        return reject("can only be set per broker");
+    }
+    let Some(key) = key else { return Ok(()) };
     if name == "min.insync.replicas" && scope == BrokerScope::One {
-        return Err(InvalidConfig(
-            key.reject(value, MIN_ISR_PER_BROKER.to_owned()),
-        ));
+        let error = key.reject(value, MIN_ISR_PER_BROKER.to_owned());
+        return Err(InvalidConfig(error));
     }
-    if name == "unclean.leader.election.enable" && scope == BrokerScope::One {
-        let reason = "cannot be set per broker: set it for all brokers or per topic";
-        return Err(InvalidRequest(key.reject(value, reason.to_owned())));
+    if STORE_KEYS.iter().any(|start| name.starts_with(start)) {
+        return reject("can only be set per listener, with the prefix listener.name.NAME.");
     }
-    check_dynamic(key, value, scope).map_err(InvalidRequest)
+    key.check(value).map_err(InvalidRequest)?;
+    match name {
+        "max.connections.per.ip.overrides" => {
+            parse_overrides_per_ip(value).map_or_else(|reason| reject(&reason), |_| Ok(()))
+        }
+        UNCLEAN_ELECTION if scope == BrokerScope::One => {
+            let effective = server.layers(None, cluster_default).value(name);
+            let is_on = |value: &str| parse_bool(value.trim()) == Some(true);
+            if is_on(value) || !effective.is_some_and(|value| is_on(&value)) {
+                return Ok(());
+            }
+            reject("cannot be turned off per broker: set it for all brokers or per topic")
+        }
+        _ if server.update_of(name) != Update::Restart => Ok(()),
+        _ if key.dynamic == Dynamic::ReadOnly => reject(READ_ONLY),
+        _ if server.repeats_static(name, value) => Ok(()),
+        _ => reject(STATIC_ACCESS),
+    }
 }
 
 /// Validates the removal of a dynamic broker config. As in Kafka, removing a key that is not set
@@ -119,53 +136,10 @@ const READ_ONLY: &str = "read-only: change it in the static configuration and re
 const MIN_ISR_PER_BROKER: &str =
     "cannot be set per broker, because eligible leader replicas need one cluster-wide value";
 
-/// Replication throttle keys that `kafka-reassign-partitions.sh` sets.
-const THROTTLE_RATES: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
-
-fn check_dynamic(key: &ConfigKey, value: &str, scope: BrokerScope) -> Result<(), ConfigError> {
-    let reject = |reason: &str| Err(key.reject(value, reason.to_owned()));
-    match key.dynamic {
-        Dynamic::ReadOnly => reject(READ_ONLY),
-        Dynamic::PerBroker if scope == BrokerScope::All => reject("can only be set per broker"),
-        Dynamic::PerBroker => reject("changing it requires a restart in Ottla"),
-        Dynamic::ClusterWide if !changes_at_run_time(key.name) => {
-            reject(&format!("changing it has no effect in Ottla: {}", key.doc))
-        }
-        Dynamic::ClusterWide => {
-            key.check(value)?;
-            if key.name == "max.connections.per.ip.overrides" {
-                parse_overrides_per_ip(value).map_err(|reason| key.reject(value, reason))?;
-            }
-            Ok(())
-        }
-    }
-}
-
-/// Returns whether a dynamic change of this broker key takes effect without a restart.
-pub(crate) fn changes_at_run_time(name: &str) -> bool {
-    use crate::key::Effect;
-    name.starts_with("max.connection")
-        || name.ends_with(".assignment.interval.ms")
-            && broker_key(name).is_some_and(|key| key.dynamic == Dynamic::ClusterWide)
-        || name == "producer.id.expiration.ms"
-        || matches!(
-            name.strip_prefix("log.cleaner."),
-            Some(
-                "threads"
-                    | "backoff.ms"
-                    | "dedupe.buffer.size"
-                    | "io.buffer.size"
-                    | "io.max.bytes.per.second"
-            )
-        )
-        || topic_keys()
-            .iter()
-            .any(|key| key.effect == Effect::Used && key.synonyms.first() == Some(&name))
-}
+const STATIC_ACCESS: &str = "changing it needs a restart in Ottla, and ignoring it could leave \
+    access open: change the static configuration, or replace the store file";
+/// The starts of the keys that Kafka changes only with a listener's prefix.
+const STORE_KEYS: [&str; 3] = ["ssl.key.", "ssl.keystore.", "ssl.truststore."];
 
 pub(crate) fn check_length(name: &str, value: &str) -> Result<(), ConfigError> {
     if value.len() > VALUE_CHARACTERS_MAX {
@@ -178,6 +152,7 @@ pub(crate) fn check_length(name: &str, value: &str) -> Result<(), ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::tests::server_with;
 
     #[test]
     fn topic_configs_are_checked_by_name_value_and_against_each_other() {
@@ -213,22 +188,27 @@ mod tests {
     }
 
     #[test]
-    fn dynamic_changes_without_effect_are_rejected() {
+    fn invalid_and_read_only_broker_configs_are_rejected() {
         use AlterBrokerError::{InvalidConfig, InvalidRequest};
         use BrokerScope::{All, One};
-        let check = check_broker_config;
+        let server = server_with("");
+        let check = |name, value, scope| check_broker_config(name, value, scope, None, &server);
         for scope in [One, All] {
             assert_eq!(check("log.retention.ms", "5", scope), Ok(()));
             assert_eq!(check("max.connections", "5", scope), Ok(()));
+            assert_eq!(check("listener.name.a.max.connections", "5", scope), Ok(()));
             assert_eq!(check("of.some.plugin", "5", scope), Ok(()));
             for (name, value) in [
                 ("log.retention.hours", "5"),
                 ("log.retention.ms", "x"),
-                ("num.io.threads", "16"),
-                ("listeners", "PLAINTEXT://:9092"),
+                ("num.io.threads", "0"),
+                ("listeners", "PLAINTEXT://:1"),
+                ("cordoned.log.dirs", "*"),
+                ("ssl.keystore.type", "PEM"),
                 ("ottla.shards", "2"),
                 ("log.cleanup.policy", "purge"),
                 ("leader.replication.throttled.rate", "-5"),
+                ("listener.name.a.max.connections", "x"),
                 ("max.connections.per.ip.overrides", "x"),
             ] {
                 let rejected = check(name, value, scope);
@@ -238,10 +218,6 @@ mod tests {
                 );
             }
         }
-        let unclean = "unclean.leader.election.enable";
-        assert_eq!(check(unclean, "true", All), Ok(()));
-        let rejected = check(unclean, "true", One);
-        assert!(matches!(rejected, Err(InvalidRequest(_))), "{rejected:?}");
         assert_eq!(check("min.insync.replicas", "2", All), Ok(()));
         assert!(matches!(
             check("min.insync.replicas", "2", One),
@@ -254,5 +230,42 @@ mod tests {
         ));
         assert_eq!(removal("node.id", One), Ok(()));
         assert_eq!(removal("log.retention.ms", One), Ok(()));
+    }
+
+    #[test]
+    fn a_change_is_not_ignored_if_that_weakens_security_or_durability() {
+        let server = server_with(
+            "listeners=A://:1,B://:2,CONTROLLER://:9093\ninter.broker.listener.name=B\n\
+             listener.security.protocol.map=A:SASL_SSL,B:PLAINTEXT,CONTROLLER:SSL\n\
+             ssl.client.auth=required\nssl.keystore.location=old\n",
+        );
+        let unclean = BTreeMap::from([(UNCLEAN_ELECTION.to_owned(), "true".to_owned())]);
+        for (name, value, is_accepted) in [
+            ("ssl.client.auth", "none", false),
+            ("ssl.client.auth", "required", true),
+            ("sasl.enabled.mechanisms", "PLAIN", false),
+            ("listener.name.a.ssl.client.auth", "required", false),
+            ("listener.name.b.ssl.client.auth", "required", true),
+            ("listener.name.a.plain.sasl.jaas.config", "x", false),
+            ("listener.name.a.connections.max.reauth.ms", "1", false),
+            ("listener.name.a.sasl.kerberos.service.name", "x", true),
+            ("listener.name.a.ssl.keystore.location", "new", true),
+            (
+                "listener.name.controller.ssl.keystore.location",
+                "new",
+                false,
+            ),
+            (
+                "listener.name.controller.ssl.keystore.location",
+                "old",
+                true,
+            ),
+            (UNCLEAN_ELECTION, "false", false),
+            (UNCLEAN_ELECTION, "true", true),
+        ] {
+            let result =
+                check_broker_config(name, value, BrokerScope::One, Some(&unclean), &server);
+            assert_eq!(result.is_ok(), is_accepted, "{name}={value}: {result:?}");
+        }
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    alter::changes_at_run_time,
+    dynamic::Update,
     key::{ConfigKey, Kind},
     layers::{ConfigSource, ConfigSynonym, Layers, fallback_group},
     server::ServerConfig,
-    tables::{broker_key, broker_keys, topic_key, topic_keys},
+    tables::{broker_key, broker_keys, dynamic_key, topic_key, topic_keys},
     topic::MinInsyncReplicas,
 };
 
@@ -121,7 +121,7 @@ fn only_fallback_defaults(synonyms: &[ConfigSynonym], own: Option<&&str>) -> boo
     })
 }
 
-/// Describes all known broker configs, plus any unknown keys that are set.
+/// Describes all known broker configs, plus the other keys that are set.
 pub fn describe_broker<'a>(
     dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
     dynamic_default: impl Into<Option<&'a BTreeMap<String, String>>>,
@@ -139,13 +139,17 @@ pub fn describe_broker<'a>(
     let statics = server.statics().iter().map(|(name, _)| name);
     let dynamic = [layers.broker, layers.cluster].into_iter().flatten();
     let dynamic = dynamic.flat_map(|level| level.keys().map(String::as_str));
-    let mut unknown: Vec<&str> = statics
+    let mut others: Vec<&str> = statics
         .chain(dynamic)
         .filter(|name| broker_key(name).is_none())
         .collect();
-    unknown.sort_unstable();
-    unknown.dedup();
-    entries.extend(unknown.into_iter().map(|name| unknown_entry(name, &layers)));
+    others.sort_unstable();
+    others.dedup();
+    entries.extend(
+        others
+            .into_iter()
+            .map(|name| other_entry(name, &layers, server)),
+    );
     entries
 }
 
@@ -156,7 +160,7 @@ pub fn describe_cluster_default(dynamic_default: &BTreeMap<String, String>) -> V
     dynamic_default
         .iter()
         .map(|(name, value)| {
-            let key = broker_key(name);
+            let key = dynamic_key(name);
             let sensitive = key.is_none_or(ConfigKey::is_sensitive);
             let shown = (!sensitive).then(|| value.clone());
             let synonym = shown.clone().map(|value| ConfigSynonym {
@@ -215,7 +219,7 @@ fn broker_entry(key: &ConfigKey, layers: &Layers<'_>, facts: ClusterFacts) -> Co
             .map_or(ConfigSource::Default, |synonym| synonym.source),
         synonyms,
         kind: Some(key.kind),
-        read_only: !changes_at_run_time(key.name),
+        read_only: key.update() == Update::Restart,
         sensitive,
         doc: key.doc,
     }
@@ -236,20 +240,32 @@ fn fill_node_id(entry: &mut ConfigEntry, server: &ServerConfig) {
     }
 }
 
-/// Describes an unknown key. As in Kafka, its value is hidden because it may be a secret.
-fn unknown_entry(name: &str, layers: &Layers<'_>) -> ConfigEntry {
-    let levels = layers.synonyms(&[name], None);
+/// Describes a replication throttle, a listener's key or an unknown key. As in Kafka, the value of
+/// an unknown key is hidden because it may be a secret.
+fn other_entry(name: &str, layers: &Layers<'_>, server: &ServerConfig) -> ConfigEntry {
+    let key = dynamic_key(name);
+    let sensitive = key.is_none_or(ConfigKey::is_sensitive);
+    let mut synonyms = layers.synonyms(&[name], None);
+    let own = synonyms.first().cloned();
+    if let Some(key) = key.filter(|key| key.name != name) {
+        synonyms.extend(layers.synonyms(&[key.name], None));
+    }
+    for synonym in synonyms.iter_mut().filter(|_| sensitive) {
+        synonym.value = None;
+    }
+    // The levels omit a static value that is empty.
+    let (value, source) = own.map_or((Some(String::new()), ConfigSource::StaticBroker), |own| {
+        (own.value, own.source)
+    });
     ConfigEntry {
         name: name.to_owned(),
-        value: None,
-        source: levels
-            .first()
-            .map_or(ConfigSource::Default, |level| level.source),
-        synonyms: Vec::new(),
-        kind: None,
-        read_only: false,
-        sensitive: true,
-        doc: "",
+        value: value.filter(|_| !sensitive),
+        source,
+        synonyms,
+        kind: key.map(|key| key.kind),
+        read_only: server.update_of(name) == Update::Restart,
+        sensitive,
+        doc: key.map_or("", |key| key.doc),
     }
 }
 

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use crate::{
-    alter::changes_at_run_time,
+    dynamic::Update,
     key::{ConfigKey, DefaultValue, Effect},
-    tables::{broker_keys, group_key, group_keys, topic_keys},
+    tables::{THROTTLE, broker_keys, group_key, group_keys, topic_keys},
 };
 
 const INTRODUCTION: &str = "# Configuration
@@ -30,8 +30,11 @@ environment, then the file, then the default.
 - Most keys work as in Kafka. A key that requires something Ottla cannot provide (a Java class, a
   missing feature, an unenforced limit) must keep its default. A key that only tunes something Ottla
   lacks, such as a JVM thread pool, is validated and ignored; a startup warning lists such keys.
-- A key can be changed at run time if Kafka allows it and the change takes effect immediately; see
-  the column \"dynamic\". Other changes are rejected with the reason.
+- The keys marked \"dynamic\" can be changed at run time, with immediate effect; `ssl.*` keys apply
+  to new connections. Kafka's other dynamic keys, and the levels of its loggers, are accepted and
+  described, and the broker warns that they have no effect. A change is rejected if ignoring it
+  would be unsafe: listeners, and the SASL settings and `ssl.client.auth` of a listener that uses
+  them, need a restart.
 - The listeners in `controller.listener.names` carry controller traffic; all others serve Kafka
   clients. The inter-broker listener also serves replication, on the same port. Replication is not
   authenticated and is exempt from the connection limits, so give untrusted clients another listener.
@@ -82,6 +85,8 @@ pub fn configuration_markdown() -> String {
         "Keys that Kafka does not have.",
         ours,
     );
+    let note = "Set only at run time, for one broker or for all.";
+    section(&mut page, "Replication throttles", note, THROTTLE.iter());
     let note = "Set when the topic is created, or changed at any time.";
     let topics = topic_keys().iter().filter(|key| key.effect == Effect::Used);
     section(&mut page, "Topic keys", note, topics);
@@ -124,7 +129,7 @@ fn section<'a>(
     for key in keys {
         let run_time = if !key.synonyms.is_empty()
             || group_key(key.name).is_some()
-            || changes_at_run_time(key.name)
+            || matches!(key.update(), Update::Live | Update::Tls)
         {
             "yes"
         } else {
@@ -174,7 +179,7 @@ mod tests {
         let rows = page.lines().filter(|line| line.starts_with("| `")).count();
         assert_eq!(
             rows,
-            broker_keys().len() + topic_keys().len() + group_keys().len()
+            broker_keys().len() + THROTTLE.len() + topic_keys().len() + group_keys().len()
         );
     }
 }

@@ -10,7 +10,7 @@
 //! * `none`: the key tunes something that Ottla lacks, so it is validated, ignored and listed in a
 //!   startup warning.
 //!
-//! A dynamic change that would have no effect is always rejected ([`check_broker_config`]).
+//! A dynamic change takes effect immediately, is ignored with a warning, or is rejected ([`Update`]).
 //!
 //! There is no global configuration. [`ServerConfig`] is built once and passed down, so several
 //! nodes can run in one process.
@@ -24,6 +24,7 @@ mod alter;
 mod cleaner;
 mod describe;
 mod docs;
+mod dynamic;
 mod env;
 mod error;
 mod group;
@@ -60,6 +61,7 @@ pub use describe::{
     ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic, list_base,
 };
 pub use docs::configuration_markdown;
+pub use dynamic::Update;
 pub use error::{ConfigError, ConfigErrors};
 pub use group::{GroupSettings, check_group_config};
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};
@@ -77,7 +79,9 @@ pub use server::{
     ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig, TransactionConfig,
 };
 pub use statics::{Origin, Setting, StaticConfig};
-pub use tables::{broker_key, broker_keys, group_key, group_keys, topic_key, topic_keys};
+pub use tables::{
+    broker_key, broker_keys, dynamic_key, group_key, group_keys, topic_key, topic_keys,
+};
 pub use topic::{
     CleanupPolicy, Compression, MinInsyncReplicas, SchemaValidation, SubjectStrategy,
     TimestampType, TopicConfig,

@@ -18,7 +18,7 @@ const JAAS_FILE: &str = "java.security.auth.login.config";
 /// The directory in which the Apache and Confluent images expect stores and password files.
 const IMAGE_SECRETS: &str = "/etc/kafka/secrets";
 /// The key prefixes that a listener can override.
-const PER_LISTENER: [&str; 6] = [
+pub(crate) const PER_LISTENER: [&str; 6] = [
     "ssl.",
     "sasl.",
     "principal.",
@@ -28,19 +28,6 @@ const PER_LISTENER: [&str; 6] = [
 ];
 
 impl ServerConfig {
-    /// Returns whether a dynamic config sets a listener's store to its static location, which is
-    /// how Kafka is asked to reload the store (KIP-226).
-    #[must_use]
-    pub fn is_store_reload(&self, key: &str, value: &str) -> bool {
-        key.starts_with("listener.name.")
-            && ["ssl.keystore.location", "ssl.truststore.location"]
-                .iter()
-                .any(|store| {
-                    key.ends_with(store)
-                        && self.statics.value(key).or(self.statics.value(store)) == Some(value)
-                })
-    }
-
     /// Returns the static settings as input for `ottla-security`.
     #[must_use]
     pub fn security_properties(&self) -> Properties {

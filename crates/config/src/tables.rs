@@ -7,8 +7,14 @@ use crate::{
     valid::Valid,
 };
 
+/// The start of the keys that apply to one listener.
+pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
+
 static BROKER: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/broker.tsv"), false));
+/// Broker keys that exist only as dynamic configs, which `kafka-reassign-partitions.sh` sets.
+pub(crate) static THROTTLE: LazyLock<Vec<ConfigKey>> =
+    LazyLock::new(|| rows(include_str!("keys/throttle.tsv"), false));
 static TOPIC: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/topic.tsv"), true));
 static GROUP: LazyLock<Vec<ConfigKey>> =
@@ -44,6 +50,21 @@ pub fn broker_key(name: &str) -> Option<&'static ConfigKey> {
     find(&BROKER, name)
 }
 
+/// Looks up the key behind any name of a broker config: a broker key, a replication throttle, or a
+/// broker key with the prefix of a listener and optionally of a SASL mechanism.
+#[must_use]
+pub fn dynamic_key(name: &str) -> Option<&'static ConfigKey> {
+    let Some(mut rest) = name.strip_prefix(LISTENER_PREFIX) else {
+        return broker_key(name).or_else(|| find(&THROTTLE, name));
+    };
+    loop {
+        (_, rest) = rest.split_once('.')?;
+        if let Some(key) = broker_key(rest) {
+            return Some(key);
+        }
+    }
+}
+
 /// Looks up a topic key by name.
 #[must_use]
 pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
@@ -53,7 +74,7 @@ pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
 /// Recognizes valid keys that are not in the table: per-listener keys and those of Kafka plug-ins.
 pub(crate) fn is_open_ended(key: &str) -> bool {
     const PREFIXES: [&str; 4] = [
-        "listener.name.",
+        LISTENER_PREFIX,
         "config.providers.",
         "rlmm.config.",
         "rsm.config.",
@@ -175,6 +196,7 @@ mod tests {
     fn every_row_is_well_formed_sorted_and_its_default_is_accepted() {
         for (table, text) in [
             (broker_keys(), include_str!("keys/broker.tsv")),
+            (THROTTLE.as_slice(), include_str!("keys/throttle.tsv")),
             (topic_keys(), include_str!("keys/topic.tsv")),
             (group_keys(), include_str!("keys/group.tsv")),
         ] {

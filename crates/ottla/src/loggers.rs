@@ -110,7 +110,9 @@ impl Loggers for ProcessLoggers {
         let module = |part: &str| {
             !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
-        name == ROOT_LOGGER || (LOGGERS.contains(&top) && modules.split("::").all(module))
+        name == ROOT_LOGGER
+            || is_kafka_logger(name)
+            || (LOGGERS.contains(&top) && modules.split("::").all(module))
     }
 
     fn change(&self, changes: &[(String, Option<LogLevel>)]) -> Result<(), String> {
@@ -120,6 +122,9 @@ impl Loggers for ProcessLoggers {
             if name == "audit" && level.is_some_and(|level| level < LogLevel::Info) {
                 return Err("the audit log can be turned off only at startup".to_owned());
             }
+            if is_kafka_logger(name) {
+                tracing::warn!(logger = name, "accepted a log level without effect");
+            }
             match level {
                 Some(level) => after.insert(name.clone(), *level),
                 None => after.remove(name),
@@ -127,7 +132,7 @@ impl Loggers for ProcessLoggers {
         }
         // Append the changes, because the last directive for a target wins.
         let mut directives = self.initial_directives.clone();
-        for (name, level) in &after {
+        for (name, level) in after.iter().filter(|(name, _)| !is_kafka_logger(name)) {
             let level = filter(*level);
             match target(name) {
                 "" => directives.push_str(&format!(",{level}")),
@@ -147,6 +152,19 @@ impl fmt::Debug for ProcessLoggers {
             .field("changed", &*self.changed())
             .finish_non_exhaustive()
     }
+}
+
+/// Recognizes the loggers of Kafka's classes. Their levels are kept and described, but select nothing.
+fn is_kafka_logger(name: &str) -> bool {
+    let is_in = |package| {
+        let rest = name.strip_prefix(package);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || "._$".contains(c);
+    ["kafka", "org.apache.kafka", "state.change.logger"]
+        .into_iter()
+        .any(is_in)
+        && name.chars().all(is_valid)
 }
 
 fn target(name: &str) -> &str {
@@ -275,6 +293,23 @@ mod tests {
     }
 
     #[test]
+    fn kafkas_loggers_keep_a_level_that_selects_nothing() {
+        let (loggers, applied) = loggers("info");
+        for name in [
+            "kafka",
+            "kafka.server.ReplicaManager",
+            "org.apache.kafka.raft",
+        ] {
+            assert!(loggers.exists(name), "{name}");
+            loggers
+                .change(&[(name.to_owned(), Some(LogLevel::Warn))])
+                .unwrap();
+            assert_eq!(level_of(&loggers, name), LogLevel::Warn);
+            assert_eq!(*applied.lock().unwrap(), "info");
+        }
+    }
+
+    #[test]
     fn only_known_crates_and_their_modules_are_loggers() {
         let (loggers, _) = loggers("info");
         for name in ["root", "ottla_broker", "ottla_broker::shard::env"] {
@@ -282,7 +317,7 @@ mod tests {
         }
         for name in [
             "",
-            "kafka",
+            "kafkaesque",
             "ottla_broker::",
             "ottla_broker::a b",
             "ottla_x=info,a",

@@ -65,6 +65,13 @@ impl ClientSecurity {
         })
     }
 
+    /// Applies changed TLS settings to later connections, unless they are invalid.
+    pub async fn reconfigure_tls(&self, properties: &Properties) {
+        if let Some(tls) = &self.tls {
+            tls.reconfigure(properties).await;
+        }
+    }
+
     /// Returns the security protocol.
     #[must_use]
     pub fn protocol(&self) -> SecurityProtocol {

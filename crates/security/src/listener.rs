@@ -110,6 +110,29 @@ impl ListenerSecurity {
         Ok(())
     }
 
+    /// Checks the TLS settings of the listener `name`, for both ends of a connection. Reads files.
+    pub fn check_tls(
+        properties: &Properties,
+        name: &str,
+        protocol: SecurityProtocol,
+    ) -> Result<(), SettingError> {
+        let properties = properties.for_listener(name);
+        let mut listener = ListenerSecurity {
+            protocol,
+            ..ListenerSecurity::default()
+        };
+        listener.configure_tls(&properties)?;
+        tls::checks_host(&properties).map(drop)
+    }
+
+    /// Applies changed TLS settings to later connections, unless they are invalid.
+    /// `ssl.client.auth` and the principal mapping keep their values.
+    pub async fn reconfigure_tls(&self, properties: &Properties) {
+        if let Some((tls, _)) = &self.tls {
+            tls.reconfigure(properties).await;
+        }
+    }
+
     /// Returns the listener name.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -60,6 +60,14 @@ impl Properties {
         }
     }
 
+    /// Returns the values of `other`, in the scope of `self`.
+    pub(crate) fn with_values_of(&self, other: &Properties) -> Properties {
+        Properties {
+            values: Arc::clone(&other.values),
+            prefixes: self.prefixes.clone(),
+        }
+    }
+
     pub(crate) fn for_mechanism(&self, mechanism: Mechanism) -> Properties {
         let name = mechanism.name().to_ascii_lowercase();
         let mut scoped = self.clone();

@@ -13,6 +13,7 @@
 mod access;
 mod credentials;
 mod dev;
+mod dynamic_configs;
 mod exit;
 mod hostname;
 mod http;

@@ -248,6 +248,10 @@ impl Node {
         self.state.report(gate.usage());
         let started = Broker::start(config).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
+        let (server, security) = (Arc::clone(&self.config), Arc::clone(&self.state.security));
+        let following = crate::dynamic_configs::follow(server, security, broker.handle());
+        let following = self.shutdown.clone().run_until_cancelled_owned(following);
+        self.tasks.spawn_on(following, control);
         let groups = Groups::start(
             Arc::new(broker.handle()),
             wiring::groups_config(&self.config),

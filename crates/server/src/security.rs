@@ -104,6 +104,15 @@ impl NodeSecurity {
         tokio::join!(listeners, tokens);
     }
 
+    /// Applies changed TLS settings to all listeners and to the connections to other nodes.
+    pub(crate) async fn reconfigure_tls(&self, properties: &Properties) {
+        for listener in self.listeners.values() {
+            listener.reconfigure_tls(properties).await;
+        }
+        self.inter_broker.reconfigure_tls(properties).await;
+        self.controller.reconfigure_tls(properties).await;
+    }
+
     fn client(
         &self,
         properties: &Properties,

@@ -3,7 +3,7 @@
 //! Commands can hold secrets, so each description selects its fields. Broker config values are
 //! omitted unless the key is known and not sensitive.
 
-use ottla_config::broker_key;
+use ottla_config::dynamic_key;
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, Deletion, Image, ImportTarget,
     QuorumCommand, QuotaAlteration, ScramChange, TopicRef,
@@ -94,7 +94,7 @@ fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
         let is_public = matches!(
             resource,
             ConfigResource::Topic(_) | ConfigResource::Group(_)
-        ) || broker_key(key).is_some_and(|key| !key.is_sensitive());
+        ) || dynamic_key(key).is_some_and(|key| !key.is_sensitive());
         let value = if is_public { value } else { "[hidden]" };
         format!("{}{sign}{}", quoted(key), quoted(value))
     });

@@ -3,8 +3,12 @@
 //! The gateway validates values and the controller applies them. Each resource succeeds or fails
 //! independently, and the changes to one resource are atomic.
 
+use std::sync::Arc;
+
 use ottla_access::{Operation, Resource};
-use ottla_config::{BrokerScope, check_broker_config, check_group_config, check_topic_config};
+use ottla_config::{
+    BrokerScope, Update, check_broker_config, check_group_config, check_topic_config,
+};
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, GROUP_CONFIG_OWNER, Outcome,
 };
@@ -115,7 +119,9 @@ pub(super) fn check(
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
         }
     };
-    check_broker_config(key, value, scope)
+    let image = cx.image();
+    let cluster_default = image.configs_of(&ConfigResource::ClusterDefault);
+    check_broker_config(key, value, scope, cluster_default, &cx.config().server)
         .map_err(|error| (error_code::alter_broker(&error), error.to_string()))
 }
 
@@ -168,16 +174,45 @@ pub(super) fn alteration(
     let resource = parse_resource(cx, requested.resource_type, &requested.resource_name)?;
     let mut ops = Vec::with_capacity(requested.configs.len());
     for config in &requested.configs {
-        // Stores are reloaded automatically, so a request to reload one changes nothing.
-        let value = config.value.as_deref().unwrap_or_default();
-        if matches!(resource, ConfigResource::Broker(_))
-            && cx.config().server.is_store_reload(&config.name, value)
-        {
-            continue;
+        let op = operation(&resource, config)?;
+        // A stored copy would contradict the static value after a later change of the file.
+        let repeats_static = matches!(&op, AlterConfigOp::Set(value)
+            if matches!(resource, ConfigResource::Broker(_))
+                && cx.config().server.repeats_static(&config.name, value));
+        if !repeats_static {
+            ops.push((config.name.to_string(), op));
         }
-        ops.push((config.name.to_string(), operation(&resource, config)?));
     }
     Ok(ConfigAlteration { resource, ops })
+}
+
+/// Authorizes a change of TLS settings, and checks that the listeners' stores load after it.
+async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result<(), Rejection> {
+    let (ConfigAlteration { resource, ops }, server) = (alteration, &cx.config().server);
+    let is_tls = |(name, _): &(String, AlterConfigOp)| server.update_of(name) == Update::Tls;
+    if !matches!(resource, ConfigResource::Broker(_)) || !ops.iter().any(is_tls) {
+        return Ok(());
+    }
+    // Whoever chooses a trust store can log in as anyone.
+    cx.authorize_delegation().map_err(denial)?;
+    let mut configs = cx.image().configs_of(resource).cloned().unwrap_or_default();
+    for (name, op) in ops.iter().filter(|op| is_tls(op)) {
+        match op {
+            AlterConfigOp::Set(value) => configs.insert(name.clone(), value.clone()),
+            AlterConfigOp::Delete => configs.remove(name),
+            AlterConfigOp::Append { .. } | AlterConfigOp::Subtract { .. } => {
+                return reject(
+                    ErrorCode::InvalidRequest,
+                    format!("{name}: set the whole list"),
+                );
+            }
+        };
+    }
+    let server = Arc::clone(server);
+    match tokio::task::spawn_blocking(move || server.check_tls(&configs)).await {
+        Ok(checked) => checked.map_err(|error| (ErrorCode::InvalidRequest, error.to_string())),
+        Err(_) => reject(ErrorCode::InvalidRequest, "the TLS stores cannot be read"),
+    }
 }
 
 /// Rejects duplicates, sends the valid changes to the controller and returns one result per resource.
@@ -190,7 +225,7 @@ pub(super) async fn alter(
 ) -> Vec<AlterConfigsResourceResponse> {
     let key = |entry: &AlterConfigsResource| (entry.resource_type, entry.resource_name.clone());
     let duplicates = find_duplicates(resources.iter().map(key));
-    let plans = Vec::from_iter(resources.iter().map(|resource| {
+    let mut plans = Vec::from_iter(resources.iter().map(|resource| {
         if duplicates.contains(&key(resource)) {
             return reject(ErrorCode::InvalidRequest, "duplicate resource in request");
         }
@@ -204,6 +239,13 @@ pub(super) async fn alter(
         .map_err(denial)?;
         plan(resource)
     }));
+    for plan in &mut plans {
+        if let Ok(Some(alteration)) = plan
+            && let Err(rejection) = check_tls(cx, alteration).await
+        {
+            *plan = Err(rejection);
+        }
+    }
     let mut alterations: Vec<_> = plans.iter().flatten().flatten().cloned().collect();
     for alteration in &mut alterations {
         record_owners(&cx.image(), &cx.peer, alteration);

@@ -1,7 +1,7 @@
 //! IncrementalAlterConfigs: changes individual dynamic configs (KIP-339).
 
 use ottla_config::{
-    BrokerScope, Kind, broker_key, check_broker_config_removal, group_key, list_base,
+    BrokerScope, Kind, Update, broker_key, check_broker_config_removal, group_key, list_base,
 };
 use ottla_metadata::{AlterConfigOp, ConfigResource, Image};
 use ottla_wire::{
@@ -55,6 +55,14 @@ fn op(
             let Some(base) = list_base_of(cx, image, resource, name) else {
                 return reject(ErrorCode::InvalidConfig, format!("{name}: not a list"));
             };
+            let is_broker = matches!(
+                resource,
+                ConfigResource::Broker(_) | ConfigResource::ClusterDefault
+            );
+            if is_broker && cx.config().server.update_of(name) == Update::Restart {
+                let reason = format!("{name}: change it in the static configuration and restart");
+                return reject(ErrorCode::InvalidRequest, reason);
+            }
             if config.config_operation == SUBTRACT {
                 return Ok(AlterConfigOp::Subtract { base, value });
             }

@@ -77,16 +77,7 @@ pub(crate) fn server_config(
 
 /// Builds a client's configuration. Without a trust store it trusts the system's authorities.
 pub(crate) fn client_config(properties: &Properties) -> Result<ClientConfig, SettingError> {
-    const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
-    let check_host = match properties
-        .raw(IDENTIFICATION)
-        .map(str::to_ascii_lowercase)
-        .as_deref()
-    {
-        None | Some("https") => true,
-        Some("" | "none") => false,
-        Some(_) => return Err(properties.error(IDENTIFICATION, "must be https or empty")),
-    };
+    let check_host = checks_host(properties)?;
     let provider = provider(properties)?;
     let trusted = stores::trusted(properties)?
         .unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
@@ -113,6 +104,16 @@ pub(crate) fn own_certificate(properties: &Properties) -> Option<Vec<u8>> {
     Some(identity.cert.first()?.to_vec())
 }
 
+/// Returns whether a client checks the server's host name.
+pub(crate) fn checks_host(properties: &Properties) -> Result<bool, SettingError> {
+    const KEY: &str = "ssl.endpoint.identification.algorithm";
+    match properties.raw(KEY).map(str::to_ascii_lowercase).as_deref() {
+        None | Some("https") => Ok(true),
+        Some("" | "none") => Ok(false),
+        Some(_) => Err(properties.error(KEY, "must be https or empty")),
+    }
+}
+
 /// Adds the likely cause to a handshake error whose text does not tell an operator what to fix.
 pub(crate) fn explain(error: io::Error) -> io::Error {
     const HINTS: [(&str, &str); 4] = [
@@ -126,7 +127,7 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
         ),
         (
             "UnsupportedCertVersion",
-            "reissue the certificate as X.509 v3",
+            "an intermediate authority needs an X.509 v3 certificate",
         ),
         (
             "SignatureAlgorithmsExtensionRequired",

@@ -33,6 +33,7 @@ pub(super) const TRUST_SOURCES: &[&str] = &[
     "ssl.ca.location",
 ];
 
+const FILE_BYTES_MAX: u64 = 16 << 20;
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const DER_SEQUENCE: u8 = 0x30;
 
@@ -137,12 +138,23 @@ fn load(
     )))
 }
 
+/// Reads a store file. A dynamic config can name any path, so devices and huge files are refused.
+pub(super) fn read_bytes(path: &str) -> std::io::Result<Vec<u8>> {
+    let metadata = std::fs::metadata(path)?;
+    if !metadata.is_file() || !(1..=FILE_BYTES_MAX).contains(&metadata.len()) {
+        return Err(std::io::Error::other(
+            "not a regular file of 1 byte to 16 MiB",
+        ));
+    }
+    std::fs::read(path)
+}
+
 fn read_file(
     path: &str,
     password: Option<&str>,
     key_password: Option<&str>,
 ) -> Result<Store, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let bytes = read_bytes(path).map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&bytes);
     if bytes.starts_with(&JKS_MAGIC) {
         read_jks(&bytes, password, key_password)

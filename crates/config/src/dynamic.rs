@@ -1,0 +1,153 @@
+//! What a dynamic broker config does on this node.
+//!
+//! A key that Ottla implements takes effect immediately. The exceptions decide who may connect and
+//! how; ignoring them would leave access open, so a change is rejected.
+
+use std::collections::BTreeMap;
+
+use ottla_security::{ListenerSecurity, Properties, SecurityProtocol, SettingError};
+
+use crate::{
+    key::{ConfigKey, Dynamic, Effect},
+    security::PER_LISTENER,
+    server::ServerConfig,
+    tables::{LISTENER_PREFIX, dynamic_key},
+};
+
+/// How a running node treats a dynamic broker config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Update {
+    /// The readers of the key resolve it from each metadata image.
+    Live,
+    /// The TLS configurations are rebuilt, for later connections.
+    Tls,
+    /// The value is stored and described, but has no effect. The broker logs a warning.
+    Ignored,
+    /// Only the static configuration can change the key.
+    Restart,
+}
+
+impl ConfigKey {
+    /// Returns how a node treats the key without a prefix, if one of its listeners uses it.
+    pub(crate) fn update(&self) -> Update {
+        match (self.dynamic, self.effect, self.name) {
+            (Dynamic::ReadOnly, ..) | (_, Effect::DefaultOnly, _) => Update::Restart,
+            // These two are used only at startup, before the metadata is known.
+            (_, Effect::None, _)
+            | (.., "config.providers" | "num.recovery.threads.per.data.dir") => Update::Ignored,
+            (Dynamic::ClusterWide, ..) => Update::Live,
+            (.., name) if name.starts_with("ssl.") && name != "ssl.client.auth" => Update::Tls,
+            _ => Update::Restart,
+        }
+    }
+}
+
+impl ServerConfig {
+    /// Returns how this node treats a dynamic config of its broker.
+    #[must_use]
+    pub fn update_of(&self, name: &str) -> Update {
+        match name {
+            // Controllers hold the elections, so only the cluster-wide default counts.
+            UNCLEAN_ELECTION => Update::Ignored,
+            _ => self.update_of_default(name),
+        }
+    }
+
+    /// Returns how this node treats a dynamic cluster-wide default.
+    #[must_use]
+    pub fn update_of_default(&self, name: &str) -> Update {
+        let Some(key) = dynamic_key(name) else {
+            return Update::Ignored;
+        };
+        let is_scoped = name != key.name;
+        let is_security = PER_LISTENER.iter().any(|start| key.name.starts_with(start));
+        let is_used = || {
+            self.protocols().any(|(listener, protocol)| {
+                (!is_scoped || is_for_listener(name, listener)) && uses(protocol, key)
+            })
+        };
+        let mut clients = self.listeners.clients.iter();
+        match key.update() {
+            update if !is_scoped && key.dynamic == Dynamic::ReadOnly => update,
+            _ if key.effect == Effect::None || (is_security && !is_used()) => Update::Ignored,
+            update if !is_scoped => update,
+            // The other listeners open before the metadata is known.
+            Update::Tls if clients.any(|client| is_for_listener(name, &client.name)) => Update::Tls,
+            _ if is_security => Update::Restart,
+            _ if CONNECTION_LIMITS.contains(&key.name) => Update::Live,
+            _ => Update::Ignored,
+        }
+    }
+
+    /// Returns whether a change that would need a restart only repeats the static value. Tools
+    /// do that, for example to make Kafka reload a store (KIP-226). Secrets are never compared.
+    #[must_use]
+    pub fn repeats_static(&self, name: &str, value: &str) -> bool {
+        dynamic_key(name).is_some_and(|key| {
+            let is_store = key.name.ends_with("store.location");
+            let inherited = self.statics.value(key.name).filter(|_| is_store);
+            key.dynamic != Dynamic::ReadOnly
+                && !key.is_sensitive()
+                && self.update_of(name) == Update::Restart
+                && self.statics.value(name).or(inherited) == Some(value.trim())
+        })
+    }
+
+    /// Returns [`ServerConfig::security_properties`], overridden by the broker's dynamic TLS configs.
+    #[must_use]
+    pub fn tls_properties(&self, dynamic_broker: &BTreeMap<String, String>) -> Properties {
+        let statics = self.statics.iter();
+        let dynamic = dynamic_broker
+            .iter()
+            .filter(|(name, _)| self.update_of(name) == Update::Tls);
+        statics
+            .map(|(name, setting)| (name, setting.value.as_str()))
+            .chain(dynamic.map(|(name, value)| (name.as_str(), value.trim())))
+            .collect()
+    }
+
+    /// Checks that all TLS listeners work with these dynamic configs of the broker. Reads files.
+    pub fn check_tls(&self, dynamic_broker: &BTreeMap<String, String>) -> Result<(), SettingError> {
+        let properties = self.tls_properties(dynamic_broker);
+        let bound = self.listeners.clients.iter();
+        bound
+            .chain(&self.listeners.controllers)
+            .filter(|listener| listener.protocol.uses_tls())
+            .try_for_each(|listener| {
+                ListenerSecurity::check_tls(&properties, &listener.name, listener.protocol)
+            })
+    }
+
+    /// Returns the name and protocol of each listener that this node binds or connects to.
+    fn protocols(&self) -> impl Iterator<Item = (&str, SecurityProtocol)> {
+        let listeners = &self.listeners;
+        let bound = listeners.clients.iter().chain(&listeners.controllers);
+        let others = listeners
+            .http_security
+            .iter()
+            .chain([&listeners.controller]);
+        bound
+            .map(|listener| (listener.name.as_str(), listener.protocol))
+            .chain(others.map(|(name, protocol)| (name.as_str(), *protocol)))
+    }
+}
+
+pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+/// The keys other than security settings that a listener can override.
+pub(crate) const CONNECTION_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
+
+fn is_for_listener(name: &str, listener: &str) -> bool {
+    name.starts_with(&format!(
+        "{LISTENER_PREFIX}{}.",
+        listener.to_ascii_lowercase()
+    ))
+}
+
+/// Returns whether a listener with this protocol reads a security key.
+fn uses(protocol: SecurityProtocol, key: &ConfigKey) -> bool {
+    match key.name.split('.').next() {
+        Some("ssl") => protocol.uses_tls(),
+        Some("sasl") => protocol.uses_sasl(),
+        _ => protocol.uses_tls() || protocol.uses_sasl(),
+    }
+}
