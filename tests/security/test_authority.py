@@ -55,6 +55,16 @@ def test_the_fallback_lets_nobody_act_as_another(binary: Path, credentials: Cred
     alice.run("acl add alice all --topic open")
 
 
+def test_the_fallback_lets_nobody_choose_a_trust_store(
+    binary: Path, credentials: Credentials, start_cluster: Start
+) -> None:
+    cluster = start_cluster(settings(credentials) | _FALLBACK, brokers=1)
+    admin = Cli(binary, cluster.bootstrap, credentials.admin)
+    change = f"config set broker/1 listener.name.plaintext.ssl.truststore.location={credentials.ca}"
+    assert "CLUSTER_AUTHORIZATION_FAILED" in admin.login("alice").run(change, code=1)
+    admin.run(change)
+
+
 @pytest.mark.parametrize(
     ("protocol", "principal"), [("PLAINTEXT", "User:ANONYMOUS"), ("SSL", "User:CN=node"), ("SASL_SSL", "User:node")]
 )
