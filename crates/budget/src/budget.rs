@@ -2,7 +2,9 @@
 //!
 //! # Invariants
 //! * A tenant's waiters are served in order, and tenants take turns.
-//! * No tenant waits behind a request of another that the rule does not admit.
+//! * No tenant waits behind a request of another that the rule does not admit, unless it holds more
+//!   than that tenant would with half of the request. So small requests cannot starve one of up to
+//!   half the capacity.
 
 use std::{collections::VecDeque, pin::pin, sync::Arc};
 
@@ -68,10 +70,9 @@ impl Budget {
     /// If the tenant would exceed its share, or is already waiting.
     pub fn try_acquire(&self, tenant: &Tenant, amount: usize) -> Result<Lease, Exhausted> {
         let mut state = self.0.state.lock();
-        if amount > 0 && state.position(tenant).is_some() {
+        if amount > 0 && (state.position(tenant).is_some() || !state.admits(tenant, amount)) {
             return Err(state.ledger.refuse(tenant, amount));
         }
-        state.ledger.check(tenant, amount)?;
         state.ledger.charge(tenant, amount);
         Ok(self.lease(tenant, amount))
     }
@@ -83,7 +84,7 @@ impl Budget {
             let mut state = self.0.state.lock();
             let amount = amount.min(state.ledger.share_max());
             let mut lease = self.lease(tenant, amount);
-            if state.position(tenant).is_none() && state.ledger.admits(tenant, amount) {
+            if state.position(tenant).is_none() && state.admits(tenant, amount) {
                 state.ledger.charge(tenant, amount);
                 return lease;
             }
@@ -104,12 +105,11 @@ impl Budget {
     }
 
     /// Returns whether `tenant` should give back what it holds without using it, such as a long
-    /// poll or an unread response: someone waits who holds no more than it does.
+    /// poll or an unread response: it waits itself, or [`Lease::is_claimed`].
     #[must_use]
     pub fn is_reclaiming(&self, tenant: &Tenant) -> bool {
-        let State { ledger, queues, .. } = &*self.0.state.lock();
-        let is_poorer = |(other, _): &(Tenant, _)| ledger.held(other) <= ledger.held(tenant);
-        queues.iter().any(is_poorer)
+        let state = self.0.state.lock();
+        state.position(tenant).is_some() || state.is_claimed(tenant)
     }
 
     /// Waits until [`Budget::is_reclaiming`], which it checks whenever a request starts to wait.
@@ -158,6 +158,26 @@ impl Lease {
         &self.tenant
     }
 
+    /// See [`Budget::is_reclaiming`].
+    #[must_use]
+    pub fn is_reclaiming(&self) -> bool {
+        self.budget.is_reclaiming(&self.tenant)
+    }
+
+    /// Returns whether another tenant waits that would hold no more than this one, with half of
+    /// its request.
+    #[must_use]
+    pub fn is_claimed(&self) -> bool {
+        self.budget.0.state.lock().is_claimed(&self.tenant)
+    }
+
+    /// Returns `false` if [`Budget::charge`] has taken the tenant beyond its share since the grant.
+    #[must_use]
+    pub fn is_within_share(&self) -> bool {
+        let state = self.budget.0.state.lock();
+        state.ledger.is_within_share(&self.tenant, 0)
+    }
+
     /// Gives back the surplus, or charges the difference as [`Budget::charge`] does.
     pub fn resize(&mut self, amount: usize) {
         let held = std::mem::replace(&mut self.amount, amount);
@@ -189,6 +209,23 @@ impl Drop for Lease {
 impl State {
     fn position(&self, tenant: &Tenant) -> Option<usize> {
         self.queues.iter().position(|(other, _)| other == tenant)
+    }
+
+    /// The least that another waiting tenant would hold with half of its oldest request.
+    fn lowest_claim(&self, tenant: &Tenant) -> Option<usize> {
+        let others = self.queues.iter().filter(|(other, _)| other != tenant);
+        let claims = others
+            .filter_map(|(other, queue)| Some(self.ledger.held(other) + queue.front()?.amount / 2));
+        claims.min()
+    }
+
+    fn is_claimed(&self, tenant: &Tenant) -> bool {
+        (self.lowest_claim(tenant)).is_some_and(|claim| claim <= self.ledger.held(tenant))
+    }
+
+    fn admits(&self, tenant: &Tenant, amount: usize) -> bool {
+        self.ledger.admits(tenant, amount)
+            && (self.lowest_claim(tenant)).is_none_or(|claim| self.ledger.held(tenant) <= claim)
     }
 
     fn enqueue(&mut self, tenant: &Tenant, amount: usize, granted: oneshot::Sender<()>) -> u64 {
@@ -240,7 +277,7 @@ impl State {
         let mut queues = self.queues.iter();
         let position = queues.position(|(tenant, queue)| {
             let oldest = queue.front();
-            oldest.is_some_and(|waiter| self.ledger.admits(tenant, waiter.amount))
+            oldest.is_some_and(|waiter| self.admits(tenant, waiter.amount))
         })?;
         self.queues.remove(position)
     }
@@ -297,6 +334,20 @@ mod tests {
         assert!(poll(&mut reclaiming).is_some() && !budget.is_reclaiming(&modest));
         held.resize(20);
         assert_eq!(poll(&mut more).unwrap().amount(), 10);
+    }
+
+    #[test]
+    fn x20_small_requests_do_not_starve_a_large_one() {
+        let budget = Budget::new("bytes", 100);
+        let (busy, large) = (Tenant::named("busy"), Tenant::named("large"));
+        let mut held = budget.try_acquire(&busy, 50).unwrap();
+        let mut waiting = Box::pin(budget.acquire(&large, 50));
+        assert!(poll(&mut waiting).is_none() && held.is_claimed());
+        assert!(budget.try_acquire(&busy, 1).is_err());
+        let modest = budget.try_acquire(&Tenant::named("modest"), 5).unwrap();
+        assert!(!modest.is_claimed());
+        held.resize(25);
+        assert!(poll(&mut waiting).is_some());
     }
 
     #[test]

@@ -89,9 +89,13 @@ impl Ledger {
     /// that a pool of one or two slots is usable.
     #[must_use]
     pub fn admits(&self, tenant: &Tenant, amount: usize) -> bool {
+        amount == 0 || self.is_within_share(tenant, amount)
+    }
+
+    pub(crate) fn is_within_share(&self, tenant: &Tenant, amount: usize) -> bool {
         let held = self.held(tenant).saturating_add(amount);
         let free = self.capacity.checked_sub(self.used.saturating_add(amount));
-        amount == 0 || free.is_some_and(|free| held == 1 || held <= free.saturating_mul(ALPHA))
+        free.is_some_and(|free| held == 1 || held <= free.saturating_mul(ALPHA))
     }
 
     /// Like [`Ledger::admits`], but counts a refusal. Charges nothing.
@@ -105,7 +109,8 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn refuse(&mut self, tenant: &Tenant, amount: usize) -> Exhausted {
+    /// Counts a refusal or eviction that the caller has decided on.
+    pub fn refuse(&mut self, tenant: &Tenant, amount: usize) -> Exhausted {
         self.refusals += 1;
         Exhausted {
             resource: self.resource,
