@@ -75,8 +75,9 @@ pub use providers::client_properties;
 pub use quorum::QuorumConfig;
 pub use roles::Roles;
 pub use server::{
-    ClusterConfig, ConnectionLimits, ConsoleConfig, GroupConfig, NetworkConfig, ReplicationConfig,
-    ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig, TransactionConfig,
+    ClusterConfig, ConnectionLimits, ConsoleConfig, GroupConfig, ListenerLimits, NetworkConfig,
+    ReplicationConfig, ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig,
+    TransactionConfig,
 };
 pub use statics::{Origin, Setting, StaticConfig};
 pub use tables::{

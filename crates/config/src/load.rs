@@ -13,7 +13,7 @@ use crate::{
     security,
     server::ServerConfig,
     statics::{Origin, Setting, StaticConfig},
-    tables::{broker_key, is_open_ended},
+    tables::{broker_key, is_open_ended, listener_limit_key},
     unknown, zookeeper,
 };
 
@@ -158,16 +158,11 @@ impl Reader {
 
     fn set(&mut self, key: &str, value: &str, origin: Origin) {
         let value = value.trim();
-        let checked = match broker_key(key) {
+        let checked = match broker_key(key).or_else(|| listener_limit_key(key)) {
             Some(known) if value.is_empty() && may_be_empty(known) => Ok(()),
             // A value with a reference is validated after it is resolved.
             Some(_) if value.contains("${") => Ok(()),
             Some(known) => known.check(value),
-            None if is_per_listener_limit(key) => Err(ConfigError::new(
-                key,
-                value,
-                "the limit applies to all listeners together: set the key without its prefix",
-            )),
             None if is_open_ended(key) => Ok(()),
             None => {
                 let value = value.to_owned();
@@ -198,7 +193,7 @@ impl Reader {
             let value = resolved
                 .map_err(|reason| ConfigError::without_value(key, reason).at(&setting.origin))?;
             value.trim().clone_into(&mut setting.value);
-            if let Some(known) = broker_key(key) {
+            if let Some(known) = broker_key(key).or_else(|| listener_limit_key(key)) {
                 known
                     .check(&value)
                     .map_err(|error| error.at(&setting.origin))?;
@@ -213,6 +208,7 @@ impl Reader {
         for (key, setting) in self.statics.iter() {
             let has_effect = match broker_key(key) {
                 Some(key) => Ok(key.effect != Effect::None || key.is_default(&setting.value)),
+                None if listener_limit_key(key).is_some() => Ok(true),
                 None if key.starts_with("listener.name.") => {
                     security::check_listener_key(&self.statics, key, setting)
                 }
@@ -240,13 +236,6 @@ fn may_be_empty(key: &ConfigKey) -> bool {
     );
     text && matches!(key.default, DefaultValue::Null | DefaultValue::Value(""))
         || key.name == "http.listener"
-}
-
-/// Recognizes Kafka's per-listener connection limits. Ottla does not enforce them, so it rejects
-/// them.
-fn is_per_listener_limit(key: &str) -> bool {
-    const LIMITS: [&str; 2] = [".max.connections", ".max.connection.creation.rate"];
-    key.starts_with("listener.name.") && LIMITS.iter().any(|limit| key.ends_with(limit))
 }
 
 #[cfg(test)]
@@ -312,11 +301,16 @@ controller.listener.names=CONTROLLER
     }
 
     #[test]
-    fn per_listener_limits_are_rejected() {
-        let error = errors(&load("listener.name.plaintext.max.connections=5", &[], &[])).remove(0);
-        assert!(error.reason.contains("all listeners"), "{error}");
-        let other = load("listener.name.plaintext.ssl.keystore.type=PEM", &[], &[]);
-        assert!(ServerConfig::load(&other).is_ok());
+    fn a_listener_has_its_own_connection_limits() {
+        let key = "listener.name.plaintext.max.connections";
+        let loaded = ServerConfig::load(&load(&format!("{key}=5"), &[], &[])).unwrap();
+        assert_eq!(loaded.warnings, [""; 0]);
+        let dynamic = [(key.to_owned(), "7".to_owned())].into();
+        let limits = |name, dynamic| loaded.config.listener_limits(name, dynamic, None);
+        assert_eq!(limits("PLAINTEXT", None).max_connections, 5);
+        assert_eq!(limits("PLAINTEXT", Some(&dynamic)).max_connections, 7);
+        assert_eq!(limits("OTHER", None).max_connections, usize::MAX);
+        assert_eq!(errors(&load(&format!("{key}=-1"), &[], &[])).len(), 1);
     }
 
     #[test]

@@ -141,6 +141,15 @@ pub struct ConnectionLimits {
     pub max_connection_creation_rate: usize,
 }
 
+/// Limits on the client connections of one listener, in addition to [`ConnectionLimits`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListenerLimits {
+    /// `listener.name.<name>.max.connections`.
+    pub max_connections: usize,
+    /// `listener.name.<name>.max.connection.creation.rate`, in connections per second.
+    pub max_connection_creation_rate: usize,
+}
+
 /// Settings for topic creation and deletion.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicCreationConfig {
@@ -273,6 +282,26 @@ impl ServerConfig {
     ) -> ConnectionLimits {
         let layers = self.layers(dynamic_broker.into(), cluster_default.into());
         ConnectionLimits::read(|key| layers.value(key).unwrap_or_default())
+    }
+
+    /// Returns the effective limits of one listener. An unset limit is `usize::MAX`.
+    #[must_use]
+    pub fn listener_limits(
+        &self,
+        listener: &str,
+        dynamic_broker: Option<&BTreeMap<String, String>>,
+        cluster_default: Option<&BTreeMap<String, String>>,
+    ) -> ListenerLimits {
+        let layers = self.layers(dynamic_broker, cluster_default);
+        let listener = listener.to_ascii_lowercase();
+        let number = |key| {
+            let value = layers.value(&format!("listener.name.{listener}.{key}"));
+            (value.and_then(|value| value.trim().parse().ok())).unwrap_or(usize::MAX)
+        };
+        ListenerLimits {
+            max_connections: number("max.connections"),
+            max_connection_creation_rate: number("max.connection.creation.rate"),
+        }
     }
 
     /// Returns the effective `producer.id.expiration.ms`, taking dynamic configs into account.

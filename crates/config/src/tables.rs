@@ -71,6 +71,13 @@ pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     find(&TOPIC, name)
 }
 
+/// Looks up the broker key that a connection limit of one listener is checked as, such as
+/// `max.connections` for `listener.name.external.max.connections`.
+pub(crate) fn listener_limit_key(name: &str) -> Option<&'static ConfigKey> {
+    let key = dynamic_key(name).filter(|_| name.starts_with(LISTENER_PREFIX))?;
+    (crate::dynamic::CONNECTION_LIMITS.contains(&key.name)).then_some(key)
+}
+
 /// Recognizes valid keys that are not in the table: per-listener keys and those of Kafka plug-ins.
 pub(crate) fn is_open_ended(key: &str) -> bool {
     const PREFIXES: [&str; 4] = [
