@@ -119,6 +119,12 @@ impl ShareHandle {
         bounds.collect()
     }
 
+    /// See [`ShareSessions::usage`].
+    #[must_use]
+    pub fn session_usage(&self) -> [ottla_budget::Usage; 2] {
+        self.sessions.lock().usage()
+    }
+
     /// Returns the current counters and gauges.
     #[must_use]
     pub fn metrics(&self) -> ShareMetrics {

@@ -4,12 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_budget::{Ledger, Tenant, Usage};
 use ottla_types::PartitionId;
 
 use super::api::{SessionId, ShareError};
 
-/// The maximum number of partitions in all sessions of a broker.
-const PARTITIONS_MAX: usize = 1_000_000;
+/// The memory of all sessions of a broker.
+const BYTES_MAX: usize = 64 << 20;
+/// The memory of a session without its group id and partitions: map nodes and the member id.
+const SESSION_BYTES: usize = 640;
+/// A partition id in a B-tree node, which may be half empty.
+const PARTITION_BYTES: usize = 48;
 
 /// The id of a client connection, unique within a broker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +34,8 @@ pub struct SessionKey {
 pub struct SessionUpdate {
     /// The requesting member.
     pub key: SessionKey,
+    /// Who is charged for the session from now on.
+    pub tenant: Tenant,
     /// The request's connection.
     pub connection: ConnectionId,
     /// 0 opens the session, -1 closes it, and other requests count up from 1.
@@ -55,6 +62,7 @@ pub struct SessionView {
 #[derive(Debug)]
 struct Session {
     id: SessionId,
+    tenant: Tenant,
     connection: ConnectionId,
     next_epoch: i32,
     fetches: usize,
@@ -62,12 +70,52 @@ struct Session {
 }
 
 /// The share sessions of one broker.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ShareSessions {
     sessions: BTreeMap<SessionKey, Session>,
-    sessions_max: usize,
-    partition_count: usize,
+    charges: Charges,
     last_id: u64,
+}
+
+#[derive(Debug)]
+struct Charges {
+    slots: Ledger,
+    bytes: Ledger,
+    partition_count: usize,
+}
+
+impl Charges {
+    fn add(&mut self, key: &SessionKey, session: &Session) {
+        let partitions = session.partitions.len();
+        self.slots.charge(&session.tenant, 1);
+        self.bytes.charge(&session.tenant, bytes(key, partitions));
+        self.partition_count += partitions;
+    }
+
+    fn remove(&mut self, key: &SessionKey, session: &Session) {
+        let partitions = session.partitions.len();
+        self.slots.release(&session.tenant, 1);
+        self.bytes.release(&session.tenant, bytes(key, partitions));
+        self.partition_count -= partitions;
+    }
+
+    /// A session that does not grow is always admitted.
+    fn admits(&mut self, update: &SessionUpdate, known: Option<&Session>, added: usize) -> bool {
+        let (slots, bytes) = match known {
+            _ if update.epoch == -1 => (0, 0),
+            Some(known) if known.tenant == update.tenant => (0, added * PARTITION_BYTES),
+            _ => {
+                let kept = known.map_or(0, |known| known.partitions.len());
+                (1, bytes(&update.key, kept + added))
+            }
+        };
+        self.slots.check(&update.tenant, slots).is_ok()
+            && self.bytes.check(&update.tenant, bytes).is_ok()
+    }
+}
+
+fn bytes(key: &SessionKey, partitions: usize) -> usize {
+    SESSION_BYTES + key.group_id.len() + partitions * PARTITION_BYTES
 }
 
 impl ShareSessions {
@@ -75,8 +123,13 @@ impl ShareSessions {
     #[must_use]
     pub fn new(sessions_max: usize) -> ShareSessions {
         ShareSessions {
-            sessions_max,
-            ..ShareSessions::default()
+            sessions: BTreeMap::new(),
+            charges: Charges {
+                slots: Ledger::new("share_sessions", sessions_max),
+                bytes: Ledger::new("share_session_bytes", BYTES_MAX),
+                partition_count: 0,
+            },
+            last_id: 0,
         }
     }
 
@@ -96,26 +149,26 @@ impl ShareSessions {
         let added: BTreeSet<_> = update.added.iter().copied().filter(is_new).collect();
         match (update.epoch, known) {
             (0, _) if !is_fetch => return Err(ShareError::InvalidSessionEpoch),
-            (0, None) if self.sessions.len() >= self.sessions_max => {
-                return Err(ShareError::SessionLimitReached);
-            }
             (0, _) | (-1, Some(_)) => {}
             (_, None) => return Err(ShareError::SessionNotFound),
             (epoch, Some(known)) if epoch == known.next_epoch => {}
             (_, Some(_)) => return Err(ShareError::InvalidSessionEpoch),
         }
-        if self.partition_count + added.len() > PARTITIONS_MAX {
+        if !self.charges.admits(update, known, added.len()) {
             return Err(ShareError::SessionLimitReached);
+        }
+        if let Some(known) = known {
+            self.charges.remove(&update.key, known);
         }
         self.last_id += 1;
         let session = self.sessions.entry(update.key.clone()).or_insert(Session {
             id: SessionId(self.last_id),
+            tenant: update.tenant.clone(),
             connection: update.connection,
             next_epoch: 0,
             fetches: 0,
             partitions: BTreeSet::new(),
         });
-        self.partition_count -= session.partitions.len();
         let mut view = SessionView {
             id: session.id,
             partitions: Vec::new(),
@@ -129,13 +182,14 @@ impl ShareSessions {
         if update.epoch == 0 {
             session.partitions.clear();
         }
+        session.tenant.clone_from(&update.tenant);
         session.connection = update.connection;
         session.next_epoch = update.epoch.checked_add(1).unwrap_or(1);
         session.partitions.extend(&view.added);
         for id in &update.forgotten {
             session.partitions.remove(id);
         }
-        self.partition_count += session.partitions.len();
+        self.charges.add(&update.key, session);
         if is_fetch {
             view.partitions.extend(&session.partitions);
             view.partitions
@@ -150,7 +204,7 @@ impl ShareSessions {
         let mut closed = Vec::new();
         self.sessions.retain(|key, session| {
             if session.connection == connection {
-                self.partition_count -= session.partitions.len();
+                self.charges.remove(key, session);
                 closed.push((key.group_id.clone(), session.id));
             }
             session.connection != connection
@@ -161,6 +215,12 @@ impl ShareSessions {
     /// Returns the number of sessions and the number of partitions in them.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
-        (self.sessions.len(), self.partition_count)
+        (self.sessions.len(), self.charges.partition_count)
+    }
+
+    /// Returns the usage of `share_sessions` and `share_session_bytes`.
+    #[must_use]
+    pub fn usage(&self) -> [Usage; 2] {
+        [self.charges.slots.usage(), self.charges.bytes.usage()]
     }
 }

@@ -4,6 +4,7 @@ mod faults;
 
 use std::ops::Range;
 
+use ottla_budget::Tenant;
 use ottla_types::{MonotonicMs, Offset, PartitionId, PartitionIndex, TopicId};
 
 use super::*;
@@ -117,18 +118,40 @@ fn a_huge_batch_cannot_inflate_the_snapshot() {
     assert_eq!(partition.snapshot().runs.len(), 3 * 10_020);
 }
 
-#[test]
-fn sessions_are_bounded_and_rotate_their_partitions() {
-    let update = |member: &str, connection, epoch| SessionUpdate {
+fn update(member: &str, connection: u64, epoch: i32) -> SessionUpdate {
+    SessionUpdate {
         key: SessionKey {
             member_id: member.to_owned(),
             group_id: "g".to_owned(),
         },
+        tenant: Tenant::named("a"),
         connection: ConnectionId(connection),
         epoch,
         added: vec![id(0), id(1)],
         forgotten: Vec::new(),
-    };
+    }
+}
+
+#[test]
+fn x20_a_tenant_leaves_share_sessions_for_others() {
+    for (sessions_max, group_bytes, expected) in [(8, 1, 6), (100, 10 << 20, 4)] {
+        let mut sessions = ShareSessions::new(sessions_max);
+        let opened = (0..10).filter(|member| {
+            let mut update = update(&member.to_string(), 1, 0);
+            update.key.group_id = "g".repeat(group_bytes);
+            sessions.update(&update, true).is_ok()
+        });
+        assert_eq!(opened.count(), expected);
+        let mut other = update("other", 1, 0);
+        other.tenant = Tenant::named("b");
+        sessions.update(&other, true).unwrap();
+        sessions.disconnect(ConnectionId(1));
+        assert_eq!(sessions.usage().map(|usage| usage.used), [0, 0]);
+    }
+}
+
+#[test]
+fn sessions_are_bounded_and_rotate_their_partitions() {
     let mut sessions = ShareSessions::new(1);
     let first = sessions.update(&update("a", 1, 0), true).unwrap();
     sessions.update(&update("a", 1, 1), false).unwrap();

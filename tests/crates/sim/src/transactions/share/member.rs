@@ -137,6 +137,7 @@ async fn serve(sim: Sim, fetch: Fetch) -> Option<Vec<i64>> {
             member_id: fetch.member.to_string(),
             group_id: GROUP.to_owned(),
         },
+        tenant: ottla_budget::Tenant::named("consumer"),
         connection: ConnectionId(fetch.member),
         epoch: 0,
         added: vec![id],
