@@ -69,6 +69,12 @@ pub(crate) fn encode_tag(tag: i32, value: &impl Serialize) -> TaggedFields {
     TaggedFields::from([(tag, json.into())])
 }
 
+/// Returns whether a message has the stray-partition tagged field, without parsing it.
+#[must_use]
+pub fn is_present(fields: &TaggedFields) -> bool {
+    fields.contains_key(&TAG)
+}
+
 /// Decodes the stray-partition tagged field. Returns `None` if the field is absent.
 #[must_use]
 pub fn decode<T: DeserializeOwned>(fields: &TaggedFields) -> Option<Result<T, String>> {

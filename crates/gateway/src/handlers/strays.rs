@@ -7,7 +7,7 @@ use ottla_metadata::{Command, CommandError, ImportTarget, Outcome, StraySource};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode,
-    strays::{StrayImport, StrayPartition, TaggedFields, decode, encode},
+    strays::{StrayImport, StrayPartition, TaggedFields, decode, encode, is_present},
 };
 
 use super::controller_call::{Call, Rejection, denial, execute, reject};
@@ -15,7 +15,7 @@ use crate::context::RequestContext;
 
 /// Returns the tagged field that lists stray partitions, if the DescribeLogDirs request has one.
 pub(super) async fn list(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
-    if decode::<()>(request).is_none() {
+    if !is_present(request) {
         return TaggedFields::new();
     }
     let row = |stray: ottla_broker::Stray| StrayPartition {
@@ -40,11 +40,12 @@ pub(super) async fn list(cx: &RequestContext, request: &TaggedFields) -> TaggedF
 /// Deletes the stray partitions listed in a DeleteTopics request and returns the response's tagged
 /// fields.
 pub(super) async fn purge(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
+    // Authorize first, because parsing the field takes memory that the request is not charged for.
+    if is_present(request) && authorize(cx).is_err() {
+        return encode(&Err::<(), _>("purging requires ALTER on the cluster"));
+    }
     let result = match decode(request) {
         None => return TaggedFields::new(),
-        Some(_) if authorize(cx).is_err() => {
-            Err("purging requires ALTER on the cluster".to_owned())
-        }
         Some(_) if !cx.config().server.topics.delete_topic_enable => {
             Err("delete.topic.enable is false".to_owned())
         }
@@ -83,10 +84,12 @@ fn with_imports(
     command: Command,
     request: &TaggedFields,
 ) -> Result<Command, Rejection> {
+    if is_present(request) {
+        authorize(cx)?;
+    }
     let Some(imports) = decode::<Vec<StrayImport>>(request) else {
         return Ok(command);
     };
-    authorize(cx)?;
     let mut sources = BTreeMap::new();
     for import in imports.map_err(|reason| (ErrorCode::InvalidRequest, reason))? {
         let source = StraySource {
