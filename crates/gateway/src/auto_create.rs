@@ -18,12 +18,8 @@ use crate::{
     topic_names,
 };
 
-/// Maximum number of concurrent automatic topic creations. Further ones are skipped until the
-/// client retries.
-const RUNNING_MAX: usize = 100;
-
 /// Starts creating a topic in the background, unless its creation is already in progress or the
-/// client has exhausted its mutation quota.
+/// client has exhausted its mutation quota or its share of `auto_creations`. It will ask again.
 pub(crate) fn start(cx: &RequestContext, name: &str) {
     let (shared, deadline) = (&cx.shared, cx.default_deadline());
     let kind = QuotaKind::ControllerMutation;
@@ -34,11 +30,11 @@ pub(crate) fn start(cx: &RequestContext, name: &str) {
     {
         return;
     }
-    {
-        let mut running = shared.auto_creating.lock();
-        if running.len() >= RUNNING_MAX || !running.insert(name.to_owned()) {
-            return;
-        }
+    let Ok(slot) = (shared.budgets.auto_creations).try_acquire(&cx.peer.tenant, 1) else {
+        return;
+    };
+    if !shared.auto_creating.lock().insert(name.to_owned()) {
+        return;
     }
     if let Some(throttle) = &cx.throttle {
         throttle.record(kind, shared.config.server.topics.num_partitions.into());
@@ -47,6 +43,7 @@ pub(crate) fn start(cx: &RequestContext, name: &str) {
     let (shared, name) = (Arc::clone(shared), name.to_owned());
     let tasks = shared.tasks.clone();
     tasks.spawn(async move {
+        let _slot = slot;
         create(&shared, &name, deadline).await;
         let exists = shared.broker.image().topic(&name).is_some();
         audit.finish((!exists).then_some(ErrorCode::UnknownTopicOrPartition));

@@ -13,14 +13,17 @@
 
 mod frame_clock;
 mod memory;
+mod reclaim;
+mod sending;
 mod service;
 mod timeouts;
 mod timing;
 mod transport;
+mod turns;
 
 use std::{
     collections::VecDeque,
-    future::{Future, poll_fn},
+    future::Future,
     io,
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -33,17 +36,19 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use ottla_budget::Budget;
 use ottla_security::Stream;
-use ottla_wire::{Chunk, Frame, FrameError, next_frame};
+use ottla_wire::{Frame, FrameError, next_frame};
 
 use crate::{metrics::GatewayMetrics, outbox::Outbox};
 
 use frame_clock::FrameClock;
-use memory::{IncomingFrame, PendingPermit};
+use memory::{ConnectionMemory, PendingLease};
+use reclaim::Progress;
 use timeouts::next_tick;
 use timing::{RequestTimer, ResponseTimers};
 
-pub(crate) use memory::{FREE_BYTES, MemoryBudget, MemoryPermit};
+pub(crate) use memory::{FREE_BYTES, LARGE_DECODED_BYTES, MemoryBudget, MemoryPermit};
 pub(crate) use service::{Admitted, Call, Response, Service};
 
 /// Minimum size of the read buffer allocated for a new request.
@@ -61,6 +66,8 @@ pub(crate) struct ConnectionSettings {
     pub(crate) idle_limit: Option<Duration>,
     pub(crate) stall_limit: Duration,
     pub(crate) drain_limit: Duration,
+    /// The turns of busy connections on the network threads.
+    pub(crate) turns: Budget,
 }
 
 /// The reason a client connection was closed.
@@ -74,6 +81,10 @@ pub(crate) enum Closed {
     Idle,
     #[error("stalled in the middle of a request or response")]
     Stalled,
+    #[error("held memory without progress while other requests waited for it")]
+    Reclaimed,
+    #[error("gave way to another connection at a connection limit")]
+    Evicted,
     #[error("the broker is stopping")]
     Stopping,
     #[error("unsupported or malformed request")]
@@ -89,7 +100,6 @@ pub(crate) enum Closed {
 struct InFlight<F> {
     response: BoxFuture<'static, Response<F>>,
     bytes: usize,
-    since: Instant,
     timer: RequestTimer,
     /// The request's share of the broker-wide request memory budget.
     permit: MemoryPermit,
@@ -100,7 +110,7 @@ enum Intake<F> {
     /// The next request is being read from the socket.
     Reading,
     /// Reading is paused until the request memory budget has capacity for the current frame.
-    AwaitingMemory(Option<BytesMut>, Instant, PendingPermit),
+    AwaitingMemory(Option<BytesMut>, Instant, PendingLease),
     /// A complete request is being admitted by the service.
     Admitting(usize, RequestTimer, BoxFuture<'static, Admitted<F>>),
     /// Reading is paused because the client exceeded a quota.
@@ -115,7 +125,9 @@ pub(crate) struct Connection<S: Service> {
     service: S,
     settings: ConnectionSettings,
     metrics: Arc<GatewayMetrics>,
-    incoming: IncomingFrame,
+    memory: ConnectionMemory,
+    progress: Progress,
+    slice_end: Instant,
     frame_clock: FrameClock,
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     inbox: BytesMut,
@@ -137,7 +149,7 @@ impl<S: Service> Connection<S> {
         service: S,
         settings: ConnectionSettings,
         metrics: Arc<GatewayMetrics>,
-        budget: Option<MemoryBudget>,
+        budget: Arc<MemoryBudget>,
         shutdown: CancellationToken,
     ) -> Connection<S> {
         let now = Instant::now();
@@ -149,7 +161,9 @@ impl<S: Service> Connection<S> {
             service,
             settings,
             metrics,
-            incoming: IncomingFrame::new(budget),
+            memory: ConnectionMemory::new(budget),
+            progress: Progress::default(),
+            slice_end: now,
             frame_clock: FrameClock::default(),
             shutdown: Box::pin(shutdown.cancelled_owned()),
             inbox: BytesMut::new(),
@@ -165,43 +179,13 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Serves requests until the connection closes, and returns the reason.
-    pub(crate) async fn run(mut self) -> Closed {
-        let closed = poll_fn(|cx| self.poll(cx)).await;
-        transport::close(&mut self.stream);
-        closed
-    }
-
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Closed> {
-        self.poll_shutdown(cx);
-        loop {
-            let progress = match self.poll_progress(cx) {
-                Ok(progress) => progress,
-                Err(closed) => return Poll::Ready(closed),
-            };
-            if progress {
-                self.last_progress = Instant::now();
-                let (unsent, now) = (self.outbox.bytes(), self.last_progress);
-                self.response_timers.on_written(unsent, now, &self.metrics);
-            }
-            if self.in_flight.is_empty()
-                && self.outbox.is_empty()
-                && let Intake::Ended(closed) = &mut self.intake
-            {
-                return Poll::Ready(std::mem::replace(closed, Closed::ByPeer));
-            }
-            if !progress {
-                return self.poll_timer(cx);
-            }
-        }
-    }
-
     /// Reads requests, collects responses, then writes, so that ready responses share one socket
     /// write.
     fn poll_progress(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         let taken = self.poll_intake(cx)?;
         let completed = self.poll_responses(cx)?;
         let written = self.poll_write(cx);
+        (self.memory).set_unsent(self.service.tenant(), self.outbox.memory_bytes());
         Ok(taken || completed || written)
     }
 
@@ -216,7 +200,7 @@ impl<S: Service> Connection<S> {
         self.intake = Intake::Ended(closed);
         self.service.on_closing();
         self.inbox = BytesMut::new();
-        self.incoming.take();
+        self.memory.take();
         self.timer
             .as_mut()
             .reset(Instant::now() + self.settings.drain_limit);
@@ -242,12 +226,12 @@ impl<S: Service> Connection<S> {
                     }
                     is_over
                 }
-                Intake::AwaitingMemory(frame, since, permit) => match permit.as_mut().poll(cx) {
-                    Poll::Ready(permit) => {
+                Intake::AwaitingMemory(frame, since, lease) => match lease.as_mut().poll(cx) {
+                    Poll::Ready(lease) => {
                         let frame = frame.take();
                         self.frame_clock.extend(since.elapsed());
                         self.intake = Intake::Reading;
-                        self.incoming.add(permit);
+                        self.memory.on_granted(lease, frame.is_some());
                         if let Some(frame) = frame {
                             self.call(frame)?;
                         }
@@ -268,10 +252,10 @@ impl<S: Service> Connection<S> {
                 Intake::Reading if has_capacity => self.poll_frame(cx)?,
                 Intake::Reading => false,
             };
-            if !taken {
+            progress |= taken;
+            if !taken || self.is_slice_over() {
                 return Ok(progress);
             }
-            progress = true;
         }
     }
 
@@ -290,9 +274,9 @@ impl<S: Service> Connection<S> {
                 self.last_frame_bytes = frame.len();
                 self.frame_clock.stop();
                 let bytes = self.service.decoded_bytes_max(&frame);
-                match self.incoming.complete(frame.len(), bytes) {
+                match (self.memory).complete(self.service.tenant(), frame.len(), bytes) {
                     Ok(()) => self.call(frame)?,
-                    Err(permit) => self.await_memory(Some(frame), permit),
+                    Err(lease) => self.await_memory(Some(frame), lease),
                 }
                 Ok(true)
             }
@@ -304,11 +288,11 @@ impl<S: Service> Connection<S> {
                 missing_bytes: missing,
             } => {
                 self.frame_clock.start(Instant::now());
-                let inbox = &mut self.inbox;
-                match self.incoming.grow(inbox, reserve_bytes, missing) {
-                    Ok(()) => self.poll_read(cx, reserve_bytes),
-                    Err(permit) => {
-                        self.await_memory(None, permit);
+                let (tenant, inbox) = (self.service.tenant(), &mut self.inbox);
+                match self.memory.grow(tenant, inbox, reserve_bytes, missing) {
+                    Ok(bytes) => self.poll_read(cx, bytes),
+                    Err(lease) => {
+                        self.await_memory(None, lease);
                         Ok(true)
                     }
                 }
@@ -316,8 +300,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn await_memory(&mut self, frame: Option<BytesMut>, permit: PendingPermit) {
-        self.intake = Intake::AwaitingMemory(frame, Instant::now(), permit);
+    fn await_memory(&mut self, frame: Option<BytesMut>, lease: PendingLease) {
+        self.intake = Intake::AwaitingMemory(frame, Instant::now(), lease);
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>, reserve_bytes: usize) -> Result<bool, Closed> {
@@ -327,7 +311,7 @@ impl<S: Service> Connection<S> {
                     if self.inbox.is_empty() {
                         // Free the read buffer while the connection is idle.
                         self.inbox = BytesMut::new();
-                        self.incoming.take();
+                        self.memory.take();
                     }
                     return Ok(false);
                 }
@@ -337,7 +321,7 @@ impl<S: Service> Connection<S> {
             let reserve_bytes = if self.inbox.is_empty() {
                 // Size the read buffer by the client's previous request.
                 let desired = (self.last_frame_bytes + 4).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-                self.incoming.first_read(desired)
+                self.memory.first_read(self.service.tenant(), desired)
             } else {
                 reserve_bytes
             };
@@ -346,6 +330,7 @@ impl<S: Service> Connection<S> {
             match transport::try_read(&mut self.stream, cx, &mut buffer) {
                 Ok(0) => return self.on_disconnect(Closed::ByPeer),
                 Ok(read) => {
+                    self.progress.bytes_read += read;
                     let read = u64::try_from(read).unwrap_or_default();
                     self.metrics.bytes_read.fetch_add(read, Relaxed);
                     self.received = Instant::now();
@@ -367,12 +352,12 @@ impl<S: Service> Connection<S> {
     }
 
     fn call(&mut self, frame: BytesMut) -> Result<(), Closed> {
-        let permit = self.incoming.take();
+        let permit = self.memory.take();
         let (bytes, timer) = (
             frame.len(),
             RequestTimer::new(self.received, Instant::now()),
         );
-        match self.service.call(frame) {
+        match self.service.call(frame, permit.decoded_bytes) {
             Call::Admitted(response) => self.admitted(response, bytes, timer, permit),
             Call::Admitting(admit) => self.intake = Intake::Admitting(bytes, timer, admit(permit)),
             Call::Rejected => return Err(Closed::Rejected),
@@ -387,79 +372,14 @@ impl<S: Service> Connection<S> {
         mut timer: RequestTimer,
         permit: MemoryPermit,
     ) {
-        let since = Instant::now();
-        timer.on_admitted(self.service.last_api(), since);
+        timer.on_admitted(self.service.last_api(), Instant::now());
         self.in_flight_bytes += bytes;
         self.in_flight.push_back(InFlight {
             response,
             bytes,
-            since,
             timer,
             permit,
         });
-    }
-
-    /// Moves completed responses to the send queue in request order.
-    fn poll_responses(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
-        let mut progress = false;
-        while self.outbox.bytes() < self.settings.unsent_bytes_max {
-            let Some(oldest) = self.in_flight.front_mut() else {
-                break;
-            };
-            let began = Instant::now();
-            let polled = oldest.response.as_mut().poll(cx);
-            oldest.timer.on_polled(began, Instant::now());
-            let Poll::Ready(response) = polled else {
-                break;
-            };
-            progress = true;
-            self.in_flight_bytes = self.in_flight_bytes.saturating_sub(oldest.bytes);
-            let (timer, before) = (oldest.timer, self.outbox.bytes());
-            self.in_flight.pop_front();
-            match response {
-                _ if self.is_disconnected() => {}
-                Response::Nothing => {}
-                Response::Bytes(bytes) => self.outbox.push(Chunk::Bytes(bytes)),
-                Response::Chunks(chunks) => {
-                    chunks.into_iter().for_each(|chunk| self.outbox.push(chunk));
-                }
-                Response::Last(bytes) => {
-                    self.outbox.push(Chunk::Bytes(bytes));
-                    self.end_intake(Closed::ByHandler);
-                }
-                Response::Close => return Err(Closed::ByHandler),
-            }
-            let queue = (before, self.outbox.bytes());
-            self.response_timers.on_ready(&timer, queue, &self.metrics);
-        }
-        Ok(progress)
-    }
-
-    fn is_disconnected(&self) -> bool {
-        matches!(
-            self.intake,
-            Intake::Ended(Closed::ByPeer | Closed::Socket(_))
-        )
-    }
-
-    fn poll_write(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut progress = false;
-        while !self.outbox.is_empty() {
-            match self.outbox.poll_write(cx, &mut self.stream) {
-                Poll::Pending => break,
-                Poll::Ready(Ok(written)) => {
-                    let written = u64::try_from(written).unwrap_or_default();
-                    self.metrics.bytes_written.fetch_add(written, Relaxed);
-                    progress = true;
-                }
-                Poll::Ready(Err(error)) => {
-                    self.outbox.clear();
-                    self.end_intake(Closed::Socket(error));
-                    return true;
-                }
-            }
-        }
-        progress
     }
 }
 

@@ -8,7 +8,7 @@ use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
 use ottla_broker::BrokerHandle;
-use ottla_budget::{Budget, Lease};
+use ottla_budget::Lease;
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
@@ -18,8 +18,10 @@ use ottla_wire::{Message, RequestHeader, encode_response};
 use crate::{
     GatewayConfig,
     audit::AuditedChange,
-    connection::{MemoryBudget, Response},
+    budgets::Budgets,
+    connection::Response,
     fetch_session::FetchSessions,
+    limits::Connections,
     metrics::{CountErrors, GatewayMetrics},
     outbox::File,
     peer::Peer,
@@ -45,22 +47,14 @@ pub(crate) struct Shared {
     pub(crate) rules: TopicRulesCache,
     /// The names of the topics that are being created automatically.
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
-    /// Limits the number of Produce requests that wait for a metadata update.
-    pub(crate) metadata_waits: Semaphore,
-    /// Limits the number of listings that are built at a time, since each can have millions of rows.
-    pub(crate) listings: Budget,
     pub(crate) rejections: RejectionLog,
     pub(crate) revocations: Revocations,
     pub(crate) quotas: Arc<QuotaManager>,
     pub(crate) tasks: TaskTracker,
-    /// Limits the number of Produce requests that are decompressed concurrently.
-    pub(crate) decompressions: Arc<Semaphore>,
-    /// Limits the number of regular expressions that are evaluated concurrently.
-    pub(crate) patterns: Arc<Semaphore>,
-    /// The same limit for schema validation, separate so that other topics never wait for it.
+    /// Limits the number of Produce requests whose schemas are validated concurrently.
     pub(crate) schema_checks: Arc<Semaphore>,
-    /// The request memory budget of all connections, or `None` if unlimited.
-    pub(crate) budget: Option<MemoryBudget>,
+    pub(crate) budgets: Budgets,
+    pub(crate) connections: Arc<Connections>,
 }
 
 /// The header, client and shared gateway state of one request.
@@ -102,7 +96,11 @@ impl RequestContext {
 
     /// Waits for the client's turn to build a listing of groups, transactions or producers.
     pub(crate) async fn listing_slot(&self) -> Lease {
-        self.shared.listings.acquire(&self.peer.tenant, 1).await
+        self.shared
+            .budgets
+            .listings
+            .acquire(&self.peer.tenant, 1)
+            .await
     }
 
     pub(crate) fn image(&self) -> Arc<Image> {

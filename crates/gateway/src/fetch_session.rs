@@ -6,13 +6,15 @@
 //! # Invariants
 //! * A session uses either topic ids or topic names, never both.
 //! * The expected epoch increases by one per request and wraps from `i32::MAX` to 1.
-//! * At most `slots` sessions exist. A new session may evict one that is smaller or has been idle
-//!   for two minutes.
+//! * The sessions are limited in number and in bytes. A session may evict one that has been idle for
+//!   two minutes, one of a tenant that holds more, or a smaller one of its own tenant.
+//! * At most one fetch waits on a session, so the session's charge covers that fetch too.
 
 mod cache;
 mod session;
+mod table;
 
-pub(crate) use cache::{FetchSessions, SessionRequest};
+pub(crate) use cache::{FetchContext, FetchSessions, SessionRequest};
 pub(crate) use session::{FetchParams, PartitionKey, PartitionStatus};
 
 /// A fetch session error, returned as the top-level error of a response without partitions.

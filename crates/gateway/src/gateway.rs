@@ -1,6 +1,7 @@
 //! Starts and stops the gateway, and accepts connections on its listeners.
 
 mod local;
+mod socket;
 
 use std::{
     net::SocketAddr,
@@ -8,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, mpsc},
@@ -18,7 +19,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::Instrument as _;
 
 use ottla_broker::BrokerHandle;
-use ottla_config::{ConnectionLimits, NetworkConfig};
+use ottla_config::{ConnectionLimits, ListenerLimits};
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
@@ -28,13 +29,14 @@ use ottla_security::{
 
 use crate::{
     GatewayConfig,
+    budgets::{Budgets, blocking_jobs_max},
     config_layers::DynamicLayers,
-    connection::{Closed, Connection, ConnectionSettings, MemoryBudget},
+    connection::{Closed, Connection, ConnectionSettings},
     context::Shared,
     fetch_session::FetchSessions,
-    handlers::{Handlers, METADATA_WAITS_MAX, ROUTES},
+    handlers::{Handlers, ROUTES},
     initial_users,
-    limits::{ConnectionCounts, ConnectionRate, ConnectionSlot},
+    limits::{ConnectionRate, ConnectionSlot, Connections},
     metrics::GatewayMetrics,
     peer::Peer,
     quotas::QuotaManager,
@@ -43,16 +45,12 @@ use crate::{
     shared_port::{self, OverLimit, Protocol},
     topic_rules::TopicRulesCache,
 };
+use socket::{set_buffer_sizes, set_tcp_options};
 
 /// Back-off after a failed `accept`, for example when file descriptors are exhausted.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// Back-off between attempts to listen on a socket.
 const LISTEN_BACKOFF: Duration = Duration::from_secs(1);
-/// Idle time before TCP keepalive probes start, to detect dead clients before the idle timeout
-///
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
-/// Interval between TCP keepalive probes. Three unanswered probes close the connection.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A bound socket on which the gateway accepts Kafka clients.
 #[derive(Debug)]
@@ -91,7 +89,7 @@ impl Gateway {
     ) -> Gateway {
         let network = &config.server.network;
         let slots = network.max_incremental_fetch_session_cache_slots;
-        let budget = budget(network);
+        let budgets = Budgets::new(network);
         let apis = ROUTES.iter().map(|route| route.api);
         let names = listeners.iter().map(|listener| listener.name.clone());
         let metrics = Arc::new(GatewayMetrics::new(names.collect(), apis));
@@ -116,16 +114,13 @@ impl Gateway {
             sessions: FetchSessions::new(slots),
             rules: TopicRulesCache::default(),
             auto_creating: parking_lot::Mutex::default(),
-            listings: ottla_budget::Budget::new("listing_slots", 2),
-            metadata_waits: Semaphore::new(METADATA_WAITS_MAX),
             rejections: RejectionLog::default(),
             tasks: TaskTracker::new(),
-            patterns: Arc::new(Semaphore::new(crate::pattern::CONCURRENT_MAX)),
-            schema_checks: Arc::new(Semaphore::new(decompressions_max())),
-            decompressions: Arc::new(Semaphore::new(decompressions_max())),
-            budget,
+            schema_checks: Arc::new(Semaphore::new(blocking_jobs_max())),
+            connections: Arc::new(Connections::new(open_files_max())),
+            budgets,
         });
-        let counts = Arc::new(ConnectionCounts::default());
+        (shared.metrics.gateway).get_or_init(|| Arc::downgrade(&shared));
         let rate = Arc::new(ConnectionRate::default());
         for listener in listeners {
             let accept = Acceptor {
@@ -134,7 +129,7 @@ impl Gateway {
                 replication: listener.replication,
                 over_limit: OverLimit::default(),
                 shared: Arc::clone(&shared),
-                counts: Arc::clone(&counts),
+                own_rate: ConnectionRate::default(),
                 rate: Arc::clone(&rate),
                 shutdown: shutdown.clone(),
             };
@@ -174,19 +169,9 @@ impl Gateway {
     }
 }
 
-/// Creates the request memory budget, at least as large as the maximum request size.
-fn budget(network: &NetworkConfig) -> Option<MemoryBudget> {
-    let bytes = network
-        .queued_max_request_bytes?
-        .max(network.socket_request_max_bytes);
-    Some(MemoryBudget::new(bytes))
-}
-
-/// Returns how many Produce requests may be decompressed concurrently: half the cores, but at most
-/// four, because each may use 256 MiB.
-fn decompressions_max() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    (cores / 2).clamp(1, 4)
+fn open_files_max() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    (limit.and_then(|limit| limit.try_into().ok())).unwrap_or(usize::MAX)
 }
 
 struct Acceptor {
@@ -195,7 +180,8 @@ struct Acceptor {
     replication: Option<mpsc::Sender<(Stream, Principal)>>,
     over_limit: OverLimit,
     shared: Arc<Shared>,
-    counts: Arc<ConnectionCounts>,
+    own_rate: ConnectionRate,
+    /// The creation rate of all listeners together.
     rate: Arc<ConnectionRate>,
     shutdown: CancellationToken,
 }
@@ -258,12 +244,15 @@ impl Acceptor {
     }
 
     /// Returns the current connection limits, including dynamic config overrides.
-    fn limits(&self) -> ConnectionLimits {
+    fn limits(&self) -> (ConnectionLimits, ListenerLimits) {
         let broker = &self.shared.broker;
         let image = broker.image();
         let layers = DynamicLayers::new(&image, broker.broker_id());
         let server = &self.shared.config.server;
-        server.connection_limits(layers.broker, layers.cluster)
+        (
+            server.connection_limits(layers.broker, layers.cluster),
+            server.listener_limits(&self.listener, layers.broker, layers.cluster),
+        )
     }
 
     /// Spawns the task for an accepted connection. Never waits, because a follower's connection may
@@ -273,12 +262,17 @@ impl Acceptor {
             tracing::debug!(%address, %error, "set TCP options");
             return;
         }
-        let limits = self.limits();
-        let rate = limits.max_connection_creation_rate;
+        let (limits, own) = self.limits();
+        let rates = [
+            limits.max_connection_creation_rate,
+            own.max_connection_creation_rate,
+        ];
+        let needs_login = self.security.protocol() != SecurityProtocol::Plaintext;
         let (this, tasks) = (Arc::clone(self), &self.shared.tasks);
         let span = tracing::debug_span!("connection", listener = self.listener, %address);
-        if let Some(slot) = self.counts.try_register(address.ip(), &limits) {
-            tasks.spawn(this.serve(stream, address, rate, slot).instrument(span));
+        let (connections, listener) = (&self.shared.connections, (self.listener.as_str(), own));
+        if let Some(slot) = connections.try_register(address.ip(), listener, &limits, needs_login) {
+            tasks.spawn(this.serve(stream, address, rates, slot).instrument(span));
         } else if self.replication.is_some() {
             tasks.spawn(this.serve_over_limit(stream, address).instrument(span));
         } else {
@@ -310,23 +304,32 @@ impl Acceptor {
         self: Arc<Self>,
         stream: TcpStream,
         address: SocketAddr,
-        rate: usize,
-        _slot: ConnectionSlot,
+        rates: [usize; 2],
+        mut slot: ConnectionSlot,
     ) {
         let metrics = &self.shared.metrics;
         metrics.connection_opened(&self.listener);
-        let routed = self
-            .shutdown
-            .run_until_cancelled(self.route(stream, address, rate));
-        let closed = match routed.await {
-            Some(Ok(Some((stream, principal)))) => {
-                let peer = self.peer(address, principal);
-                let served = connection(&self.shared, stream, peer, &self.security, &self.shutdown);
-                Some(served.run().await)
+        let evicted = slot.evicted.clone();
+        let served = async {
+            let routed = self.route(stream, address, rates);
+            let (stream, principal) = match self.shutdown.run_until_cancelled(routed).await? {
+                Ok(client) => client?,
+                Err(closed) => return Some(closed),
+            };
+            let peer = self.peer(address, principal);
+            if self.security.sasl().is_none() && !slot.log_in(&peer.tenant) {
+                return Some(Closed::Evicted);
             }
-            Some(Err(closed)) => Some(closed),
-            Some(Ok(None)) | None => None,
+            let handlers =
+                Handlers::new(Arc::clone(&self.shared), peer, &self.security, Some(slot));
+            Some(
+                connection(&self.shared, stream, handlers, &self.shutdown)
+                    .run()
+                    .await,
+            )
         };
+        let closed = evicted.run_until_cancelled(Box::pin(served)).await;
+        let closed = closed.unwrap_or(Some(Closed::Evicted));
         metrics.connection_closed(&self.listener);
         let Some(closed) = closed else { return };
         if let Closed::Frame(error) = &closed {
@@ -338,12 +341,13 @@ impl Acceptor {
             );
         }
         match &closed {
-            Closed::Idle | Closed::Stalled | Closed::LoginTimeout => {
+            Closed::Idle | Closed::Stalled | Closed::Reclaimed | Closed::LoginTimeout => {
                 metrics.idle_closed.fetch_add(1, Relaxed);
             }
             Closed::Rejected | Closed::Frame(_) => {
                 metrics.requests_refused.fetch_add(1, Relaxed);
             }
+            Closed::Evicted => self.count_over_limit(address),
             Closed::ByPeer | Closed::Stopping | Closed::ByHandler | Closed::Socket(_) => {}
         }
         tracing::debug!(reason = %closed, "connection closed");
@@ -355,10 +359,10 @@ impl Acceptor {
         &self,
         stream: TcpStream,
         address: SocketAddr,
-        rate: usize,
+        rates: [usize; 2],
     ) -> Result<Option<(Stream, Principal)>, Closed> {
         // The rate limit precedes the costly TLS handshake, unless the peer may be a follower.
-        if self.replication.is_none() && !self.wait_for_rate(address, rate).await {
+        if self.replication.is_none() && !self.wait_for_rate(address, rates).await {
             return Ok(None);
         }
         let ((stream, principal), protocol) = self.handshake(stream, address).await?;
@@ -368,7 +372,7 @@ impl Acceptor {
                 let _ = replication.send((stream, principal)).await;
                 return Ok(None);
             }
-            if !self.wait_for_rate(address, rate).await {
+            if !self.wait_for_rate(address, rates).await {
                 return Ok(None);
             }
         }
@@ -379,8 +383,8 @@ impl Acceptor {
         Ok(Some((stream, principal)))
     }
 
-    /// Waits for the connection rate limits. Returns `false` if the connection must be closed.
-    async fn wait_for_rate(&self, address: SocketAddr, rate: usize) -> bool {
+    /// Waits for the `rates` of the broker and the listener. `false` if the connection must close.
+    async fn wait_for_rate(&self, address: SocketAddr, rates: [usize; 2]) -> bool {
         let quotas = self.shared.broker.image().quotas.clone();
         if !self
             .shared
@@ -393,7 +397,10 @@ impl Acceptor {
         }
         let network = &self.shared.config.server.network;
         let delayed_max = network.socket_listen_backlog_size.unsigned_abs();
-        let Some(delay) = self.rate.admit(Instant::now(), rate, delayed_max) else {
+        let admit = |rate: &ConnectionRate, limit| rate.admit(Instant::now(), limit, delayed_max);
+        // The listener comes first, so that the connections it refuses do not use the broker's rate.
+        let delay = admit(&self.own_rate, rates[1]);
+        let Some(delay) = delay.and_then(|own| Some(own.max(admit(&self.rate, rates[0])?))) else {
             self.count_over_limit(address);
             return false;
         };
@@ -441,42 +448,21 @@ impl Acceptor {
 fn connection(
     shared: &Arc<Shared>,
     stream: Stream,
-    peer: Peer,
-    security: &ListenerSecurity,
+    handlers: Handlers,
     shutdown: &CancellationToken,
 ) -> Connection<Handlers> {
     Connection::new(
         stream,
-        Handlers::new(Arc::clone(shared), peer, security),
-        settings(&shared.config),
+        handlers,
+        settings(shared),
         Arc::clone(&shared.metrics),
-        shared.budget.clone(),
+        Arc::clone(&shared.budgets.memory),
         shutdown.clone(),
     )
 }
 
-fn set_tcp_options(stream: &TcpStream) -> std::io::Result<()> {
-    stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new()
-        .with_time(KEEPALIVE_AFTER)
-        .with_interval(KEEPALIVE_INTERVAL)
-        .with_retries(3);
-    SockRef::from(stream).set_tcp_keepalive(&keepalive)
-}
-
-/// Sets the socket buffer sizes of a client connection. Replication sockets keep kernel autotuning.
-fn set_buffer_sizes(stream: &TcpStream, network: &NetworkConfig) -> std::io::Result<()> {
-    let socket = SockRef::from(stream);
-    if let Some(bytes) = network.socket_send_buffer_bytes {
-        socket.set_send_buffer_size(bytes)?;
-    }
-    if let Some(bytes) = network.socket_receive_buffer_bytes {
-        socket.set_recv_buffer_size(bytes)?;
-    }
-    Ok(())
-}
-
-fn settings(config: &GatewayConfig) -> ConnectionSettings {
+fn settings(shared: &Shared) -> ConnectionSettings {
+    let config = &shared.config;
     let network = &config.server.network;
     ConnectionSettings {
         frame_bytes_max: network.socket_request_max_bytes,
@@ -486,5 +472,6 @@ fn settings(config: &GatewayConfig) -> ConnectionSettings {
         idle_limit: network.connections_max_idle_ms.map(Duration::from_millis),
         stall_limit: config.stall_limit,
         drain_limit: config.drain_limit,
+        turns: shared.budgets.network_turns.clone(),
     }
 }

@@ -4,22 +4,28 @@
 //! and a row in the table. ApiVersions, request validation and metrics all derive from the table.
 //! `route.rs` explains the authorization rule in each row.
 
-use std::{fmt::Display, sync::Arc};
+use std::{
+    fmt::Display,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use ottla_access::{Operation, Resource, ResourceType};
+use ottla_budget::Tenant;
 use ottla_security::ListenerSecurity;
 use ottla_wire::{Api, HeaderError, HeaderSummary, Versions, decoded_bytes_of_frame, take_header};
 
 use crate::{
-    connection::{Call, Response, Service},
+    connection::{Call, LARGE_DECODED_BYTES, Response, Service},
     context::{ItemRule, RequestContext, Shared},
     forwarding,
+    limits::ConnectionSlot,
     login::LoginGate,
     metrics::CountErrors,
+    offload::Offload,
     outbox::File,
     peer::Peer,
     quotas::{ConnectionThrottle, Throttle, timed_call},
@@ -103,8 +109,6 @@ mod unregister_broker;
 mod update_features;
 mod voter_change;
 mod write_txn_markers;
-
-pub(crate) use produce::METADATA_WAITS_MAX;
 
 use describe_members::{consumer_group_describe, share_group_describe};
 use route::{Route, routes};
@@ -201,6 +205,8 @@ pub(crate) struct Handlers {
     peer: Arc<Peer>,
     /// The SASL state, if the listener uses SASL.
     login: Option<LoginGate>,
+    /// The connection's place within the connection limits. The node's own clients have none.
+    slot: Option<ConnectionSlot>,
     /// Created by the first request to which a quota applies.
     throttle: Option<Arc<Mutex<ConnectionThrottle>>>,
     /// Created by the first request of a share session.
@@ -209,10 +215,16 @@ pub(crate) struct Handlers {
 }
 
 impl Handlers {
-    pub(crate) fn new(shared: Arc<Shared>, peer: Peer, security: &ListenerSecurity) -> Handlers {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        peer: Peer,
+        security: &ListenerSecurity,
+        slot: Option<ConnectionSlot>,
+    ) -> Handlers {
         let peer = Arc::new(peer);
         Handlers {
             login: LoginGate::new(&shared, &peer, security),
+            slot,
             throttle: None,
             share_connection: None,
             last_api: None,
@@ -239,6 +251,28 @@ impl Handlers {
             .then(|| Arc::clone(self.share_connection.get_or_insert_with(open)))
     }
 
+    /// Decodes and answers a large request on blocking threads.
+    fn offload(&self, route: &'static Route, cx: RequestContext, body: BytesMut) -> Call<File> {
+        let offload = Offload {
+            slots: self.shared.budgets.large_requests.clone(),
+            tenant: self.peer.tenant.clone(),
+            tasks: self.shared.tasks.clone(),
+        };
+        offload.call(move || {
+            let admit = || {
+                (route.admit)(cx.clone(), body).unwrap_or_else(|error| {
+                    let (header, versions) =
+                        (HeaderSummary::from(&*cx.header), Some(route.versions));
+                    let error = format!("decode: {error}");
+                    (cx.shared.rejections).log(&cx.peer, Some(&header), versions, &error);
+                    cx.shared.metrics.requests_refused.fetch_add(1, Relaxed);
+                    Call::Rejected
+                })
+            };
+            timed_call(cx.throttle.clone(), admit)
+        })
+    }
+
     fn reject(&self, header: Option<&HeaderSummary>, error: &dyn Display) -> Call<File> {
         let route = header.and_then(|header| route(Api::from_key(header.api_key)?));
         let supported = route.map(|route| route.versions);
@@ -252,8 +286,17 @@ impl Handlers {
 impl Service for Handlers {
     type File = File;
 
+    fn tenant(&self) -> Option<&Tenant> {
+        let is_known = self.slot.as_ref().is_none_or(ConnectionSlot::is_logged_in);
+        is_known.then_some(&self.peer.tenant)
+    }
+
     fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
-        decoded_bytes_of_frame(frame)
+        match self.login_bytes_max() {
+            // The frame is a SASL message, or a request that no handler will see.
+            Some(_) => frame.len(),
+            None => decoded_bytes_of_frame(frame),
+        }
     }
 
     fn login_bytes_max(&self) -> Option<usize> {
@@ -279,6 +322,9 @@ impl Service for Handlers {
         if let Some(peer) = self.login.as_mut().and_then(LoginGate::on_admitted)
             && self.peer.forwarded_by.is_none()
         {
+            if let Some(slot) = &mut self.slot {
+                slot.log_in(&peer.tenant);
+            }
             self.peer = peer;
         }
     }
@@ -287,8 +333,11 @@ impl Service for Handlers {
         self.last_api
     }
 
-    fn call(&mut self, mut frame: BytesMut) -> Call<File> {
+    fn call(&mut self, mut frame: BytesMut, decoded_bytes: usize) -> Call<File> {
         self.last_api = None;
+        if self.tenant().is_none() && self.login_bytes_max().is_none() {
+            return Call::Rejected; // The login has exceeded a connection limit.
+        }
         if let Some(login) = &mut self.login
             && let Some(call) = login.intercept_frame(&mut frame)
         {
@@ -342,6 +391,9 @@ impl Service for Handlers {
             Ok(None) => {}
             Ok(Some(peer)) => self.peer = peer,
             Err(reason) => return self.reject(Some(&summary()), &reason),
+        }
+        if decoded_bytes > LARGE_DECODED_BYTES {
+            return self.offload(route, cx, frame);
         }
         timed_call(throttle, || {
             (route.admit)(cx, frame).unwrap_or_else(|error| {

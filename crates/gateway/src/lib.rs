@@ -6,13 +6,14 @@
 //! # Invariants
 //! * Responses are sent in request order, and a Produce request's batches are queued before the
 //!   connection's next request is handled.
-//! * Client resource usage is bounded: requests and bytes per connection, total request memory, and
-//!   connections per address and in total.
+//! * What a client can make the gateway hold is bounded, and charged to its tenant (X-7, X-12,
+//!   see `budgets.rs`.
 //! * Only `error_code.rs` maps domain errors to Kafka error codes.
 
 mod access;
 mod audit;
 mod auto_create;
+mod budgets;
 mod config;
 mod config_layers;
 mod connection;
@@ -30,6 +31,7 @@ mod loggers;
 mod login;
 mod lookup;
 mod metrics;
+mod offload;
 mod outbox;
 mod pattern;
 mod peer;

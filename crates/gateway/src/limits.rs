@@ -1,63 +1,225 @@
-//! Connection limits: total count, count per IP address, and creation rate.
+//! Connection limits: total count, count per listener and per IP address, and creation rate.
+//!
+//! A tenant may use all connections that nobody else wants. At a limit, the tenant with the most
+//! gives one up. Unfinished logins are limited apart, so a stranger never displaces a client
+//! that has logged in.
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
-use ottla_config::ConnectionLimits;
+use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_config::{ConnectionLimits, ListenerLimits};
 
-/// Counts open client connections, in total and per IP address.
-#[derive(Debug, Default)]
-pub(crate) struct ConnectionCounts {
+/// Maximum number of unfinished logins. Each holds at most a few SASL messages.
+const LOGINS_MAX: usize = 1024;
+/// Descriptors kept for other nodes, HTTP and the controller's store, or an eighth of all if less.
+const RESERVED_MAX: usize = 1024;
+/// Kafka's default of `max.connections`, which stands for as many as the descriptors allow.
+const UNSET: usize = i32::MAX as usize;
+
+/// The open client connections of a broker.
+pub(crate) struct Connections {
+    default_max: usize,
+    logins_max: usize,
     open: Mutex<Open>,
 }
 
-#[derive(Debug, Default)]
 struct Open {
-    total: usize,
+    next_id: u64,
     by_address: HashMap<IpAddr, usize>,
+    logins: Pool,
+    clients: Pool,
+    by_listener: HashMap<String, Pool>,
+}
+
+/// The connections that count against one limit, by tenant and age.
+struct Pool {
+    ledger: Ledger,
+    members: BTreeMap<(Tenant, u64), CancellationToken>,
 }
 
 /// A guard that counts one connection against the connection limits until it is dropped.
-#[derive(Debug)]
 pub(crate) struct ConnectionSlot {
-    counts: Arc<ConnectionCounts>,
+    connections: Arc<Connections>,
     address: IpAddr,
+    listener: String,
+    key: (Tenant, u64),
+    /// The limits of the broker and of the listener when the connection was accepted.
+    limits: (usize, usize),
+    is_logged_in: bool,
+    /// Cancelled when the connection must be closed.
+    pub(crate) evicted: CancellationToken,
 }
 
-impl ConnectionCounts {
-    /// Registers a new connection, or returns `None` if a connection limit is reached.
+impl Connections {
+    /// Divides the half of `descriptors`, the limit on open files, that the logs do not use.
+    pub(crate) fn new(descriptors: usize) -> Connections {
+        let sockets = descriptors / 2 - (descriptors / 8).min(RESERVED_MAX);
+        let logins_max = (sockets / 4).clamp(1, LOGINS_MAX);
+        let default_max = sockets.saturating_sub(logins_max);
+        Connections {
+            default_max,
+            logins_max,
+            open: Mutex::new(Open {
+                next_id: 0,
+                by_address: HashMap::new(),
+                logins: Pool::new("logins", logins_max),
+                clients: Pool::new("connections", default_max),
+                by_listener: HashMap::new(),
+            }),
+        }
+    }
+
+    /// Registers a new connection, or returns `None` if a connection limit is reached. One that
+    /// `needs_login` takes the place of the oldest unfinished login of the address with the most.
     pub(crate) fn try_register(
         self: &Arc<Self>,
         address: IpAddr,
+        (listener, listener_limits): (&str, ListenerLimits),
         limits: &ConnectionLimits,
+        needs_login: bool,
     ) -> Option<ConnectionSlot> {
         // An IPv4 client of a dual-stack listener is counted under its IPv4 address.
         let address = address.to_canonical();
-        let address_limit = limits
-            .max_connections_per_ip_overrides
-            .get(&address)
-            .copied();
-        let address_limit = address_limit.unwrap_or(limits.max_connections_per_ip);
+        let address_limit = limits.max_connections_per_ip_overrides.get(&address);
+        let address_limit = *address_limit.unwrap_or(&limits.max_connections_per_ip);
+        let total_limit = match limits.max_connections {
+            UNSET.. => self.default_max,
+            configured => configured,
+        };
         let mut open = self.open.lock();
         let count = open.by_address.get(&address).copied().unwrap_or(0);
-        if open.total >= limits.max_connections || count >= address_limit {
+        if count >= address_limit {
             return None;
         }
-        open.total += 1;
         open.by_address.insert(address, count + 1);
-        Some(ConnectionSlot {
-            counts: Arc::clone(self),
+        open.next_id += 1;
+        let mut slot = ConnectionSlot {
+            connections: Arc::clone(self),
             address,
-        })
+            listener: listener.to_owned(),
+            key: (Tenant::address(address), open.next_id),
+            limits: (total_limit, listener_limits.max_connections),
+            is_logged_in: false,
+            evicted: CancellationToken::new(),
+        };
+        if needs_login {
+            if open.logins.members.len() >= self.logins_max {
+                open.logins.ledger.refuse(&slot.key.0, 1);
+                open.logins.evict(Age::Oldest);
+            }
+            open.logins.insert(&slot);
+            return Some(slot);
+        }
+        drop(open);
+        slot.log_in(&Tenant::address(address)).then_some(slot)
+    }
+
+    pub(crate) fn usage(&self) -> [Usage; 2] {
+        let open = self.open.lock();
+        [open.clients.ledger.usage(), open.logins.ledger.usage()]
+    }
+}
+
+enum Age {
+    Oldest,
+    Newest,
+}
+
+impl Pool {
+    fn new(resource: &'static str, capacity: usize) -> Pool {
+        Pool {
+            ledger: Ledger::new(resource, capacity),
+            members: BTreeMap::new(),
+        }
+    }
+
+    /// At the limit, evicts the newest connection of the largest tenant if that evens the shares.
+    fn admit(&mut self, slot: &ConnectionSlot, limit: usize) -> bool {
+        self.ledger.set_capacity(limit);
+        if self.members.len() >= limit {
+            let wanted = self.ledger.refuse(&slot.key.0, 1).held + 1;
+            if self.ledger.largest().is_none_or(|(_, held)| held <= wanted) {
+                return false;
+            }
+            self.evict(Age::Newest);
+        }
+        self.insert(slot);
+        true
+    }
+
+    fn insert(&mut self, slot: &ConnectionSlot) {
+        self.ledger.charge(&slot.key.0, 1);
+        self.members.insert(slot.key.clone(), slot.evicted.clone());
+    }
+
+    /// Closes a connection of the largest tenant.
+    fn evict(&mut self, age: Age) {
+        let Some((tenant, _)) = self.ledger.largest() else {
+            return;
+        };
+        let mut held = (self.members).range((tenant.clone(), 0)..=(tenant.clone(), u64::MAX));
+        let chosen = match age {
+            Age::Oldest => held.next(),
+            Age::Newest => held.next_back(),
+        };
+        if let Some((key, evicted)) = chosen {
+            evicted.cancel();
+            self.remove(&key.clone());
+        }
+    }
+
+    fn remove(&mut self, key: &(Tenant, u64)) {
+        if self.members.remove(key).is_some() {
+            self.ledger.release(&key.0, 1);
+        }
+    }
+}
+
+impl ConnectionSlot {
+    pub(crate) fn is_logged_in(&self) -> bool {
+        self.is_logged_in
+    }
+
+    /// Counts the connection for `tenant` from now on. Returns `false`, and evicts the connection,
+    /// if that exceeds a limit. Re-authentication changes nothing.
+    pub(crate) fn log_in(&mut self, tenant: &Tenant) -> bool {
+        if self.is_logged_in {
+            return true;
+        }
+        let open = &mut *self.connections.open.lock();
+        open.logins.remove(&self.key);
+        self.key.0 = tenant.clone();
+        let listener = open.by_listener.entry(self.listener.clone());
+        let listener = listener.or_insert_with(|| Pool::new("connections", 0));
+        self.is_logged_in = !self.evicted.is_cancelled()
+            && listener.admit(self, self.limits.1)
+            && open.clients.admit(self, self.limits.0);
+        if !self.is_logged_in {
+            self.evicted.cancel();
+        }
+        self.is_logged_in
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut open = self.counts.open.lock();
-        open.total = open.total.saturating_sub(1);
+        let open = &mut *self.connections.open.lock();
+        let listener = open.by_listener.get_mut(&self.listener);
+        for pool in listener
+            .into_iter()
+            .chain([&mut open.logins, &mut open.clients])
+        {
+            pool.remove(&self.key);
+        }
         if let Some(count) = open.by_address.get_mut(&self.address) {
             *count = count.saturating_sub(1);
             if *count == 0 {
@@ -98,41 +260,90 @@ impl ConnectionRate {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
+
+    struct Broker(Arc<Connections>, ConnectionLimits, ListenerLimits);
+
+    impl Broker {
+        /// With 64 descriptors there are 18 connections and 6 unfinished logins.
+        fn new() -> Broker {
+            let limits = ConnectionLimits {
+                max_connections: UNSET,
+                max_connections_per_ip: UNSET,
+                max_connections_per_ip_overrides: BTreeMap::new(),
+                max_connection_creation_rate: 1,
+            };
+            let listener = ListenerLimits {
+                max_connections: usize::MAX,
+                max_connection_creation_rate: 1,
+            };
+            Broker(Arc::new(Connections::new(64)), limits, listener)
+        }
+
+        fn open(&self, address: &str, needs_login: bool) -> Option<ConnectionSlot> {
+            (self.0).try_register(
+                address.parse().unwrap(),
+                ("A", self.2),
+                &self.1,
+                needs_login,
+            )
+        }
+
+        fn fill(&self, address: &str, needs_login: bool) -> Vec<ConnectionSlot> {
+            Vec::from_iter((0..30).filter_map(|_| self.open(address, needs_login)))
+        }
+    }
+
+    fn alive(slots: &[ConnectionSlot]) -> usize {
+        let alive = slots.iter().filter(|slot| !slot.evicted.is_cancelled());
+        alive.count()
+    }
 
     #[test]
     fn slots_are_limited_in_total_and_per_address_and_released_on_drop() {
-        let (one, two): (IpAddr, IpAddr) =
-            ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
-        let limits = ConnectionLimits {
-            max_connections: 3,
-            max_connections_per_ip: 2,
-            max_connections_per_ip_overrides: BTreeMap::from([(two, 1)]),
-            max_connection_creation_rate: 1,
-        };
-        let counts = Arc::new(ConnectionCounts::default());
-        let first = counts.try_register(one, &limits).unwrap();
-        let mapped = "::ffff:10.0.0.1".parse().unwrap();
-        let _second = counts.try_register(mapped, &limits).unwrap();
-        assert!(
-            counts.try_register(one, &limits).is_none(),
-            "limit of the address"
-        );
-        let _other = counts.try_register(two, &limits).unwrap();
-        assert!(
-            counts
-                .try_register("10.0.0.3".parse().unwrap(), &limits)
-                .is_none(),
-            "total connection limit"
-        );
+        let (mut broker, one, two) = (Broker::new(), "10.0.0.1", "10.0.0.2");
+        (broker.1.max_connections, broker.1.max_connections_per_ip) = (3, 2);
+        broker.1.max_connections_per_ip_overrides = BTreeMap::from([(two.parse().unwrap(), 1)]);
+        let first = broker.open(one, false).unwrap();
+        let _second = broker.open("::ffff:10.0.0.1", false).unwrap();
+        assert!(broker.open(one, false).is_none(), "limit of the address");
         drop(first);
-        assert!(
-            counts.try_register(two, &limits).is_none(),
-            "limit of the overridden address"
-        );
-        assert!(counts.try_register(one, &limits).is_some());
+        let _other = broker.open(two, false).unwrap();
+        assert!(broker.open(two, false).is_none(), "the overridden limit");
+        let third = broker.open("10.0.0.3", false).unwrap();
+        assert!(broker.open("10.0.0.4", false).is_none(), "total limit");
+        drop(third);
+        assert!(broker.open(one, false).is_some());
+    }
+
+    #[test]
+    fn x20_tenants_end_up_with_equal_shares_of_a_broker_or_listener() {
+        for (listener_max, limit) in [(usize::MAX, 18), (4, 4)] {
+            let mut broker = Broker::new();
+            broker.2.max_connections = listener_max;
+            let first = broker.fill("10.0.0.1", false);
+            assert_eq!(alive(&first), limit);
+            let second = broker.fill("10.0.0.2", false);
+            assert_eq!(
+                (alive(&first[..limit / 2]), alive(&first)),
+                (limit / 2, limit / 2)
+            );
+            assert_eq!(alive(&second), limit / 2);
+            drop((first, second));
+            assert_eq!(broker.0.usage().map(|usage| usage.used), [0, 0]);
+        }
+    }
+
+    #[test]
+    fn x20_unfinished_logins_displace_neither_clients_nor_other_addresses() {
+        let (broker, alice) = (Broker::new(), Tenant::named("User:alice"));
+        let log_in = |mut slot: ConnectionSlot| slot.log_in(&alice).then_some(slot);
+        let clients = Vec::from_iter((0..30).filter_map(|_| log_in(broker.open("::1", true)?)));
+        let mut slow = broker.open("10.0.0.1", true).unwrap();
+        let strangers = broker.fill("10.0.0.2", true);
+        assert_eq!((alive(&clients), alive(&strangers)), (18, 5));
+        assert!(slow.log_in(&Tenant::named("User:bob")));
+        assert_eq!(alive(&clients), 17);
     }
 
     #[test]

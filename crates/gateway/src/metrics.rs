@@ -8,14 +8,20 @@ mod requests;
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    sync::{
+        OnceLock, Weak,
+        atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use tokio::time::Instant;
 
 use ottla_access::QuotaKind;
+use ottla_budget::Usage;
 use ottla_wire::Api;
+
+use crate::{budgets, context::Shared};
 
 use clients::ClientMetrics;
 pub use clients::{QuotaClient, QuotaUsage};
@@ -48,6 +54,8 @@ pub struct GatewayMetrics {
     pub(crate) clients: ClientMetrics,
     pub(crate) bytes_read: AtomicU64,
     pub(crate) bytes_written: AtomicU64,
+    /// The owner of the budgets.
+    pub(crate) gateway: OnceLock<Weak<Shared>>,
 }
 
 impl GatewayMetrics {
@@ -76,11 +84,19 @@ impl GatewayMetrics {
             clients: ClientMetrics::default(),
             bytes_read: AtomicU64::new(0),
             bytes_written: AtomicU64::new(0),
+            gateway: OnceLock::new(),
         }
     }
 
     pub(crate) fn listener_opened(&self) {
         self.listeners_pending.fetch_sub(1, Relaxed);
+    }
+
+    /// Returns the usage of the gateway's shared resources, or nothing once it has stopped.
+    #[must_use]
+    pub fn budgets(&self) -> Vec<Usage> {
+        let shared = self.gateway.get().and_then(Weak::upgrade);
+        shared.as_deref().map(budgets::usage).unwrap_or_default()
     }
 
     /// Returns whether all listeners are accepting connections.

@@ -9,7 +9,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::{Buf, Bytes};
+use bytes::Buf as _;
 use tokio::io::Interest;
 
 use ottla_broker::LogSlice;
@@ -18,6 +18,9 @@ use ottla_wire::Chunk;
 
 /// Maximum number of chunks passed to one `writev` call.
 const SLICES_MAX: usize = 64;
+
+/// The memory of a queued chunk besides its content: its slot, and the slack of a small buffer.
+const CHUNK_BYTES: usize = 256;
 
 /// A file range that can be sent to a socket without copying through user space.
 pub(crate) trait FileSlice: Clone + Send + 'static {
@@ -66,9 +69,11 @@ impl FileSlice for File {
 #[derive(Debug)]
 pub(crate) struct Outbox<F> {
     chunks: VecDeque<Chunk<F>>,
-    /// Bytes already sent of the file range at the front of the queue.
+    /// Bytes already sent of the chunk at the front of the queue.
     skip: usize,
     bytes: usize,
+    /// The size of the memory chunks. A chunk is freed only once all of it is sent.
+    buffered_bytes: usize,
     window: tls::Window,
     /// Whether the TLS stream may still hold unsent ciphertext.
     needs_flush: bool,
@@ -80,6 +85,7 @@ impl<F: FileSlice> Outbox<F> {
             chunks: VecDeque::new(),
             skip: 0,
             bytes: 0,
+            buffered_bytes: 0,
             window: tls::Window::default(),
             needs_flush: false,
         }
@@ -89,13 +95,21 @@ impl<F: FileSlice> Outbox<F> {
         self.bytes
     }
 
+    /// Returns the memory that the queue holds, which does not include its file ranges.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.buffered_bytes + self.chunks.len() * CHUNK_BYTES + self.window.memory_bytes()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_empty() && !self.needs_flush
     }
 
     pub(crate) fn push(&mut self, chunk: Chunk<F>) {
         let bytes = match &chunk {
-            Chunk::Bytes(bytes) => bytes.len(),
+            Chunk::Bytes(bytes) => {
+                self.buffered_bytes += bytes.len();
+                bytes.len()
+            }
             Chunk::File { bytes, .. } => *bytes,
         };
         if bytes > 0 {
@@ -167,7 +181,16 @@ impl<F: FileSlice> Outbox<F> {
         while left > 0 {
             let done = match self.chunks.front_mut() {
                 None => return,
-                Some(Chunk::Bytes(bytes)) => advance_bytes(bytes, &mut left),
+                Some(Chunk::Bytes(bytes)) => {
+                    let step = left.min(bytes.len());
+                    bytes.advance(step);
+                    self.skip += step;
+                    left -= step;
+                    if bytes.is_empty() {
+                        self.buffered_bytes -= self.skip;
+                    }
+                    bytes.is_empty()
+                }
                 Some(Chunk::File { bytes, .. }) => {
                     let step = left.min(bytes.saturating_sub(self.skip));
                     self.skip += step;
@@ -182,14 +205,6 @@ impl<F: FileSlice> Outbox<F> {
             self.chunks.pop_front();
         }
     }
-}
-
-/// Consumes up to `left` written bytes from a chunk. Returns whether the chunk is fully sent.
-fn advance_bytes(bytes: &mut Bytes, left: &mut usize) -> bool {
-    let step = (*left).min(bytes.len());
-    bytes.advance(step);
-    *left -= step;
-    bytes.is_empty()
 }
 
 #[cfg(test)]
@@ -280,7 +295,7 @@ mod tests {
                     .await
                     .unwrap();
             }
-            outbox.bytes()
+            outbox.bytes() + outbox.memory_bytes()
         };
         let (got, left) = tokio::join!(reader, writer);
         assert!(got == expected);

@@ -1,6 +1,6 @@
 //! Matches names against a client's regular expression, in bounded time and memory.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
 use tokio::time::Instant;
@@ -9,8 +9,6 @@ use ottla_wire::ErrorCode;
 
 use crate::context::RequestContext;
 
-/// Maximum number of patterns that a broker evaluates at a time.
-pub(crate) const CONCURRENT_MAX: usize = 2;
 /// Maximum length of a pattern, which bounds the memory for parsing it.
 const PATTERN_BYTES_MAX: usize = 4_096;
 const COMPILED_BYTES_MAX: usize = 4 << 20;
@@ -24,7 +22,7 @@ pub(crate) async fn matching<T: Send + 'static>(
     items: Vec<T>,
     name: fn(&T) -> &str,
 ) -> Result<Vec<T>, ErrorCode> {
-    let permit = Arc::clone(&cx.shared.patterns).acquire_owned().await;
+    let permit = cx.shared.budgets.patterns.acquire(&cx.peer.tenant, 1).await;
     // The client controls the cost of the pattern, so keep it off the async workers.
     let matched = cx.shared.tasks.spawn_blocking(move || {
         let _permit = permit;

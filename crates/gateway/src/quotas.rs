@@ -74,7 +74,7 @@ impl QuotaManager {
                 quota.per_user.then_some(user),
                 quota.per_client_id.then_some(client_id),
             );
-            let limit = self.meters.limit(kind, quota.value, group);
+            let limit = self.meters.limit(kind, quota.value, user, group);
             let names = (group.0.unwrap_or_default(), group.1.unwrap_or_default());
             let clients = &self.metrics.clients;
             Some((
@@ -98,7 +98,7 @@ impl QuotaManager {
         let Some(value) = quotas.for_address(address) else {
             return true;
         };
-        let limit = self.meters.limit(kind, value, address);
+        let limit = self.meters.limit(kind, value, "", address);
         let delay = self.record(limit, 1.0);
         let is_admitted = delay <= CONNECTION_DELAY_MAX;
         if !is_admitted {

@@ -1,321 +1,297 @@
-//! The request memory budget shared by all connections (`queued.max.request.bytes`, X-12).
+//! The memory of requests and unsent responses, shared fairly between tenants.
 //!
-//! A small frame acquires memory once it is complete. A large frame acquires memory before each
-//! socket read. Memory for the decoded request is acquired before decoding.
+//! A large frame acquires its whole length once [`FREE_BYTES`] of it have arrived. A complete frame
+//! acquires the rest of what decoding needs. Large frames, large decoded forms and small requests
+//! have a budget each, so that a tenant's heartbeats never queue behind its own uploads.
 //!
-//! Large frames may hold at most three quarters of the budget, so they cannot starve small
-//! requests. Partially received frames could deadlock waiting for each other's memory, so one frame
-//! at a time may overdraw the budget. Under contention, long polls return early
-//! ([`MemoryBudget::contended`]) and long-running large requests are disconnected.
+//! A response is charged once the socket has not taken it. Its size is unknown until it exists, so
+//! the requests of a tenant that is over its share of responses do not run.
 //!
-//! # Invariant
-//! Apart from [`FREE_BYTES`] per connection, request memory exceeds the budget by at most one
-//! frame.
+//! # Invariants
+//! * A request waits only for a later budget than it holds, so frames cannot deadlock.
+//! * A charge is capped at half of its budget. Two such charges never fit together, so each budget
+//!   is exceeded by at most one request.
 
-use std::sync::Arc;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 use bytes::BytesMut;
 use futures::future::BoxFuture;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-/// Bytes of request memory represented by one semaphore permit.
-const UNIT_BYTES: usize = 1024;
-/// Bytes of a partial frame that are read without charging the budget. Longer frames count as
-/// large.
+use ottla_budget::{Budget, Lease, Tenant, Usage};
+
+/// Bytes of a partial frame that are read without a charge. Longer frames count as large.
 pub(crate) const FREE_BYTES: usize = 64 * 1024;
+/// A decoded form above this size counts as large.
+pub(crate) const LARGE_DECODED_BYTES: usize = 1 << 20;
+/// The memory of a request besides its frame and decoded form: its header, context and future.
+const REQUEST_BYTES: usize = 1024;
+/// The capacity that stands for no limit.
+const UNLIMITED_BYTES: usize = usize::MAX >> 4;
+/// How often a long poll checks whether its memory is needed. With the clients' default wait of
+/// 500 ms it never does.
+const LONG_POLL_CHECK: Duration = Duration::from_millis(600);
 
-/// A frame also counts as large if its decoded size exceeds this many bytes.
-const LARGE_DECODED_BYTES: usize = 1 << 20;
-
-/// Once this many bytes of a frame have arrived, its full length is preallocated. That costs only
-/// address space and avoids repeated copying as the buffer grows.
-const PREALLOCATE_AFTER_BYTES: usize = 256 << 10;
-/// Maximum number of frames preallocated concurrently, which bounds address space usage.
-const PREALLOCATED_MAX: usize = 16;
-
-/// The request memory budget shared by all connections.
-#[derive(Clone, Debug)]
+/// The memory budgets of all connections.
+#[derive(Debug)]
 pub(crate) struct MemoryBudget {
-    bytes: Arc<Semaphore>,
-    units: usize,
-    /// The part of the memory budget that large frames may hold.
-    large: Arc<Semaphore>,
-    large_units: usize,
-    /// A single permit that lets one frame exceed the budget, to prevent deadlock.
-    overdraft: Arc<Semaphore>,
-    /// Limits the number of frames whose full length is preallocated.
-    preallocation: Arc<Semaphore>,
-    /// Number of requests waiting because the whole memory budget is exhausted.
-    waiters: Arc<watch::Sender<usize>>,
+    frames: Pool,
+    decoded: Pool,
+    small: Pool,
+    responses: Pool,
+    /// What `responses` holds, readable without its lock.
+    unsent: AtomicUsize,
+    is_limited: bool,
 }
 
-impl MemoryBudget {
-    pub(crate) fn new(bytes: usize) -> MemoryBudget {
-        let units = (bytes / UNIT_BYTES + 1).min(Semaphore::MAX_PERMITS);
-        let large_units = units - units / 4;
-        MemoryBudget {
-            bytes: Arc::new(Semaphore::new(units)),
-            units,
-            large: Arc::new(Semaphore::new(large_units)),
-            large_units,
-            overdraft: Arc::new(Semaphore::new(1)),
-            preallocation: Arc::new(Semaphore::new(PREALLOCATED_MAX)),
-            waiters: Arc::new(watch::Sender::new(0)),
+#[derive(Debug)]
+struct Pool {
+    budget: Budget,
+    charge_max: usize,
+}
+
+/// A future that yields a lease once the tenant's turn has come.
+pub(super) type PendingLease = BoxFuture<'static, Lease>;
+
+impl Pool {
+    fn new(resource: &'static str, capacity: usize) -> Pool {
+        Pool {
+            budget: Budget::new(resource, capacity),
+            charge_max: capacity / 2,
         }
     }
 
-    /// Returns whether any request is waiting because the memory budget is exhausted.
-    pub(crate) fn is_contended(&self) -> bool {
-        *self.waiters.borrow() > 0
+    fn try_acquire(&self, tenant: &Tenant, bytes: usize) -> Option<Lease> {
+        let bytes = bytes.min(self.charge_max);
+        self.budget.try_acquire(tenant, bytes).ok()
     }
 
-    /// Waits until a request is blocked on the memory budget. Long polls should then respond early
-    /// to release their memory.
-    pub(crate) async fn contended(&self) {
-        let mut waiters = self.waiters.subscribe();
-        // The watch channel cannot close, because `self` owns the sender.
-        let _ = waiters.wait_for(|count| *count > 0).await;
+    fn wait(&self, tenant: &Tenant, bytes: usize) -> PendingLease {
+        let (budget, tenant) = (self.budget.clone(), tenant.clone());
+        let bytes = bytes.min(self.charge_max);
+        Box::pin(async move { budget.acquire(&tenant, bytes).await })
     }
 
-    #[cfg(test)]
-    pub(super) fn available_bytes(&self) -> usize {
-        self.bytes.available_permits() * UNIT_BYTES
+    fn acquire(&self, tenant: &Tenant, bytes: usize) -> Result<Lease, PendingLease> {
+        (self.try_acquire(tenant, bytes)).ok_or_else(|| self.wait(tenant, bytes))
     }
 }
 
-/// A guard that counts one request as waiting for memory until it is dropped.
-struct Waiter(Arc<watch::Sender<usize>>);
-
-impl Waiter {
-    fn new(waiters: &Arc<watch::Sender<usize>>) -> Waiter {
-        waiters.send_if_modified(|count| {
-            *count += 1;
-            *count == 1
-        });
-        Waiter(Arc::clone(waiters))
+impl MemoryBudget {
+    /// Allows `bytes` for requests, and as much again for responses. `None` is no limit.
+    pub(crate) fn new(bytes: Option<usize>) -> Arc<MemoryBudget> {
+        let capacity = bytes.unwrap_or(usize::MAX).min(UNLIMITED_BYTES);
+        Arc::new(MemoryBudget {
+            frames: Pool::new("large_frame_bytes", capacity / 2),
+            decoded: Pool::new("large_decoded_bytes", capacity / 4),
+            small: Pool::new("small_request_bytes", capacity / 4),
+            responses: Pool::new("response_bytes", capacity),
+            unsent: AtomicUsize::new(0),
+            is_limited: capacity < UNLIMITED_BYTES,
+        })
     }
-}
 
-impl Drop for Waiter {
-    fn drop(&mut self) {
-        // Do not notify watchers: they only wait for the waiter count to become positive.
-        self.0.send_if_modified(|count| {
-            *count -= 1;
-            false
-        });
+    /// Waits until the tenant's long polls should respond early, to release their memory.
+    pub(crate) async fn reclaiming(&self, tenant: &Tenant) {
+        // A notification would let any waiting request wake the long polls of all tenants.
+        loop {
+            tokio::time::sleep(LONG_POLL_CHECK).await;
+            let pools = [&self.small, &self.decoded, &self.frames];
+            if pools.iter().any(|pool| pool.budget.is_reclaiming(tenant)) {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn usage(&self) -> [Usage; 4] {
+        [&self.frames, &self.decoded, &self.small, &self.responses].map(|pool| pool.budget.usage())
     }
 }
 
 /// One request's share of the memory budget, released on drop.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryPermit {
-    bytes: Option<OwnedSemaphorePermit>,
-    /// The request's share of the sub-budget for large frames.
-    large: Option<OwnedSemaphorePermit>,
-    overdraft: Option<OwnedSemaphorePermit>,
+    /// Covers a large frame, or a read buffer in which one is expected.
+    frame: Option<Lease>,
+    /// Covers everything else.
+    rest: Option<Lease>,
+    /// The size of the decoded form, without the frame.
+    pub(super) decoded_bytes: usize,
 }
 
 impl MemoryPermit {
-    fn add(&mut self, more: MemoryPermit) {
-        merge(&mut self.bytes, more.bytes);
-        merge(&mut self.large, more.large);
-        self.overdraft = self.overdraft.take().or(more.overdraft);
-    }
-
-    fn units(&self) -> usize {
-        self.bytes.as_ref().map_or(0, |held| held.num_permits())
-    }
-
-    fn release(&mut self, units: usize) {
-        for held in [&mut self.bytes, &mut self.large].into_iter().flatten() {
-            drop(held.split(units));
-        }
+    pub(super) fn leases(&self) -> impl Iterator<Item = &Lease> {
+        self.frame.iter().chain(&self.rest)
     }
 }
 
-fn merge(held: &mut Option<OwnedSemaphorePermit>, more: Option<OwnedSemaphorePermit>) {
-    let Some(more) = more else { return };
-    match held {
-        Some(held) => held.merge(more),
-        None => *held = Some(more),
-    }
+/// The memory of a connection besides its requests in flight. A `tenant` of `None` has not logged
+/// in and is not charged here: see `limits.rs`.
+pub(super) struct ConnectionMemory {
+    budget: Arc<MemoryBudget>,
+    /// The permit of the frame that is being received.
+    incoming: MemoryPermit,
+    unsent: Option<Lease>,
+    /// Set while the oldest request waits for memory for its response.
+    awaited: Option<PendingLease>,
 }
 
-/// Tracks the memory acquired for the frame that a connection is receiving.
-#[derive(Debug)]
-pub(super) struct IncomingFrame {
-    budget: Option<MemoryBudget>,
-    permit: MemoryPermit,
-    /// Held while the frame's full length is preallocated.
-    preallocation: Option<OwnedSemaphorePermit>,
-}
-
-/// A future that yields a memory permit once other requests release enough memory.
-pub(super) type PendingPermit = BoxFuture<'static, MemoryPermit>;
-
-impl IncomingFrame {
-    pub(super) fn new(budget: Option<MemoryBudget>) -> IncomingFrame {
-        IncomingFrame {
+impl ConnectionMemory {
+    pub(super) fn new(budget: Arc<MemoryBudget>) -> ConnectionMemory {
+        ConnectionMemory {
             budget,
-            permit: MemoryPermit::default(),
-            preallocation: None,
+            incoming: MemoryPermit::default(),
+            unsent: None,
+            awaited: None,
         }
     }
 
     /// Returns the size of a frame's first read: `desired_bytes` if the budget allows it without
     /// waiting, otherwise [`FREE_BYTES`].
-    pub(super) fn first_read(&mut self, desired_bytes: usize) -> usize {
-        if desired_bytes <= FREE_BYTES || self.acquire(desired_bytes, true, false).is_ok() {
-            desired_bytes
-        } else {
-            FREE_BYTES
+    pub(super) fn first_read(&mut self, tenant: Option<&Tenant>, desired_bytes: usize) -> usize {
+        self.incoming.frame = None;
+        if let Some(tenant) = tenant.filter(|_| desired_bytes > FREE_BYTES) {
+            self.incoming.frame = self.budget.frames.try_acquire(tenant, desired_bytes);
+        }
+        match self.incoming.frame {
+            Some(_) => desired_bytes,
+            None => desired_bytes.min(FREE_BYTES),
         }
     }
 
-    /// Acquires memory to read `more_bytes` of a partial frame, or returns a future to wait on.
+    /// Returns how many of `desired_bytes` may be read of the partial frame in `inbox`.
     pub(super) fn grow(
         &mut self,
+        tenant: Option<&Tenant>,
         inbox: &mut BytesMut,
-        more_bytes: usize,
+        desired_bytes: usize,
         missing_bytes: usize,
-    ) -> Result<(), PendingPermit> {
-        let bytes = inbox.len() + more_bytes;
-        if bytes > FREE_BYTES {
-            self.acquire(bytes, true, true)?;
-            self.preallocate(inbox, missing_bytes);
+    ) -> Result<usize, PendingLease> {
+        let frame_bytes = (inbox.len() + missing_bytes).saturating_sub(4);
+        let Some(tenant) = tenant.filter(|_| frame_bytes > FREE_BYTES) else {
+            return Ok(desired_bytes);
+        };
+        if inbox.len() < FREE_BYTES {
+            let held = self.incoming.frame.as_ref().map_or(0, Lease::amount);
+            let allowed_bytes = if held < frame_bytes { FREE_BYTES } else { held };
+            return Ok(desired_bytes.min(allowed_bytes - inbox.len()));
+        }
+        self.cover_frame(tenant, frame_bytes)?;
+        if self.budget.is_limited {
+            // This costs only address space, and avoids repeated copying as the buffer grows.
+            inbox.reserve(missing_bytes);
+        }
+        Ok(desired_bytes.min(missing_bytes))
+    }
+
+    fn cover_frame(&mut self, tenant: &Tenant, bytes: usize) -> Result<(), PendingLease> {
+        let frames = &self.budget.frames;
+        let held = self.incoming.frame.as_ref().map(Lease::amount);
+        if held.is_none_or(|held| held < bytes.min(frames.charge_max)) {
+            // Release first: frames that held a part while they waited could deadlock.
+            self.incoming.frame = None;
+            self.incoming.frame = Some(frames.acquire(tenant, bytes)?);
         }
         Ok(())
     }
 
-    fn preallocate(&mut self, inbox: &mut BytesMut, missing_bytes: usize) {
-        if self.preallocation.is_none() && inbox.len() >= PREALLOCATE_AFTER_BYTES {
-            let budget = self.budget.as_ref();
-            self.preallocation = budget.and_then(|budget| try_acquire(&budget.preallocation, 1));
-        }
-        if self.preallocation.is_some() {
-            inbox.reserve(missing_bytes);
-        }
-    }
-
-    /// Acquires the remaining memory needed to decode a complete frame, or returns a future to wait
-    /// on.
+    /// Acquires what a complete frame needs. `bytes` includes the frame and its decoded form.
     pub(super) fn complete(
         &mut self,
+        tenant: Option<&Tenant>,
         frame_bytes: usize,
         bytes: usize,
-    ) -> Result<(), PendingPermit> {
-        self.preallocation = None;
-        // Release memory that was acquired for reading beyond the end of this frame.
-        let surplus = self
-            .permit
-            .units()
-            .saturating_sub(bytes.div_ceil(UNIT_BYTES));
-        if surplus > 0 {
-            self.permit.release(surplus);
+    ) -> Result<(), PendingLease> {
+        let Some(tenant) = tenant else { return Ok(()) };
+        self.incoming.decoded_bytes = bytes.saturating_sub(frame_bytes);
+        let mut rest_bytes = self.incoming.decoded_bytes + REQUEST_BYTES;
+        // A large frame lacks a lease if it came with the first read of an earlier one.
+        if frame_bytes <= FREE_BYTES || self.incoming.frame.is_none() {
+            self.incoming.frame = None;
+            rest_bytes += frame_bytes;
         }
-        let large = frame_bytes > FREE_BYTES || bytes > LARGE_DECODED_BYTES;
-        if !large {
-            self.permit.large = None;
-        }
-        // Only a frame that already holds memory can deadlock, so only such a frame may overdraw.
-        self.acquire(bytes, large, self.permit.units() > 0)
-    }
-
-    fn acquire(
-        &mut self,
-        bytes: usize,
-        large: bool,
-        may_overdraw: bool,
-    ) -> Result<(), PendingPermit> {
-        let Some(budget) = &self.budget else {
-            return Ok(());
+        let pool = match self.incoming.decoded_bytes > LARGE_DECODED_BYTES {
+            true => &self.budget.decoded,
+            false => &self.budget.small,
         };
-        // Cap the request at the budget's capacity, or it would wait forever.
-        let capacity = if large {
-            budget.large_units
-        } else {
-            budget.units
-        };
-        let wanted = bytes.div_ceil(UNIT_BYTES).min(capacity);
-        let missing = wanted.saturating_sub(self.permit.units());
-        if missing == 0 || self.permit.overdraft.is_some() {
-            return Ok(());
-        }
-        let missing = u32::try_from(missing).unwrap_or(u32::MAX);
-        if let Some(permit) = budget.try_take(missing, large) {
-            self.permit.add(permit);
-            return Ok(());
-        }
-        let budget = budget.clone();
-        Err(Box::pin(async move {
-            let overdraft = Arc::clone(&budget.overdraft);
-            let acquired = budget.take(missing, large);
-            if !may_overdraw {
-                return acquired.await;
-            }
-            tokio::select! {
-                permit = acquired => permit,
-                overdraft = overdraft.acquire_owned() => MemoryPermit {
-                    overdraft: overdraft.ok(),
-                    ..MemoryPermit::default()
-                },
-            }
-        }))
+        self.incoming.rest = Some(pool.acquire(tenant, rest_bytes)?);
+        Ok(())
     }
 
-    /// Returns whether `permit` belongs to a large frame while the large-frame budget is exhausted.
-    pub(super) fn blocks_large_frames(&self, permit: &MemoryPermit) -> bool {
-        let holds = permit.large.is_some() || permit.overdraft.is_some();
-        let budget = self.budget.as_ref();
-        holds && budget.is_some_and(|budget| budget.large.available_permits() == 0)
-    }
-
-    /// Adds memory that was acquired after waiting to the current frame's permit.
-    pub(super) fn add(&mut self, more: MemoryPermit) {
-        self.permit.add(more);
+    /// Takes the lease that [`Self::complete`] waited for, or else [`Self::grow`].
+    pub(super) fn on_granted(&mut self, lease: Lease, is_complete: bool) {
+        match is_complete {
+            true => self.incoming.rest = Some(lease),
+            false => self.incoming.frame = Some(lease),
+        }
     }
 
     /// Takes the current frame's memory permit, leaving an empty one for the next frame.
     pub(super) fn take(&mut self) -> MemoryPermit {
-        std::mem::take(&mut self.permit)
+        std::mem::take(&mut self.incoming)
+    }
+
+    /// Waits until the tenant has memory for the response to a request of `request_bytes`. Most
+    /// responses are no larger than their request.
+    pub(super) fn poll_response_memory(
+        &mut self,
+        cx: &mut Context<'_>,
+        tenant: Option<&Tenant>,
+        request_bytes: usize,
+    ) -> Poll<()> {
+        let responses = &self.budget.responses;
+        let bytes = request_bytes.min(responses.charge_max / 2);
+        // While half of the budget is free, every tenant is within its share.
+        let is_short = || self.budget.unsent.load(Relaxed) + bytes > responses.charge_max;
+        while let Some(tenant) = tenant.filter(|_| is_short()) {
+            let awaited = (self.awaited).get_or_insert_with(|| responses.wait(tenant, bytes));
+            let lease = ready!(awaited.as_mut().poll(cx));
+            self.awaited = None;
+            // Many are granted at once, and the responses of the first may have used the share.
+            if lease.is_within_share() {
+                break;
+            }
+        }
+        self.awaited = None;
+        Poll::Ready(())
+    }
+
+    pub(super) fn awaits_response_memory(&self) -> bool {
+        self.awaited.is_some()
+    }
+
+    /// Charges the memory that the send queue now holds.
+    pub(super) fn set_unsent(&mut self, tenant: Option<&Tenant>, bytes: usize) {
+        let held = self.unsent.as_ref().map_or(0, Lease::amount);
+        if held == bytes {
+            return;
+        }
+        match (&mut self.unsent, tenant) {
+            (Some(_), _) if bytes == 0 => self.unsent = None,
+            (Some(lease), _) => lease.resize(bytes),
+            (None, Some(tenant)) => {
+                self.unsent = Some(self.budget.responses.budget.charge(tenant, bytes));
+            }
+            (None, None) => return,
+        }
+        (self.budget.unsent).fetch_add(bytes.wrapping_sub(held), Relaxed);
+    }
+
+    pub(super) fn leases(&self) -> impl Iterator<Item = &Lease> {
+        self.incoming.leases().chain(&self.unsent)
     }
 }
 
-impl MemoryBudget {
-    fn try_take(&self, units: u32, large: bool) -> Option<MemoryPermit> {
-        let held = if large {
-            Some(try_acquire(&self.large, units)?)
-        } else {
-            None
-        };
-        Some(MemoryPermit {
-            bytes: Some(try_acquire(&self.bytes, units)?),
-            large: held,
-            overdraft: None,
-        })
+impl Drop for ConnectionMemory {
+    fn drop(&mut self) {
+        self.set_unsent(None, 0);
     }
-
-    async fn take(self, units: u32, large: bool) -> MemoryPermit {
-        let large = if large {
-            self.large.acquire_many_owned(units).await.ok()
-        } else {
-            None
-        };
-        let mut bytes = try_acquire(&self.bytes, units);
-        if bytes.is_none() {
-            let _waiter = Waiter::new(&self.waiters);
-            bytes = self.bytes.acquire_many_owned(units).await.ok();
-        }
-        MemoryPermit {
-            bytes,
-            large,
-            overdraft: None,
-        }
-    }
-}
-
-fn try_acquire(semaphore: &Arc<Semaphore>, units: u32) -> Option<OwnedSemaphorePermit> {
-    Arc::clone(semaphore).try_acquire_many_owned(units).ok()
 }
 
 #[cfg(test)]
@@ -325,14 +301,13 @@ mod tests {
     #[test]
     fn x6_a_large_frame_is_not_copied_while_it_comes_in() {
         const FRAME_BYTES: usize = 20 << 20;
-        let mut incoming = IncomingFrame::new(Some(MemoryBudget::new(2 * FRAME_BYTES)));
-        let (mut inbox, mut addresses) = (BytesMut::new(), Vec::new());
+        let mut memory = ConnectionMemory::new(MemoryBudget::new(Some(2 * FRAME_BYTES)));
+        let (mut inbox, mut addresses, tenant) = (BytesMut::new(), Vec::new(), Tenant::named("a"));
         while inbox.len() < FRAME_BYTES {
             let missing_bytes = FRAME_BYTES - inbox.len();
-            let grown = incoming.grow(&mut inbox, 64 << 10, missing_bytes);
-            assert!(grown.is_ok());
-            inbox.resize(inbox.len() + (64 << 10), 7);
-            if inbox.len() > 2 * PREALLOCATE_AFTER_BYTES {
+            let grown = memory.grow(Some(&tenant), &mut inbox, 64 << 10, missing_bytes);
+            inbox.resize(inbox.len() + grown.ok().unwrap(), 7);
+            if inbox.len() > FREE_BYTES {
                 addresses.push(inbox.as_ptr());
             }
         }

@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+use ottla_budget::Tenant;
 use ottla_wire::{Api, Chunk};
 
 use super::memory::MemoryPermit;
@@ -13,6 +14,9 @@ use crate::outbox::FileSlice;
 pub(crate) trait Service: Send {
     /// The type that represents a file range in a response.
     type File: FileSlice;
+
+    /// Returns who is charged for the connection's requests, or `None` before the login.
+    fn tenant(&self) -> Option<&Tenant>;
 
     /// Returns an upper bound on the memory used by a frame plus its decoded request.
     fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
@@ -45,8 +49,8 @@ pub(crate) trait Service: Send {
         None
     }
 
-    /// Starts handling a complete request frame.
-    fn call(&mut self, frame: BytesMut) -> Call<Self::File>;
+    /// Starts handling a complete request frame, which decodes to at most `decoded_bytes`.
+    fn call(&mut self, frame: BytesMut, decoded_bytes: usize) -> Call<Self::File>;
 }
 
 /// The result of passing a request frame to a [`Service`].

@@ -1,5 +1,7 @@
 //! Tests of connection handling against an echo service.
 
+mod memory;
+
 use std::sync::atomic::AtomicUsize;
 
 use bytes::{BufMut, Bytes};
@@ -9,20 +11,29 @@ use tokio::{
     sync::Notify,
 };
 
+use ottla_budget::Tenant;
+
 use super::*;
 use crate::outbox::File;
 
+const EXPANDED_BYTES: usize = 400 << 10;
+
 /// A service that echoes frames. The first byte selects a behaviour: `w` waits for the gate, `x`
 /// closes, `!` is rejected, `n` gets no response, `a` delays admission, and `p` waits for the gate
-/// or for memory contention.
+/// or for memory contention. `e` expands to a response of [`EXPANDED_BYTES`], and `s` is slow.
 struct Echo {
     gate: Arc<Notify>,
     calls: Arc<AtomicUsize>,
-    budget: MemoryBudget,
+    budget: Arc<MemoryBudget>,
+    tenant: Option<Tenant>,
 }
 
 impl Service for Echo {
     type File = File;
+
+    fn tenant(&self) -> Option<&Tenant> {
+        self.tenant.as_ref()
+    }
 
     /// Reports a decoded size of 1000 times the frame size for frames that start with `d`.
     fn decoded_bytes_max(&self, frame: &BytesMut) -> usize {
@@ -34,10 +45,15 @@ impl Service for Echo {
             }
     }
 
-    fn call(&mut self, frame: BytesMut) -> Call<File> {
+    fn call(&mut self, mut frame: BytesMut, _: usize) -> Call<File> {
         self.calls.fetch_add(1, Relaxed);
         let (first, gate) = (frame.first().copied(), Arc::clone(&self.gate));
-        let budget = self.budget.clone();
+        let (budget, tenant) = (Arc::clone(&self.budget), self.tenant.clone());
+        match first {
+            Some(b'e') => frame.resize(EXPANDED_BYTES, b'e'),
+            Some(b's') => std::thread::sleep(Duration::from_millis(1)),
+            _ => {}
+        }
         let mut response = BytesMut::new();
         response.put_u32(u32::try_from(frame.len()).unwrap());
         response.put(frame);
@@ -63,7 +79,7 @@ impl Service for Echo {
             Some(b'p') => Call::Admitted(Box::pin(async move {
                 tokio::select! {
                     () = gate.notified() => {}
-                    () = budget.contended() => {}
+                    () = budget.reclaiming(tenant.as_ref().unwrap()) => {}
                 }
                 Response::Bytes(response)
             })),
@@ -90,20 +106,32 @@ fn settings() -> ConnectionSettings {
         idle_limit: Some(Duration::from_secs(600)),
         stall_limit: Duration::from_secs(60),
         drain_limit: Duration::from_secs(2),
+        turns: Budget::new("turns", 2),
     }
 }
 
-async fn fixture(settings: ConnectionSettings, budget: Option<MemoryBudget>) -> Fixture {
+async fn fixture(settings: ConnectionSettings, budget: Option<Arc<MemoryBudget>>) -> Fixture {
+    let budget = budget.unwrap_or_else(|| MemoryBudget::new(None));
+    fixture_of(Some("a"), settings, budget).await
+}
+
+async fn fixture_of(
+    tenant: Option<&str>,
+    settings: ConnectionSettings,
+    budget: Arc<MemoryBudget>,
+) -> Fixture {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap())
         .await
         .unwrap();
     let (stream, _) = listener.accept().await.unwrap();
+    (socket2::SockRef::from(&stream).set_send_buffer_size(64 << 10)).unwrap();
     let (gate, calls) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
     let echo = Echo {
         gate: Arc::clone(&gate),
         calls: Arc::clone(&calls),
-        budget: budget.clone().unwrap_or_else(|| MemoryBudget::new(0)),
+        budget: Arc::clone(&budget),
+        tenant: tenant.map(Tenant::named),
     };
     let metrics = Arc::new(GatewayMetrics::new(Vec::new(), []));
     let shutdown = CancellationToken::new();
@@ -189,72 +217,6 @@ async fn the_next_request_waits_for_the_admission_of_the_one_before() {
     fixture.gate.notify_one();
     assert_eq!(fixture.receive().await, b"a1");
     assert_eq!(fixture.receive().await, b"2");
-}
-
-#[tokio::test]
-async fn an_exhausted_budget_pauses_reading_until_a_request_completes() {
-    let budget = MemoryBudget::new(1024);
-    let mut fixture = fixture(settings(), Some(budget.clone())).await;
-    fixture.send(&[b'w'; 1500]).await;
-    fixture.send(b"2").await;
-    fixture.calls_reach(1).await;
-    tokio::time::sleep(Duration::from_millis(50)).await;
-    assert_eq!(
-        (fixture.calls.load(Relaxed), budget.available_bytes()),
-        (1, 0)
-    );
-    fixture.gate.notify_one();
-    assert_eq!(fixture.receive().await.len(), 1500);
-    assert_eq!(fixture.receive().await, b"2");
-    assert_eq!(budget.available_bytes(), 2048);
-}
-
-/// partially received frames count against the memory budget and cannot deadlock.
-#[tokio::test]
-async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_another() {
-    const FRAME_BYTES: usize = 900 << 10;
-    let budget = MemoryBudget::new(1 << 20);
-    let mut fixtures = Vec::new();
-    for _ in 0..4 {
-        fixtures.push(fixture(settings(), Some(budget.clone())).await);
-    }
-    // Send only the first 200 KiB of each frame, so that all frames hold memory while incomplete.
-    let mut rests = Vec::new();
-    for Fixture { client, .. } in &mut fixtures {
-        let mut frame = BytesMut::new();
-        frame.put_u32(u32::try_from(FRAME_BYTES).unwrap());
-        frame.resize(4 + FRAME_BYTES, b'f');
-        let rest = frame.split_off(200 << 10);
-        client.write_all(&frame).await.unwrap();
-        rests.push(rest);
-    }
-    let (mut half, deadline) = (0, Instant::now() + Duration::from_secs(5));
-    while half < 2 && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-        half = (1 << 20) / budget.available_bytes().max(1);
-    }
-    assert!(
-        half >= 2,
-        "partial frames must be charged: {}",
-        budget.available_bytes()
-    );
-    let finish = fixtures
-        .iter_mut()
-        .zip(rests)
-        .map(|(fixture, rest)| async move {
-            let (mut read, mut write) = fixture.client.split();
-            let echoed = async {
-                let mut body = vec![0; 4 + FRAME_BYTES];
-                read.read_exact(&mut body).await.unwrap();
-            };
-            let (written, ()) = tokio::join!(write.write_all(&rest), echoed);
-            written.unwrap();
-        });
-    let all = futures::future::join_all(finish);
-    tokio::time::timeout(Duration::from_secs(10), all)
-        .await
-        .expect("partial frames must not deadlock");
-    assert_eq!(budget.available_bytes(), (1 << 20) + 1024);
 }
 
 #[tokio::test]
@@ -362,132 +324,4 @@ async fn a_frame_that_trickles_is_closed_at_its_deadline() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(matches!(slow.served.await.unwrap(), Closed::Stalled));
-}
-
-/// clients that send large frames slowly do not starve small requests.
-#[tokio::test]
-async fn slow_large_frames_do_not_starve_small_ones() {
-    let budget = MemoryBudget::new(1 << 20);
-    let mut slow = Vec::new();
-    for _ in 0..6 {
-        let mut fixture = fixture(settings(), Some(budget.clone())).await;
-        let mut partial = BytesMut::new();
-        partial.put_u32(1_000_000);
-        partial.resize(600 << 10, b'f');
-        let sent = fixture.client.write_all(&partial);
-        let _ = tokio::time::timeout(Duration::from_millis(200), sent).await;
-        slow.push(fixture);
-    }
-    let mut small = fixture(settings(), Some(budget)).await;
-    for _ in 0..20 {
-        small.send(&[b'2'; 2000]).await;
-        let response = tokio::time::timeout(Duration::from_secs(5), small.receive());
-        assert_eq!(response.await.expect("small request starved").len(), 2000);
-    }
-}
-
-/// the decoded size is charged to the budget, and frames waiting to be decoded cannot
-/// deadlock.
-#[tokio::test]
-async fn the_decoded_form_is_charged_and_cannot_block_itself() {
-    let budget = MemoryBudget::new(1 << 20);
-    let mut fixture = fixture(settings(), Some(budget.clone())).await;
-    fixture.send(b"w1").await;
-    fixture.calls_reach(1).await;
-    fixture.send(&[b'd'; 500]).await;
-    fixture.calls_reach(2).await;
-    assert!(
-        budget.available_bytes() < (1 << 20) - 480 * 1000,
-        "{} are left",
-        budget.available_bytes()
-    );
-    fixture.gate.notify_one();
-    fixture.receive().await;
-    fixture.receive().await;
-    // The decoded size of each of these frames exceeds the entire memory budget.
-    let mut fixtures = Vec::new();
-    for _ in 0..3 {
-        fixtures.push(self::fixture(settings(), Some(budget.clone())).await);
-    }
-    let large = fixtures.iter_mut().map(|fixture| async move {
-        fixture.send(&[b'd'; 200_000]).await;
-        fixture.receive().await.len()
-    });
-    let all = futures::future::join_all(large);
-    let all = tokio::time::timeout(Duration::from_secs(10), all).await;
-    assert_eq!(all.expect("decoding deadlocked"), [200_000; 3]);
-    assert_eq!(budget.available_bytes(), (1 << 20) + 1024);
-}
-
-/// a read buffer sized after the previous large frame is charged when it is allocated.
-#[tokio::test]
-async fn a_large_first_read_is_charged() {
-    let budget = MemoryBudget::new(4 << 20);
-    let mut fixture = fixture(settings(), Some(budget.clone())).await;
-    let whole = budget.available_bytes();
-    fixture.send(&vec![b'f'; 900_000]).await;
-    fixture.receive().await;
-    fixture.client.write_all(b"\0").await.unwrap();
-    let deadline = Instant::now() + Duration::from_secs(5);
-    while budget.available_bytes() == whole && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    assert!(budget.available_bytes() <= whole - 800_000);
-    fixture.client.write_all(b"\0\0\x02zz").await.unwrap();
-    fixture.receive().await;
-    assert_eq!(budget.available_bytes(), whole);
-}
-
-/// long-running large requests never block small ones, and time out if they block large ones.
-#[tokio::test]
-async fn large_long_polls_do_not_starve_other_requests() {
-    let budget = MemoryBudget::new(1 << 20);
-    let mut holders = Vec::new();
-    for _ in 0..4 {
-        let short_timeout = ConnectionSettings {
-            stall_limit: Duration::from_millis(500),
-            ..settings()
-        };
-        let mut fixture = fixture(short_timeout, Some(budget.clone())).await;
-        let sent = fixture.send(&[b'w'; 400 << 10]);
-        let _ = tokio::time::timeout(Duration::from_millis(100), sent).await;
-        holders.push(fixture);
-    }
-    let mut small = fixture(settings(), Some(budget.clone())).await;
-    for _ in 0..20 {
-        small.send(&[b'2'; 2000]).await;
-        let response = tokio::time::timeout(Duration::from_millis(200), small.receive());
-        assert_eq!(response.await.expect("small request starved").len(), 2000);
-    }
-    let mut large = fixture(settings(), Some(budget)).await;
-    large.send(&[b'f'; 500 << 10]).await;
-    let response = tokio::time::timeout(Duration::from_secs(10), large.receive());
-    assert_eq!(
-        response.await.expect("large request starved").len(),
-        500 << 10
-    );
-}
-
-/// small long polls complete early when another request is waiting for memory.
-#[tokio::test]
-async fn small_long_polls_do_not_starve_other_requests() {
-    let budget = MemoryBudget::new(1 << 20);
-    let mut holders = Vec::new();
-    for number in 0..17 {
-        if number % 4 == 0 {
-            holders.push(fixture(settings(), Some(budget.clone())).await);
-        }
-        let fixture = holders.last_mut().unwrap();
-        fixture.send(&[b'p'; 60 << 10]).await;
-    }
-    while budget.available_bytes() > 10 << 10 {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    let mut other = fixture(settings(), Some(budget)).await;
-    other.send(&[b'2'; 50 << 10]).await;
-    let response = tokio::time::timeout(Duration::from_secs(5), other.receive());
-    assert_eq!(
-        response.await.expect("long polls must yield").len(),
-        50 << 10
-    );
 }

@@ -7,12 +7,15 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Closed, Connection, ConnectionSettings, InFlight, Intake, Service};
+use super::{Closed, Connection, ConnectionSettings, Intake, Service, reclaim::RECLAIM_CHECK};
 
 impl<S: Service> Connection<S> {
     /// Checks the idle and stall timeouts on a periodic tick, which avoids resetting a timer per
     /// read.
     pub(super) fn poll_timer(&mut self, cx: &mut Context<'_>) -> Poll<Closed> {
+        if !matches!(self.intake, Intake::Ended(_)) {
+            self.watch(self.slice_end);
+        }
         while self.timer.as_mut().poll(cx).is_ready() {
             if let Intake::Ended(closed) = &mut self.intake {
                 return Poll::Ready(std::mem::replace(closed, Closed::Stopping));
@@ -29,13 +32,11 @@ impl<S: Service> Connection<S> {
             }
             let limit = self.settings.stall_limit;
             let late = reading && self.frame_clock.is_overdue(now, &self.inbox, limit);
-            let held_too_long = |request: &InFlight<S::File>| {
-                now.duration_since(request.since) >= limit
-                    && self.incoming.blocks_large_frames(&request.permit)
-            };
-            let blocks_others = self.in_flight.iter().any(held_too_long);
-            if late || blocks_others || (stalled && inactive_for >= limit) {
+            if late || (stalled && inactive_for >= limit) {
                 return Poll::Ready(Closed::Stalled);
+            }
+            if self.is_hoarding(now, reading) {
+                return Poll::Ready(Closed::Reclaimed);
             }
             let idle = self.in_flight.is_empty()
                 && matches!(self.intake, Intake::Reading | Intake::Muted(_));
@@ -50,8 +51,16 @@ impl<S: Service> Connection<S> {
             self.timer
                 .as_mut()
                 .reset(next_tick(now, &self.settings, &self.service));
+            self.watch(now);
         }
         Poll::Pending
+    }
+
+    /// Brings the next tick forward if the connection holds much memory.
+    fn watch(&mut self, now: Instant) {
+        if self.timer.deadline() > now + RECLAIM_CHECK && self.is_watched() {
+            self.timer.as_mut().reset(now + RECLAIM_CHECK);
+        }
     }
 }
 

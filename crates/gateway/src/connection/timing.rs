@@ -14,7 +14,7 @@ const RESPONSES_MAX: usize = 256;
 /// The stages of one request until its response is ready.
 #[derive(Clone, Copy)]
 pub(super) struct RequestTimer {
-    api: Option<Api>,
+    pub(super) api: Option<Api>,
     received: Instant,
     /// The end of the time that is already assigned to a stage.
     measured: Instant,

@@ -1,34 +1,39 @@
 //! The broker's fetch session cache: lookup, creation and eviction.
 
 use std::{
-    collections::HashMap,
     hash::{BuildHasher as _, RandomState},
     sync::Arc,
-    time::Duration,
 };
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use ottla_budget::{Tenant, Usage};
 
 use super::{
     SessionError,
     session::{FetchParams, PartitionKey, PartitionStatus, Session},
+    table::{Slot, Table},
 };
 
-/// A fetch session that has been idle for this long may be evicted.
-const EVICTION_AGE: Duration = Duration::from_secs(120);
 /// Maximum partitions per fetch session, so that incremental requests cannot grow it without bound
 ///
 const PARTITIONS_MAX: usize = 250_000;
-/// Maximum partitions across all fetch sessions. Each takes a few hundred bytes.
-const ALL_PARTITIONS_MAX: usize = 1_000_000;
+/// The memory of all fetch sessions.
+const BYTES_MAX: usize = 256 << 20;
+/// A session with more failed partitions is not kept. Otherwise every small request on it would cost
+/// as much as a large one, for partitions that need not exist or be readable.
+const FAILED_MAX: usize = 1_000;
+/// The length of the longest valid topic name. A session with a longer one is not kept.
+const NAME_BYTES_MAX: usize = 249;
 /// The session epoch of a sessionless fetch request.
 const FINAL_EPOCH: i32 = -1;
 /// The session epoch of a fetch request that creates a new session.
 const INITIAL_EPOCH: i32 = 0;
 
 /// The session fields of a Fetch request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SessionRequest {
     /// The fetch session id, or 0 if the client has no session.
     pub(crate) session_id: i32,
@@ -39,6 +44,8 @@ pub(crate) struct SessionRequest {
     pub(crate) by_topic_id: bool,
     /// The client's [`FetchSessions::owner`]. Sessions are invisible to other principals.
     pub(crate) owner: u64,
+    /// Who is charged for a new session.
+    pub(crate) tenant: Tenant,
 }
 
 /// The partitions and session state of a Fetch request in progress.
@@ -54,7 +61,15 @@ impl FetchContext {
     pub(crate) fn session_id(&self) -> i32 {
         match self.kind {
             Kind::Incremental { session_id, .. } => session_id,
-            Kind::Sessionless | Kind::Full { .. } => 0,
+            Kind::Sessionless | Kind::Full(_) => 0,
+        }
+    }
+
+    /// Waits until the session has been evicted or has begun another fetch.
+    pub(crate) async fn superseded(&self) {
+        match &self.kind {
+            Kind::Incremental { superseded, .. } => superseded.cancelled().await,
+            Kind::Sessionless | Kind::Full(_) => std::future::pending().await,
         }
     }
 }
@@ -63,38 +78,28 @@ impl FetchContext {
 enum Kind {
     Sessionless,
     /// A full fetch, which creates a session once its response is ready.
-    Full {
-        by_topic_id: bool,
-        owner: u64,
-    },
+    Full(SessionRequest),
     Incremental {
         session_id: i32,
         session: Arc<Mutex<Session>>,
         /// The session's next epoch when this fetch started, used to detect a concurrent request.
         next_epoch: i32,
+        superseded: CancellationToken,
     },
-}
-
-struct Slot {
-    owner: u64,
-    session: Arc<Mutex<Session>>,
-    partitions: usize,
-    last_used: Instant,
 }
 
 /// The fetch session cache, limited to `max.incremental.fetch.session.cache.slots` sessions.
 pub(crate) struct FetchSessions {
     hasher: RandomState,
-    slots: usize,
-    sessions: Mutex<HashMap<i32, Slot>>,
+    /// May be locked while a session is, but not the other way round.
+    table: Mutex<Table>,
 }
 
 impl FetchSessions {
     pub(crate) fn new(slots: usize) -> FetchSessions {
         FetchSessions {
-            slots,
             hasher: RandomState::new(),
-            sessions: Mutex::new(HashMap::new()),
+            table: Mutex::new(Table::new(slots, BYTES_MAX)),
         }
     }
 
@@ -116,24 +121,21 @@ impl FetchSessions {
             session_epoch,
             by_topic_id,
             owner,
+            ..
         } = request;
         if session_epoch == FINAL_EPOCH || session_epoch == INITIAL_EPOCH {
-            if session_id != 0 {
-                self.close(session_id, owner);
+            if session_id != 0 && self.find(session_id, owner).is_some() {
+                self.table.lock().remove(session_id);
             }
             let kind = if session_epoch == FINAL_EPOCH {
                 Kind::Sessionless
             } else {
-                Kind::Full { by_topic_id, owner }
+                Kind::Full(request)
             };
             return Ok(FetchContext { partitions, kind });
         }
-        let mut sessions = self.sessions.lock();
-        let slot = sessions
-            .get_mut(&session_id)
-            .filter(|slot| slot.owner == owner)
-            .ok_or(SessionError::NotFound)?;
-        let shared = Arc::clone(&slot.session);
+        let shared = self.find(session_id, owner).ok_or(SessionError::NotFound)?;
+        // The table is not locked meanwhile, because a large update would delay every fetch.
         let mut session = shared.lock();
         if session.next_epoch != session_epoch {
             return Err(SessionError::InvalidEpoch);
@@ -142,42 +144,48 @@ impl FetchSessions {
             return Err(SessionError::TopicIds);
         }
         session.update(&partitions, forgotten);
-        let (before, after) = (slot.partitions, session.len());
-        let grows = after > before;
-        if after > PARTITIONS_MAX || (grows && !fits(&sessions, after - before)) {
-            sessions.remove(&session_id);
+        if session.len() > PARTITIONS_MAX || !has_valid_names(&partitions) {
+            self.table.lock().remove(session_id);
             return Err(SessionError::NotFound);
         }
         if session.is_empty() {
-            sessions.remove(&session_id);
+            self.table.lock().remove(session_id);
             return Ok(FetchContext {
                 partitions: Vec::new(),
                 kind: Kind::Sessionless,
             });
         }
         session.advance_epoch();
-        if let Some(slot) = sessions.get_mut(&session_id) {
-            slot.last_used = now;
-            slot.partitions = after;
-        }
+        let superseded = self.touch(session_id, session.bytes(), now);
+        let superseded = superseded.ok_or(SessionError::NotFound)?;
         let (partitions, next_epoch) = (session.partitions(), session.next_epoch);
         drop(session);
         let kind = Kind::Incremental {
             session_id,
             session: shared,
             next_epoch,
+            superseded,
         };
         Ok(FetchContext { partitions, kind })
     }
 
-    fn close(&self, session_id: i32, owner: u64) {
-        let mut sessions = self.sessions.lock();
-        if sessions
-            .get(&session_id)
-            .is_some_and(|slot| slot.owner == owner)
-        {
-            sessions.remove(&session_id);
+    fn find(&self, session_id: i32, owner: u64) -> Option<Arc<Mutex<Session>>> {
+        let table = self.table.lock();
+        let slot = table.sessions.get(&session_id)?;
+        (slot.owner == owner).then(|| Arc::clone(&slot.session))
+    }
+
+    /// Records a new fetch and the session's new size. `None` if the session is no longer cached.
+    fn touch(&self, session_id: i32, bytes: usize, now: Instant) -> Option<CancellationToken> {
+        let superseded = CancellationToken::new();
+        let mut table = self.table.lock();
+        let slot = table.sessions.get_mut(&session_id)?;
+        (slot.last_used, slot.fetch) = (now, Some(superseded.clone().drop_guard()));
+        if slot.bytes == bytes {
+            return Some(superseded);
         }
+        let slot = table.remove(session_id)?;
+        (table.insert(session_id, Slot { bytes, ..slot })).then_some(superseded)
     }
 
     /// Records the fetch results in the session. Returns the session id and, per partition, whether
@@ -191,24 +199,41 @@ impl FetchSessions {
         now: Instant,
         fresh_ids: impl FnMut() -> i32,
     ) -> Result<(i32, Vec<bool>), SessionError> {
+        let failed = status.iter().filter(|status| status.must_include);
+        let is_kept = failed.count() <= FAILED_MAX;
         match &context.kind {
-            Kind::Sessionless => Ok((0, vec![true; status.len()])),
-            Kind::Full { by_topic_id, owner } => {
-                let mut session = Session::new(*by_topic_id, &context.partitions);
+            Kind::Full(request)
+                if is_kept
+                    && (1..=PARTITIONS_MAX).contains(&context.partitions.len())
+                    && has_valid_names(&context.partitions) =>
+            {
+                let mut session = Session::new(request.by_topic_id, &context.partitions);
                 for ((key, _), status) in context.partitions.iter().zip(status) {
                     session.record_result(key, status);
                 }
-                let session_id = self.insert(session, *owner, now, fresh_ids);
-                Ok((session_id, vec![true; status.len()]))
+                let slot = Slot {
+                    owner: request.owner,
+                    tenant: request.tenant.clone(),
+                    bytes: session.bytes(),
+                    session: Arc::new(Mutex::new(session)),
+                    last_used: now,
+                    fetch: None,
+                };
+                Ok((self.insert(slot, fresh_ids), vec![true; status.len()]))
             }
+            Kind::Sessionless | Kind::Full(_) => Ok((0, vec![true; status.len()])),
             Kind::Incremental {
                 session_id,
                 session,
                 next_epoch,
+                ..
             } => {
                 let mut session = session.lock();
                 if session.next_epoch != *next_epoch {
                     return Err(SessionError::InvalidEpoch);
+                }
+                if !is_kept {
+                    self.table.lock().remove(*session_id);
                 }
                 let keys = context.partitions.iter().map(|(key, _)| key);
                 let listed = keys
@@ -221,73 +246,31 @@ impl FetchSessions {
     }
 
     /// Adds a session to the cache and returns its id, or 0 if the session was not cached.
-    fn insert(
-        &self,
-        session: Session,
-        owner: u64,
-        now: Instant,
-        mut fresh_ids: impl FnMut() -> i32,
-    ) -> i32 {
-        if session.is_empty() || self.slots == 0 {
-            return 0;
-        }
-        let mut sessions = self.sessions.lock();
-        if sessions.len() >= self.slots && !evict(&mut sessions, session.len(), now) {
-            return 0;
-        }
-        while !fits(&sessions, session.len()) {
-            if !evict_idle(&mut sessions, now) {
-                return 0;
-            }
-        }
+    fn insert(&self, slot: Slot, mut fresh_ids: impl FnMut() -> i32) -> i32 {
+        let mut table = self.table.lock();
         let mut session_id = fresh_ids();
-        while session_id <= 0 || sessions.contains_key(&session_id) {
+        while session_id <= 0 || table.sessions.contains_key(&session_id) {
             session_id = fresh_ids();
         }
-        let partitions = session.len();
-        let session = Arc::new(Mutex::new(session));
-        sessions.insert(
-            session_id,
-            Slot {
-                session,
-                partitions,
-                owner,
-                last_used: now,
-            },
-        );
-        session_id
+        if table.insert(session_id, slot) {
+            session_id
+        } else {
+            0
+        }
+    }
+
+    pub(crate) fn usage(&self) -> [Usage; 2] {
+        self.table.lock().usage()
     }
 
     #[cfg(test)]
     fn len(&self) -> usize {
-        self.sessions.lock().len()
+        self.table.lock().sessions.len()
     }
 }
 
-/// Returns whether `more` additional partitions fit within the cache-wide partition limit.
-fn fits(sessions: &HashMap<i32, Slot>, more: usize) -> bool {
-    let known: usize = sessions.values().map(|slot| slot.partitions).sum();
-    known + more <= ALL_PARTITIONS_MAX
-}
-
-/// Evicts the least recently used session if it has been idle long enough. Returns whether it did.
-fn evict_idle(sessions: &mut HashMap<i32, Slot>, now: Instant) -> bool {
-    let oldest = sessions.iter().min_by_key(|(_, slot)| slot.last_used);
-    let idle = oldest.filter(|(_, slot)| now.duration_since(slot.last_used) > EVICTION_AGE);
-    let idle = idle.map(|(id, _)| *id);
-    idle.is_some_and(|id| sessions.remove(&id).is_some())
-}
-
-/// Evicts an idle session, or else the smallest one if it has fewer than `partitions` partitions.
-fn evict(sessions: &mut HashMap<i32, Slot>, partitions: usize, now: Instant) -> bool {
-    let oldest = sessions.iter().min_by_key(|(_, slot)| slot.last_used);
-    let smallest = sessions.iter().min_by_key(|(_, slot)| slot.partitions);
-    let victim = match (oldest, smallest) {
-        (Some((id, slot)), _) if now.duration_since(slot.last_used) > EVICTION_AGE => *id,
-        (_, Some((id, slot))) if slot.partitions < partitions => *id,
-        _ => return false,
-    };
-    sessions.remove(&victim).is_some()
+fn has_valid_names(partitions: &[(PartitionKey, FetchParams)]) -> bool {
+    (partitions.iter()).all(|(key, _)| key.name_bytes() <= NAME_BYTES_MAX)
 }
 
 #[cfg(test)]

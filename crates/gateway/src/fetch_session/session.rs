@@ -4,6 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use ottla_wire::TopicKey;
 
+/// The memory of a session without its partitions: its slot, and the first nodes of its maps.
+const SESSION_BYTES: usize = 2048;
+/// The memory of a partition without its topic name: about 300 bytes in the two maps, and its copies
+/// in a waiting fetch.
+const PARTITION_BYTES: usize = 512;
+
 /// A topic partition as identified in a Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PartitionKey {
@@ -11,6 +17,15 @@ pub(crate) struct PartitionKey {
     pub(crate) topic: TopicKey,
     /// The partition's index within its topic.
     pub(crate) partition: i32,
+}
+
+impl PartitionKey {
+    pub(super) fn name_bytes(&self) -> usize {
+        match &self.topic {
+            TopicKey::Name(name) => name.len(),
+            TopicKey::Id(_) => 0,
+        }
+    }
 }
 
 /// The per-partition parameters of a Fetch request, as sent by the client.
@@ -54,6 +69,7 @@ pub(crate) struct Session {
     entries: BTreeMap<u64, Entry>,
     positions: HashMap<PartitionKey, u64>,
     next_position: u64,
+    bytes: usize,
 }
 
 impl Session {
@@ -65,6 +81,7 @@ impl Session {
             entries: BTreeMap::new(),
             positions: HashMap::with_capacity(partitions.len()),
             next_position: 0,
+            bytes: SESSION_BYTES,
         };
         session.update(partitions, &[]);
         session
@@ -83,18 +100,25 @@ impl Session {
                 .and_then(|position| self.entries.get_mut(position));
             match known {
                 Some(entry) => entry.params = *params,
-                None => self.push(Entry {
-                    key: owned(key),
-                    params: *params,
-                    high_watermark: -1,
-                    log_start_offset: -1,
-                }),
+                None => {
+                    self.bytes += PARTITION_BYTES + key.name_bytes();
+                    self.push(Entry {
+                        key: owned(key),
+                        params: *params,
+                        high_watermark: -1,
+                        log_start_offset: -1,
+                    });
+                }
             }
         }
         for key in forgotten {
             if let Some(position) = self.positions.remove(key) {
                 self.entries.remove(&position);
+                self.bytes -= PARTITION_BYTES + key.name_bytes();
             }
+        }
+        if self.positions.capacity() / 4 > self.positions.len() {
+            self.positions.shrink_to_fit();
         }
     }
 
@@ -111,6 +135,10 @@ impl Session {
 
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn len(&self) -> usize {

@@ -11,7 +11,7 @@ use tokio::{net::TcpStream, sync::mpsc};
 use ottla_security::{ListenerSecurity, Principal, Stream};
 
 use super::{Gateway, connection};
-use crate::peer::Peer;
+use crate::{handlers::Handlers, peer::Peer};
 
 impl Gateway {
     /// Serves non-blocking sockets from this process once the broker is live. They need no login,
@@ -31,8 +31,9 @@ impl Gateway {
                 // A connection uses only system calls that work on every stream socket.
                 match TcpStream::from_std(OwnedFd::from(socket).into()).map(Stream::Plain) {
                     Ok(stream) => {
-                        let served =
-                            connection(&shared, stream, peer.clone(), &security, &shutdown);
+                        let handlers =
+                            Handlers::new(Arc::clone(&shared), peer.clone(), &security, None);
+                        let served = connection(&shared, stream, handlers, &shutdown);
                         shared.tasks.spawn(served.run());
                     }
                     Err(error) => tracing::warn!(%error, "accept local connection"),

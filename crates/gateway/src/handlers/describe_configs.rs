@@ -30,6 +30,10 @@ use crate::{
     lookup,
 };
 
+/// Maximum number of groups in one request. Any name is a group with default configs, so without a
+/// limit a small request could produce a huge response.
+const GROUPS_MAX: usize = 10_000;
+
 pub(super) async fn handle(
     cx: &RequestContext,
     request: DescribeConfigsRequest,
@@ -41,11 +45,19 @@ pub(super) async fn handle(
         .resources
         .iter()
         .filter(|resource| seen.insert((resource.resource_type, resource.resource_name.as_str())));
+    let mut groups = 0;
     let results = resources.map(|resource| {
         let row = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match entries(cx, &image, resource) {
+        groups += usize::from(resource.resource_type == resource::GROUP);
+        let found = if resource.resource_type == resource::GROUP && groups > GROUPS_MAX {
+            let reason = format!("a request may describe {GROUPS_MAX} groups");
+            Err((ErrorCode::InvalidRequest, reason))
+        } else {
+            entries(cx, &image, resource)
+        };
+        match found {
             Ok(entries) => row.with_configs(rows(entries, resource, &request)),
             Err((code, message)) => row
                 .with_error_code(code.code())

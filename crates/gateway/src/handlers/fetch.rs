@@ -21,7 +21,7 @@ use crate::{
     connection::{Call, FREE_BYTES, Response},
     context::RequestContext,
     error_code,
-    fetch_session::{FetchParams, PartitionKey, PartitionStatus, SessionRequest},
+    fetch_session::{FetchContext, FetchParams, PartitionKey, PartitionStatus, SessionRequest},
     leader_hint::{current_leader, node_endpoints},
     lookup,
     outbox::File,
@@ -57,6 +57,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         session_epoch: request.session_epoch,
         by_topic_id: cx.version() >= 13,
         owner: cx.shared.sessions.owner(cx.peer.principal.as_str()),
+        tenant: cx.peer.tenant.clone(),
     };
     let by_id = session.by_topic_id;
     let reader = match reader(cx, &request) {
@@ -73,7 +74,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         Ok(context) => context,
         Err(error) => return failed(error_code::session(error)),
     };
-    let read = read(cx, &context.partitions, reader, limits).await;
+    let read = read(cx, &context, reader, limits).await;
     if let Some(throttle) = &cx.throttle
         && !throttle.admit_fetch(read.iter().map(|row| row.records.len()).sum())
     {
@@ -218,11 +219,11 @@ type Row = FetchPartitionResponse<File>;
 /// Reads the partitions. Long-polls only if every requested partition is valid.
 async fn read(
     cx: &RequestContext,
-    partitions: &[(PartitionKey, FetchParams)],
+    context: &FetchContext,
     reader: Reader,
     limits: Limits,
 ) -> Vec<Row> {
-    let image = cx.image();
+    let (image, partitions) = (cx.image(), &context.partitions);
     let found = resolve(cx, &image, partitions);
     let all_valid = !found.is_empty() && found.iter().all(Result::is_ok);
     let committed_only = limits.isolation == Isolation::ReadCommitted;
@@ -238,7 +239,7 @@ async fn read(
             reader: reader.clone(),
         };
         if all_valid {
-            long_poll(cx, request, limits.deadline).await
+            long_poll(cx, context, request, limits.deadline).await
         } else {
             cx.broker().fetch(request(cx.arrived)).await
         }
@@ -258,22 +259,19 @@ async fn read(
     rows.collect()
 }
 
-/// Long-polls until the deadline, but returns early if other requests are waiting for memory
-///
+/// Long-polls until the deadline, but returns early if its memory is needed, or its session no
+/// longer accounts for it.
 async fn long_poll(
     cx: &RequestContext,
+    context: &FetchContext,
     request: impl Fn(Instant) -> ottla_broker::FetchRequest,
     deadline: Instant,
 ) -> Vec<FetchResult> {
-    let Some(budget) = &cx.shared.budget else {
-        return cx.broker().fetch(request(deadline)).await;
-    };
-    if !budget.is_contended() {
-        tokio::select! {
-            biased;
-            outcomes = cx.broker().fetch(request(deadline)) => return outcomes,
-            () = budget.contended() => {}
-        }
+    tokio::select! {
+        biased;
+        outcomes = cx.broker().fetch(request(deadline)) => return outcomes,
+        () = cx.shared.budgets.memory.reclaiming(&cx.peer.tenant) => {}
+        () = context.superseded() => {}
     }
     cx.broker().fetch(request(cx.arrived)).await
 }

@@ -123,6 +123,12 @@ impl Lookups<'_> {
     ) -> ListOffsetsPartitionResponse {
         let (broker, version) = (self.cx.broker(), self.cx.version());
         let epoch = LeaderEpoch::new(requested.current_leader_epoch);
+        // The broker serves lookups in the log in order of arrival, so tenants take turns here.
+        let slot = (self.cx.shared.budgets.offset_lookups).acquire(&self.cx.peer.tenant, 1);
+        let _slot = match query {
+            OffsetQuery::Earliest | OffsetQuery::Latest => None,
+            OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp => Some(slot.await),
+        };
         let found = broker
             .list_offset(id, epoch, query, self.isolation, self.deadline)
             .await;

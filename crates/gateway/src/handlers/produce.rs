@@ -40,7 +40,6 @@ use crate::{
     lookup, topic_names,
     topic_rules::TopicRules,
 };
-pub(crate) use topics::METADATA_WAITS_MAX;
 use topics::{Topics, is_denial, wait_for_metadata};
 use validate::{Validation, run_with_permit};
 
@@ -95,7 +94,8 @@ async fn validate_and_enqueue(
     }
     let shared = &cx.shared;
     let throttle = cx.throttle.clone();
-    let validated = run_with_permit(&shared.decompressions, &shared.tasks, permit, |abandoned| {
+    let slot = shared.budgets.decompressions.acquire(&cx.peer.tenant, 1);
+    let validated = run_with_permit(slot.await, &shared.tasks, permit, |abandoned| {
         let finish = || validation.finish(|| abandoned.is_cancelled());
         match throttle {
             Some(throttle) => throttle.timed(finish),

@@ -3,7 +3,7 @@
 mod acks;
 mod rows;
 
-use std::{collections::BTreeMap, future::pending, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::BytesMut;
 use uuid::Uuid;
@@ -115,14 +115,8 @@ async fn exchange(
     }
     // A long poll holds request memory, so it ends when other requests wait for memory.
     let interrupt = async {
-        let contended = async {
-            match &cx.shared.budget {
-                Some(budget) if budget.is_contended() => {}
-                Some(budget) => budget.contended().await,
-                None => pending().await,
-            }
-        };
-        connection.closing.run_until_cancelled(contended).await;
+        let reclaiming = cx.shared.budgets.memory.reclaiming(&cx.peer.tenant);
+        connection.closing.run_until_cancelled(reclaiming).await;
     };
     let request = ShareRequest {
         session,
@@ -188,6 +182,7 @@ fn update_session(
             member_id: member_id.to_owned(),
             group_id: group_id.to_owned(),
         },
+        tenant: cx.peer.tenant.clone(),
         connection: connection.id,
         epoch: request.share_session_epoch,
         added: Vec::new(),

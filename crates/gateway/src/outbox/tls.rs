@@ -29,6 +29,10 @@ pub(super) struct Window {
 }
 
 impl Window {
+    pub(super) fn memory_bytes(&self) -> usize {
+        (self.loading.as_ref()).map_or(self.bytes.capacity(), |_| WINDOW_BYTES)
+    }
+
     /// Returns the next bytes of `slice`, of which `skip` bytes are sent and `left` remain.
     fn poll_fill(
         &mut self,

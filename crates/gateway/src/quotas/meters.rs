@@ -1,7 +1,7 @@
 //! The rate meters of all clients, in bounded memory.
 //!
 //! Clients choose their ids freely, so meters are keyed by a hash with a random key. Drained meters
-//! are dropped. While the table is full, new clients with equal quotas share one meter.
+//! are dropped. While the table is full, the new clients of one user with equal quotas share one meter.
 
 use std::{
     collections::HashMap,
@@ -23,6 +23,8 @@ pub(super) struct Limit {
     pub(super) kind: QuotaKind,
     pub(super) value: QuotaValue,
     pub(super) meter: u64,
+    /// The meter to use while the table is full.
+    shared_meter: u64,
 }
 
 pub(super) struct Meters {
@@ -47,9 +49,19 @@ impl Meters {
     }
 
     /// Returns the limit that all clients with an equal `group` share.
-    pub(super) fn limit(&self, kind: QuotaKind, value: QuotaValue, group: impl Hash) -> Limit {
-        let meter = self.hasher.hash_one((kind, group));
-        Limit { kind, value, meter }
+    pub(super) fn limit(
+        &self,
+        kind: QuotaKind,
+        value: QuotaValue,
+        user: &str,
+        group: impl Hash,
+    ) -> Limit {
+        Limit {
+            kind,
+            value,
+            meter: self.hasher.hash_one((kind, group)),
+            shared_meter: self.hasher.hash_one((kind, value, user)),
+        }
     }
 
     /// Records usage and returns the updated meter.
@@ -63,7 +75,7 @@ impl Meters {
         let key = if table.meters.len() < METERS_MAX || table.meters.contains_key(&limit.meter) {
             limit.meter
         } else {
-            self.hasher.hash_one((limit.kind, limit.value))
+            limit.shared_meter
         };
         let meter = table.meters.entry(key).or_default();
         meter.record(now, limit.value.get(), amount);
@@ -76,11 +88,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_client_ids_take_bounded_memory() {
+    fn x20_many_client_ids_take_bounded_memory_and_throttle_no_other_user() {
         let (meters, kind) = (Meters::new(), QuotaKind::Produce);
         for client in 0..METERS_MAX + 100 {
-            meters.record(meters.limit(kind, kind.value(1.0).unwrap(), client), 1e6);
+            meters.record(
+                meters.limit(kind, kind.value(1.0).unwrap(), "a", client),
+                1e6,
+            );
         }
         assert_eq!(meters.table.lock().meters.len(), METERS_MAX + 1);
+        meters.record(
+            meters.limit(kind, kind.value(1.0).unwrap(), "b", "new"),
+            1e6,
+        );
+        assert_eq!(meters.table.lock().meters.len(), METERS_MAX + 2);
     }
 }

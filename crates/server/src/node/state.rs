@@ -196,6 +196,7 @@ impl NodeStatus for NodeState {
         let broker = self.broker.lock().clone();
         let mut budgets = self.port_budgets();
         budgets.extend(self.state_usage());
+        budgets.extend(self.gateway.lock().iter().flat_map(|it| it.budgets()));
         NodeMetrics {
             budgets,
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),

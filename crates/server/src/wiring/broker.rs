@@ -21,6 +21,8 @@ use crate::{exit::ExitReason, listen::BoundListeners};
 
 /// Maximum bytes of produce requests queued per shard when `queued.max.request.bytes` is unlimited.
 const ADMISSION_BYTES_WITHOUT_BUDGET: usize = 1 << 30;
+/// The least request memory that the gateway charges for one partition of a produce request.
+const ENTRY_BYTES_MIN: usize = 160;
 
 /// Builds the broker configuration, using the advertised addresses of the bound listeners.
 pub(crate) fn broker_config(
@@ -61,12 +63,14 @@ pub(crate) fn broker_config(
     config.producer_bytes_max = server.storage.state_bytes_max;
     config.controlled_shutdown_ms_max = server.cluster.shutdown_timeout_ms;
     // The gateway stops reading sockets at `queued.max.request.bytes`. One shard must be able to
-    // queue that many bytes, or it would reject produce requests before back-pressure reaches the
-    // clients.
+    // queue that much, or it would reject the produce requests of all tenants before back-pressure
+    // reaches the one that fills it.
     config.admission_bytes_max = server
         .network
         .queued_max_request_bytes
         .unwrap_or(ADMISSION_BYTES_WITHOUT_BUDGET);
+    config.admission_entries_max =
+        (config.admission_bytes_max / ENTRY_BYTES_MIN).max(config.admission_entries_max);
     config.live_window_bytes = server.replication.replication_window_bytes;
     config.produce_free_bytes_min = server.storage.produce_free_bytes_min;
     config.replication_free_bytes_min = server.storage.replication_free_bytes_min;

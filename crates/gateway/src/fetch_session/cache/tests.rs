@@ -1,10 +1,16 @@
 //! Tests of fetch sessions: incremental responses, errors and eviction.
 
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::{
+    sync::atomic::{AtomicI32, Ordering},
+    time::Duration,
+};
+
+use futures::FutureExt as _;
 
 use ottla_wire::TopicKey;
 
 use super::*;
+use crate::fetch_session::table::EVICTION_AGE;
 
 fn key(partition: i32) -> PartitionKey {
     PartitionKey {
@@ -42,15 +48,24 @@ fn request(session_id: i32, session_epoch: i32) -> SessionRequest {
         session_epoch,
         by_topic_id: false,
         owner: 0,
+        tenant: Tenant::named("a"),
     }
 }
 
 /// Opens a fetch session with the given number of partitions, each at high watermark 10.
 fn open(sessions: &FetchSessions, partitions: i32, now: Instant) -> i32 {
+    open_as("a", sessions, partitions, now)
+}
+
+fn open_as(tenant: &str, sessions: &FetchSessions, partitions: i32, now: Instant) -> i32 {
+    let request = SessionRequest {
+        tenant: Tenant::named(tenant),
+        ..request(0, 0)
+    };
     let params = (0..partitions)
         .map(|partition| (key(partition), params(0)))
         .collect();
-    let context = sessions.begin(request(0, 0), params, &[], now).unwrap();
+    let context = sessions.begin(request, params, &[], now).unwrap();
     let status = vec![status(10); context.partitions.len()];
     sessions.end(&context, &status, now, ids()).unwrap().0
 }
@@ -149,6 +164,8 @@ async fn a_concurrent_request_invalidates_the_earlier_one() {
     let second = sessions
         .begin(request(id, 2), Vec::new(), &[], now)
         .unwrap();
+    assert!(first.superseded().now_or_never().is_some());
+    assert!(second.superseded().now_or_never().is_none());
     let error = sessions.end(&first, &[status(10)], now, ids()).unwrap_err();
     assert_eq!(error, SessionError::InvalidEpoch);
     assert!(sessions.end(&second, &[status(10)], now, ids()).is_ok());
@@ -235,13 +252,54 @@ fn session_size_is_bounded() {
 #[tokio::test]
 async fn x12_all_sessions_together_are_bounded() {
     let (sessions, now) = (FetchSessions::new(1_000), Instant::now());
-    let opened = (0..12).map(|_| open(&sessions, 100_000, now));
+    let opened = (0..7).map(|_| open(&sessions, 100_000, now));
     let opened: Vec<i32> = opened.filter(|id| *id != 0).collect();
-    assert_eq!(opened.len(), ALL_PARTITIONS_MAX / 100_000);
-    let grown = vec![(key(100_000), params(0))];
+    assert_eq!(opened.len(), 5);
+    assert!(sessions.usage()[1].used <= BYTES_MAX);
+    let grown = Vec::from_iter((100_000..150_000).map(|index| (key(index), params(0))));
     let context = sessions.begin(request(opened[0], 1), grown, &[], now);
     assert!(matches!(context, Err(SessionError::NotFound)));
+    assert_ne!(open(&sessions, 100_000, now), 0);
     // A new session can be created once the existing sessions are idle.
     let later = now + EVICTION_AGE * 2;
     assert_ne!(open(&sessions, 100_000, later), 0);
+}
+
+#[test]
+fn x20_a_fetch_session_evicts_only_from_a_tenant_that_holds_more() {
+    // First the slots run out, then the bytes.
+    for (slots, bytes) in [(4, BYTES_MAX), (1_000, 4 * 54_000)] {
+        let (sessions, now) = (FetchSessions::new(0), Instant::now());
+        *sessions.table.lock() = Table::new(slots, bytes);
+        let opened = (0..6).filter(|_| open_as("greedy", &sessions, 100, now) != 0);
+        assert_eq!(opened.count(), 4);
+        let modest = open_as("modest", &sessions, 10, now);
+        for _ in 0..6 {
+            open_as("greedy", &sessions, 101, now);
+        }
+        assert!(sessions.find(modest, 0).is_some());
+    }
+}
+
+#[test]
+fn x20_a_session_of_invalid_names_or_many_errors_is_not_kept() {
+    let (sessions, now) = (FetchSessions::new(10), Instant::now());
+    let long = PartitionKey {
+        topic: TopicKey::Name("t".repeat(NAME_BYTES_MAX + 1).into()),
+        partition: 0,
+    };
+    let failed = PartitionStatus {
+        must_include: true,
+        ..status(-1)
+    };
+    for keys in [vec![long], Vec::from_iter((0..2_000).map(key))] {
+        let partitions = Vec::from_iter(keys.into_iter().map(|key| (key, params(0))));
+        for request in [request(0, 0), request(open(&sessions, 1, now), 1)] {
+            if let Ok(context) = sessions.begin(request, partitions.clone(), &[], now) {
+                let status = vec![failed; context.partitions.len()];
+                sessions.end(&context, &status, now, ids()).unwrap();
+            }
+        }
+        assert_eq!(sessions.usage().map(|usage| usage.used), [0, 0]);
+    }
 }

@@ -79,8 +79,13 @@ impl ValidatedRequest {
                     None => check(),
                 }
             };
-            (self, permit) =
-                run_with_permit(&shared.schema_checks, &shared.tasks, permit, job).await?;
+            (self, permit) = run_with_permit(
+                shared.schema_checks.clone().acquire_owned().await,
+                &shared.tasks,
+                permit,
+                job,
+            )
+            .await?;
         }
         self.reject_pending();
         Ok((self, permit))

@@ -14,9 +14,6 @@ use crate::{context::RequestContext, lookup};
 /// Maximum time that a Produce request waits for this broker's metadata to catch up with the
 /// client's.
 const METADATA_WAIT: Duration = Duration::from_millis(500);
-/// Maximum number of Produce requests waiting for metadata, so that requests for nonexistent topics
-/// cannot exhaust the memory budget.
-pub(crate) const METADATA_WAITS_MAX: usize = 64;
 
 /// The lookup result for each topic of a Produce request, and the image used for the lookup.
 pub(super) struct Topics {
@@ -87,7 +84,7 @@ pub(super) async fn wait_for_metadata(
     request: &ProduceRequest,
     topics: Topics,
 ) -> Topics {
-    let Ok(_permit) = cx.shared.metadata_waits.try_acquire() else {
+    let Ok(_permit) = (cx.shared.budgets.metadata_waits).try_acquire(&cx.peer.tenant, 1) else {
         return topics;
     };
     let local = Some(cx.broker().broker_id());

@@ -6,9 +6,9 @@
 //! * The broker learns of a retriable rejection before the producer's later batches are queued
 //!   (P-8).
 
-use std::{collections::VecDeque, sync::Arc};
+use std::collections::VecDeque;
 
-use tokio::{sync::Semaphore, task::JoinError};
+use tokio::task::JoinError;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use ottla_broker::{Acks, ProduceEntry, TxnCheck};
@@ -24,20 +24,19 @@ use crate::connection::MemoryPermit;
 /// Maximum number of per-record errors in one Produce response, which bounds the response size.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
-/// Acquires a semaphore permit and runs `job` on a blocking thread. The job holds that permit and
+/// Runs `job` on a blocking thread. The job holds `slot` and
 /// the request's memory until it returns. Its token is cancelled if the caller stops waiting.
 pub(super) async fn run_with_permit<T: Send + 'static>(
-    semaphore: &Arc<Semaphore>,
+    slot: impl Send + 'static,
     tasks: &TaskTracker,
     permit: MemoryPermit,
     job: impl FnOnce(&CancellationToken) -> T + Send + 'static,
 ) -> Result<(T, MemoryPermit), JoinError> {
-    let job_permit = Arc::clone(semaphore).acquire_owned().await;
     let abandoned = CancellationToken::new();
     let _waiting = abandoned.clone().drop_guard();
     let job = move || {
         let done = job(&abandoned);
-        drop(job_permit);
+        drop(slot);
         (done, permit)
     };
     tasks.spawn_blocking(job).await
@@ -168,7 +167,7 @@ fn is_retriable(error: &InvalidBatch, header: &BatchHeader) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
+    use std::sync::{Arc, mpsc};
 
     use bytes::BytesMut;
 
@@ -277,12 +276,12 @@ mod tests {
 
     #[tokio::test]
     async fn x5_an_abandoned_job_keeps_its_permit() {
-        let (semaphore, tasks) = (Arc::new(Semaphore::new(2)), TaskTracker::new());
+        let (semaphore, tasks) = (Arc::new(tokio::sync::Semaphore::new(2)), TaskTracker::new());
         let (started, start_signal) = tokio::sync::oneshot::channel();
         let (end, ended) = mpsc::channel();
         let (reported, reports) = mpsc::channel();
         let job = run_with_permit(
-            &semaphore,
+            Arc::clone(&semaphore).acquire_owned().await,
             &tasks,
             MemoryPermit::default(),
             move |abandoned| {

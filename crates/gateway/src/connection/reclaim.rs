@@ -1,0 +1,95 @@
+//! Closes a connection that holds memory without using it while requests wait for memory.
+//!
+//! A connection is judged at the ticks of its timer, by what it has done since an earlier tick at
+//! which its memory was wanted already. One whose memory nobody wants is never closed here.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use ottla_budget::Lease;
+use ottla_wire::Api;
+
+use super::{Connection, FREE_BYTES, Intake, Service};
+
+/// The interval between two checks, and how long another tenant waits for a connection.
+pub(super) const RECLAIM_CHECK: Duration = Duration::from_secs(1);
+/// How long a tenant's requests wait for one of its own clients to read or send.
+const OWN_CLIENT_WAIT: Duration = Duration::from_secs(5);
+/// A client must transfer this fraction of what it holds between two checks. A slower one could
+/// not finish within the clients' default `request.timeout.ms` of 30 s.
+const PACE_DIVISOR: usize = 30;
+
+/// What must happen for a connection to release its memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaited {
+    ClientReads,
+    ClientSends,
+    RequestCompletes,
+}
+
+/// The progress of a connection since it was last found to hold wanted memory.
+#[derive(Default)]
+pub(super) struct Progress {
+    since: Option<(Awaited, Instant)>,
+    pub(super) bytes_written: usize,
+    pub(super) bytes_read: usize,
+    pub(super) has_completed: bool,
+}
+
+impl<S: Service> Connection<S> {
+    fn leases(&self) -> impl Iterator<Item = &Lease> {
+        let requests = self.in_flight.iter();
+        (self.memory.leases()).chain(requests.flat_map(|request| request.permit.leases()))
+    }
+
+    /// Returns whether the connection is checked every [`RECLAIM_CHECK`]. Most hold too little.
+    pub(super) fn is_watched(&self) -> bool {
+        let held = self.leases().map(Lease::amount).sum::<usize>();
+        held > FREE_BYTES || self.progress.since.is_some()
+    }
+
+    /// Returns whether the connection must be closed to release its memory.
+    pub(super) fn is_hoarding(&mut self, now: Instant, is_reading: bool) -> bool {
+        let wanted = self.leases().filter(|lease| lease.is_reclaiming());
+        let held = wanted.map(Lease::amount).sum::<usize>();
+        let is_claimed = held > 0 && self.leases().any(Lease::is_claimed);
+        if !is_claimed && held <= FREE_BYTES {
+            self.progress.since = None;
+            return false;
+        }
+        let (progress, pace) = (&self.progress, held / PACE_DIVISOR);
+        let (awaited, has_progressed) = if !self.outbox.is_empty() {
+            (Awaited::ClientReads, progress.bytes_written > pace)
+        } else if is_reading && !self.inbox.is_empty() && self.memory.leases().next().is_some() {
+            (Awaited::ClientSends, progress.bytes_read > pace)
+        } else {
+            (Awaited::RequestCompletes, progress.has_completed)
+        };
+        let Some((_, since)) =
+            (progress.since).filter(|(was, _)| *was == awaited && !has_progressed)
+        else {
+            self.progress = Progress {
+                since: Some((awaited, now)),
+                ..Progress::default()
+            };
+            return false;
+        };
+        let limit = match awaited {
+            Awaited::RequestCompletes if !is_claimed || self.is_producing() => Duration::MAX,
+            _ if is_claimed => RECLAIM_CHECK,
+            _ => OWN_CLIENT_WAIT,
+        };
+        now - since >= limit.min(self.settings.stall_limit)
+    }
+
+    /// A producer that waits for the disk or for followers does not choose to hold its memory.
+    fn is_producing(&self) -> bool {
+        match self.in_flight.front() {
+            Some(oldest) => {
+                oldest.timer.api == Some(Api::Produce) && !self.memory.awaits_response_memory()
+            }
+            None => matches!(self.intake, Intake::Admitting(..)),
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Shares the network threads between tenants.
+//!
+//! A connection that has work left after one time slice waits for a turn. A tenant has no more turns
+//! at a time than there are threads, so however many busy connections it has, a request of another
+//! tenant waits for about one slice.
+
+use std::{
+    future::poll_fn,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{Closed, Connection, Intake, Service, transport};
+
+/// How long a connection may occupy a thread. A request or a write is never interrupted.
+const SLICE: Duration = Duration::from_micros(250);
+
+impl<S: Service> Connection<S> {
+    /// Serves requests until the connection closes, and returns the reason.
+    pub(crate) async fn run(mut self) -> Closed {
+        let mut turn = None;
+        let closed = loop {
+            let polled = poll_fn(|cx| {
+                let _turn = turn.take();
+                self.poll(cx)
+            });
+            if let Some(closed) = polled.await {
+                break closed;
+            }
+            if let Some(tenant) = self.service.tenant().cloned() {
+                turn = Some(self.settings.turns.acquire(&tenant, 1).await);
+            }
+            // Tokio polls the sockets only when it has no task to run, or after 61 tasks.
+            tokio::task::yield_now().await;
+        };
+        transport::close(&mut self.stream);
+        closed
+    }
+
+    /// Yields `None` if the slice has ended first.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Closed>> {
+        self.slice_end = Instant::now() + SLICE;
+        self.poll_shutdown(cx);
+        loop {
+            let progress = match self.poll_progress(cx) {
+                Ok(progress) => progress,
+                Err(closed) => return Poll::Ready(Some(closed)),
+            };
+            if progress {
+                self.last_progress = Instant::now();
+                let (unsent, now) = (self.outbox.bytes(), self.last_progress);
+                self.response_timers.on_written(unsent, now, &self.metrics);
+            }
+            if self.in_flight.is_empty()
+                && self.outbox.is_empty()
+                && let Intake::Ended(closed) = &mut self.intake
+            {
+                return Poll::Ready(Some(std::mem::replace(closed, Closed::ByPeer)));
+            }
+            if !progress || self.last_progress >= self.slice_end {
+                return match self.poll_timer(cx) {
+                    Poll::Pending if progress => Poll::Ready(None),
+                    polled => polled.map(Some),
+                };
+            }
+        }
+    }
+
+    pub(super) fn is_slice_over(&self) -> bool {
+        Instant::now() >= self.slice_end
+    }
+}

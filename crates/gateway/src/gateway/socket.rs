@@ -1,0 +1,35 @@
+//! The options of client sockets.
+
+use std::time::Duration;
+
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+
+use ottla_config::NetworkConfig;
+
+/// Idle time before TCP keepalive probes start, to detect dead clients before the idle timeout
+///
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
+/// Interval between TCP keepalive probes. Three unanswered probes close the connection.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) fn set_tcp_options(stream: &TcpStream) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_AFTER)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(3);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)
+}
+
+/// Sets the socket buffer sizes of a client connection. Replication sockets keep kernel autotuning.
+pub(super) fn set_buffer_sizes(stream: &TcpStream, network: &NetworkConfig) -> std::io::Result<()> {
+    let socket = SockRef::from(stream);
+    if let Some(bytes) = network.socket_send_buffer_bytes {
+        socket.set_send_buffer_size(bytes)?;
+    }
+    if let Some(bytes) = network.socket_receive_buffer_bytes {
+        socket.set_recv_buffer_size(bytes)?;
+    }
+    Ok(())
+}
