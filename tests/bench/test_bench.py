@@ -11,6 +11,13 @@ def test_a_new_cluster_acknowledges_a_produce(run_program: Callable[..., None]) 
 
 @pytest.mark.long
 @pytest.mark.alone
+@pytest.mark.timeout(900)
+def test_a_hostile_principal_is_isolated(run_program: Callable[..., None]) -> None:
+    run_program("bench.isolation")
+
+
+@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(7200)
 @pytest.mark.kafka_home
 def test_the_benchmark_completes(run_program: Callable[..., None]) -> None:

@@ -1,6 +1,7 @@
 """Segments and partitions are not limited by the limit on open files (S-13)."""
 
 import os
+import socket
 import struct
 import subprocess
 from collections.abc import Iterator
@@ -124,3 +125,13 @@ def test_more_partitions_than_descriptors(binary: Path, flush_messages: str) -> 
         cluster.kill(1)
         cluster.restart(1)
         consume(cluster, 300, 3)
+
+
+@pytest.mark.full
+def test_connections_leave_the_logs_their_descriptors(binary: Path) -> None:
+    with broker(binary, 256, 1, {"segment.ms": "1"}) as cluster, ExitStack() as flood:
+        for _ in range(300):
+            flood.enter_context(socket.create_connection(address(cluster), 5, ("127.0.0.66", 0)))
+        produce(cluster, 1, 3)
+        flood.close()
+        until("the connections are closed", 10, lambda: len(os.listdir(f"/proc/{cluster.process(1).pid}/fd")) < 100)

@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from harness import kafka
@@ -26,11 +26,12 @@ class AuthorizedNode(LocalCluster):
     node_ids = broker_ids = (1,)
     admin: Client
 
-    def __init__(self, target: str, binary: Path) -> None:
+    def __init__(self, target: str, binary: Path, extra: Mapping[str, str] | None = None) -> None:
         super().__init__(run_directory("authorizer"))
         self.is_kafka, self._binary = target == "kafka", binary
         self._port = port = free_block(4)
         self.bootstrap, self.http = f"127.0.0.1:{port}", ("127.0.0.1", port + 3)
+        self.address = "127.0.0.1", port
         jaas = _LOGIN + "".join(f' user_{user}="{user}-secret"' for user in USERS) + ";"
         self._config = self.directory / "server.properties"
         self._config.write_text(f"""
@@ -59,7 +60,7 @@ class AuthorizedNode(LocalCluster):
             share.coordinator.state.topic.replication.factor=1
             share.coordinator.state.topic.min.isr=1
             group.initial.rebalance.delay.ms=0
-        """)
+        """ + "".join(f"{key}={value}\n" for key, value in (extra or {}).items()))
 
     def start(self) -> None:
         self.began = time.monotonic()
@@ -84,6 +85,12 @@ class AuthorizedNode(LocalCluster):
 
     def active_controller(self) -> int:
         return 1
+
+    def is_idle(self) -> bool:
+        """Returns whether the node uses next to no CPU for a second."""
+        before = self.cpu_seconds()
+        time.sleep(1)
+        return self.cpu_seconds() - before < 0.05
 
     def connect(self, user: str, client_id: str = "test", source: str = "127.0.0.1") -> Client:
         """Opens a connection as one of `USERS`, or as ANONYMOUS."""

@@ -112,6 +112,15 @@ def _decode(kind: Any, source: io.BytesIO, version: int, flexible: bool) -> Any:
     return source.read(length).decode() if kind == "string" else source.read(length)
 
 
+def encode(api: str, version: int, fields: Message, client_id: str = "test") -> bytes:
+    """Returns the frame of a request."""
+    schema = schemas()[api]
+    flexible = version >= schema.flexible
+    frame = struct.pack(">hhi", schema.key, version, 0) + _encode("string", client_id, 0, False)
+    frame += bytes(flexible) + _encode(schema.request, fields, version, flexible)
+    return len(frame).to_bytes(4) + frame
+
+
 def errors(message: Any) -> set[int]:
     """Returns the non-zero error codes at all levels of a response."""
     if isinstance(message, dict):
@@ -132,9 +141,7 @@ class Client:
         """Sends a request and returns its response."""
         schema = schemas()[api]
         flexible = version >= schema.flexible
-        frame = struct.pack(">hhi", schema.key, version, 0) + _encode("string", self._client_id, 0, False)
-        frame += bytes(flexible) + _encode(schema.request, fields, version, flexible)
-        body = self.exchange(frame)
+        body = self.exchange(encode(api, version, fields, self._client_id)[4:])
         if not body:
             raise ConnectionError(f"the broker closed the connection after {api} v{version}")
         header_bytes = 4 + (flexible and api != "ApiVersions")
