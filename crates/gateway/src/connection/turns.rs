@@ -1,8 +1,8 @@
 //! Shares the network threads between tenants.
 //!
-//! A connection that has work left after one time slice waits for a turn. A tenant has no more turns
-//! at a time than there are threads, so however many busy connections it has, a request of another
-//! tenant waits for about one slice.
+//! A connection that has used up a time slice waits for a turn before each further one, until its
+//! work fits into a slice again. A tenant has no more turns at a time than there are threads, so
+//! however many busy connections it has, a request of another tenant waits for about one slice.
 
 use std::{
     future::poll_fn,
@@ -20,11 +20,19 @@ const SLICE: Duration = Duration::from_micros(250);
 impl<S: Service> Connection<S> {
     /// Serves requests until the connection closes, and returns the reason.
     pub(crate) async fn run(mut self) -> Closed {
-        let mut turn = None;
+        let (mut turn, mut is_busy) = (None, false);
         let closed = loop {
+            let mut has_waited = true;
             let polled = poll_fn(|cx| {
-                let _turn = turn.take();
-                self.poll(cx)
+                let (_turn, before) = (turn.take(), self.last_progress);
+                if !std::mem::take(&mut has_waited) && is_busy {
+                    return Poll::Ready(None);
+                }
+                let polled = self.poll(cx);
+                if self.last_progress != before {
+                    is_busy = polled.is_ready();
+                }
+                polled
             });
             if let Some(closed) = polled.await {
                 break closed;

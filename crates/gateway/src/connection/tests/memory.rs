@@ -203,16 +203,19 @@ async fn x20_requests_behind_an_unread_response_delay_no_other_tenant() {
     let mut greedy = Vec::new();
     for _ in 0..4 {
         let parked = ConnectionSettings {
+            requests_max: 8,
             unsent_bytes_max: 1,
             ..settings()
         };
         let mut fixture = fixture(parked, Some(Arc::clone(&budget))).await;
-        for body in [&b"e"[..], &[b'd'; 1000], &[b'd'; 1000], &[b'd'; 1000]] {
+        // The first request waits, so that the others are read before the response exists.
+        for body in [&b"w"[..], b"e", &[b'd'; 1000], &[b'd'; 1000], &[b'd'; 1000]] {
             fixture.send(body).await;
         }
         greedy.push(fixture);
     }
     until_contended(&budget).await;
+    greedy.iter().for_each(|fixture| fixture.gate.notify_one());
     let mut modest = fixture_of(Some("b"), settings(), budget).await;
     modest.send(&[b'd'; 1000]).await;
     within_limit(modest.receive()).await;
