@@ -6,6 +6,10 @@ mod cost;
 mod documents;
 mod graph;
 mod guard;
+mod meter;
+mod pattern;
+
+use std::sync::{Arc, Mutex, PoisonError};
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::json::JsonText;
@@ -17,19 +21,26 @@ use self::cost::Mode;
 use self::documents::{BASE_URI, References};
 use self::graph::Graph;
 use self::guard::Allowance;
+use self::meter::{Meter, Metered, MeteredText};
+use self::pattern::{CACHE_BYTES, Patterns, REGEX_BYTES_MAX};
 use crate::compatibility::{Incompatibility, Policy};
 use crate::error::{PayloadError, PayloadResult, SchemaError, invalid, mismatch};
+use crate::footprint::exceeds_as_tree;
 use crate::json::check_depth;
 use crate::source::Reference;
+
+/// The size of a payload as a tree, which some keywords and errors make the library build.
+const PAYLOAD_TREE_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Debug)]
 pub(crate) struct JsonSchema {
     pub(crate) title: Option<String>,
+    pub(crate) heap_bytes: usize,
     graph: Graph,
     payload_depth: usize,
     needs_estimate: bool,
     /// An error if a pattern needs backtracking. Such a schema is valid, but rejects all payloads.
-    validator: PayloadResult<Validator<JsonText>>,
+    validator: PayloadResult<Validator<MeteredText>>,
 }
 
 impl JsonSchema {
@@ -48,46 +59,22 @@ impl JsonSchema {
             .and_then(SchemaGraph::build)
             .map_err(unresolved)?;
         let Allowance {
-            regex_bytes,
+            heap_bytes,
             payload_depth,
         } = guard::check_graph(&resolved)?;
-        let patterns = PatternOptions::regex()
-            .size_limit(regex_bytes)
-            .dfa_size_limit(regex_bytes);
-        let built = jsonschema::options_for::<JsonText>()
-            .offline()
-            .with_draft(draft)
-            .with_base_uri(BASE_URI)
-            .with_registry(&registry)
-            .with_pattern_options(patterns)
-            .should_validate_formats(false)
-            .without_content_media_type_support("application/json")
-            .without_content_encoding_support("base64")
-            .build(&root);
-        let validator = match built {
-            Ok(validator) => Ok(validator),
-            Err(error) if needs_backtracking(&error) => Err(mismatch(
-                "cannot validate: a pattern in the schema needs backtracking",
-            )),
-            Err(error) => {
-                let hint = if is_about_pattern(&error) {
-                    ", or is too large when compiled"
-                } else {
-                    ""
-                };
-                return Err(
-                    invalid(format!("{error}{hint}")).within(format!("#{}", error.instance_path()))
-                );
-            }
-        };
-        let graph = Graph::new(&resolved, regex_bytes);
+        let mut patterns = Patterns::of_names(&resolved)?;
+        let validator = compile(&root, &registry, &mut patterns)?;
+        let graph = Graph::new(&resolved, patterns.name_states);
         let title = root.get("title").and_then(Value::as_str).map(str::to_owned);
         Ok(Self {
             title,
+            heap_bytes: heap_bytes + patterns.heap_bytes,
             payload_depth,
             needs_estimate: cost::needs_estimate(&graph),
             graph,
-            validator,
+            validator: validator.ok_or_else(|| {
+                mismatch("cannot validate: a pattern in the schema needs backtracking")
+            }),
         })
     }
 
@@ -98,23 +85,74 @@ impl JsonSchema {
             .collect()
     }
 
-    pub(crate) fn validate(&self, payload: &[u8]) -> PayloadResult {
+    pub(crate) fn validate(&self, payload: &[u8], proceed: &dyn Fn() -> bool) -> PayloadResult {
         let validator = self.validator.as_ref().map_err(Clone::clone)?;
+        if exceeds_as_tree(payload, PAYLOAD_TREE_BYTES_MAX) {
+            return Err(mismatch("the document has too many values to validate"));
+        }
         let document = check_depth(payload, self.payload_depth)
             .and_then(|()| JsonText::parse(payload))
             .map_err(|error| mismatch(format!("invalid JSON: {error}")))?;
-        if self.needs_estimate && !cost::is_affordable(&self.graph, payload, Mode::Decide) {
-            return Err(mismatch("the document is too complex to validate"));
-        }
-        if validator.is_valid(document.root()) {
-            return Ok(());
-        }
-        if cost::is_affordable(&self.graph, payload, Mode::Explain)
-            && let Err(error) = validator.validate(document.root())
-        {
-            return Err(explain(&error));
-        }
-        Err(mismatch("the document does not match the schema"))
+        Meter::run(proceed, (payload.len(), self.graph.name_states), |meter| {
+            let is_affordable = |mode| cost::is_affordable(&self.graph, payload, mode, meter);
+            if self.needs_estimate && !is_affordable(Mode::Decide) {
+                return Err(mismatch("the document is too complex to validate"));
+            }
+            let inner = document.root();
+            if validator.is_valid(Metered { inner, meter }) {
+                return Ok(());
+            }
+            if is_affordable(Mode::Explain)
+                && let Err(error) = validator.validate(Metered { inner, meter })
+            {
+                return Err(explain(&error));
+            }
+            Err(mismatch("the document does not match the schema"))
+        })
+    }
+}
+
+/// Returns `None` if a pattern needs backtracking.
+fn compile(
+    root: &Value,
+    registry: &Registry<'_>,
+    patterns: &mut Patterns,
+) -> Result<Option<Validator<MeteredText>>, SchemaError> {
+    // The library wants an owned factory, and its errors cannot carry ours.
+    let shared = Arc::new(Mutex::new((std::mem::take(patterns), None)));
+    let factory = Arc::clone(&shared);
+    let of_names = PatternOptions::regex()
+        .size_limit(REGEX_BYTES_MAX)
+        .dfa_size_limit(CACHE_BYTES);
+    let built = jsonschema::options_for::<MeteredText>()
+        .offline()
+        .with_draft(Draft::Draft7.detect(root))
+        .with_base_uri(BASE_URI)
+        .with_registry(registry)
+        .with_pattern_options(of_names)
+        .with_keyword("pattern", move |_, text, location| {
+            let (patterns, failure) = &mut *factory.lock().unwrap_or_else(PoisonError::into_inner);
+            let text = text.as_str().ok_or_else(|| invalid("not a string"));
+            match text.and_then(|text| patterns.compile(text)) {
+                Ok(pattern) => Ok(Box::new(pattern)),
+                Err(error) => {
+                    *failure = Some(error.within(format!("#{location}")));
+                    Err(ValidationError::custom("invalid pattern"))
+                }
+            }
+        })
+        .should_validate_formats(false)
+        .without_content_media_type_support("application/json")
+        .without_content_encoding_support("base64")
+        .build(root);
+    let failure;
+    (*patterns, failure) =
+        std::mem::take(&mut *shared.lock().unwrap_or_else(PoisonError::into_inner));
+    match (built, failure) {
+        (_, Some(failure)) => Err(failure),
+        (Ok(validator), None) => Ok((!patterns.needs_backtracking).then_some(validator)),
+        (Err(error), None) if patterns.needs_backtracking && is_about_pattern(&error) => Ok(None),
+        (Err(error), None) => Err(invalid(&error).within(format!("#{}", error.instance_path()))),
     }
 }
 
@@ -124,15 +162,6 @@ fn unresolved(error: jsonschema::ReferencingError) -> SchemaError {
 
 fn is_about_pattern(error: &ValidationError<'_>) -> bool {
     matches!(error.kind(), ValidationErrorKind::Format { format } if format == "regex")
-}
-
-/// Whether the error is about a pattern with a lookaround or a backreference.
-fn needs_backtracking(error: &ValidationError<'_>) -> bool {
-    let text = format!("{} {}", error.instance(), error.instance_path());
-    is_about_pattern(error)
-        && ["(?=", "(?!", "(?<=", "(?<!", r"\1", r"\k<"]
-            .iter()
-            .any(|syntax| text.contains(syntax))
 }
 
 /// Converts the error without quoting the value, since errors may be logged.

@@ -11,6 +11,7 @@
 mod avro;
 mod compatibility;
 mod error;
+mod footprint;
 mod framing;
 mod input;
 mod json;

@@ -72,6 +72,29 @@ impl Protobuf {
         Ok((canonical, schema))
     }
 
+    /// An upper bound of the memory of the declarations, those of the imports included.
+    pub(crate) fn pool_bytes(&self) -> usize {
+        const DECLARATION_BYTES: usize = 2048;
+        let pool = self.file.lowered.parent_pool();
+        // Every declaration holds copies of its full name, which repeats that of its parent.
+        let scope =
+            |name: &str, members: usize| (1 + members) * (DECLARATION_BYTES + 4 * name.len());
+        let messages = pool.all_messages();
+        let messages =
+            messages.map(|it| scope(it.full_name(), it.fields().len() + it.oneofs().len()));
+        let enums = pool
+            .all_enums()
+            .map(|it| scope(it.full_name(), it.values().len()));
+        let services = pool
+            .services()
+            .map(|it| scope(it.full_name(), it.methods().len()));
+        let extensions = pool.all_extensions().map(|it| scope(it.full_name(), 0));
+        let files = pool.file_descriptor_protos();
+        let files = files.map(|file| DECLARATION_BYTES + 8 * file.encoded_len());
+        let declarations = messages.chain(enums).chain(services).chain(extensions);
+        declarations.chain(files).sum::<usize>() + 8 * self.file.declared.encoded_len()
+    }
+
     pub(crate) fn normalized(&self) -> Option<String> {
         print(&self.file, Style::Normalized).ok()
     }

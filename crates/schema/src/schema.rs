@@ -6,12 +6,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crate::avro;
 use crate::compatibility::{Incompatibility, Policy, REPORTED_MAX};
 use crate::error::{PayloadError, PayloadResult, SchemaError, invalid, mismatch};
+use crate::footprint::tree_bytes;
 use crate::framing::{self, Frame};
 use crate::json::Json;
 use crate::json_schema::JsonSchema;
 use crate::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX, at_most};
 use crate::protobuf::Protobuf;
 use crate::source::{Format, Reference};
+
+/// The memory of the smallest schema of any format.
+const SCHEMA_BYTES_MIN: usize = 8 << 10;
 
 /// A schema with its references resolved, ready to validate and convert payloads.
 ///
@@ -27,6 +31,7 @@ use crate::source::{Format, Reference};
 pub struct Schema {
     canonical: String,
     parsed: Parsed,
+    heap_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -99,7 +104,27 @@ impl Schema {
                 )
             }
         };
-        Ok(Self { canonical, parsed })
+        let texts = references.iter().map(|reference| reference.text);
+        let trees = texts
+            .chain([&*canonical])
+            .map(str::as_bytes)
+            .map(tree_bytes)
+            .sum::<usize>();
+        let heap_bytes = match &parsed {
+            Parsed::Avro(types) => trees + types.table_bytes(),
+            Parsed::Protobuf(schema) => trees + schema.pool_bytes(),
+            Parsed::Json(schema) => schema.heap_bytes,
+        };
+        Ok(Self {
+            heap_bytes: SCHEMA_BYTES_MIN + 2 * canonical.capacity() + heap_bytes,
+            canonical,
+            parsed,
+        })
+    }
+
+    /// An upper bound of the memory that the schema holds, also once it has validated payloads.
+    pub fn heap_bytes(&self) -> usize {
+        self.heap_bytes
     }
 
     /// The schema's language.
@@ -187,10 +212,23 @@ impl Schema {
     /// # Errors
     /// The first field that is malformed or violates the schema.
     pub fn validate(&self, frame: &Frame<'_>) -> Result<(), PayloadError> {
+        self.validate_while(frame, &|| true)
+    }
+
+    /// Like [`Self::validate`], but for JSON Schema it calls `proceed` after every few milliseconds
+    /// of work. Avro and Protobuf take time in proportion to the payload, and never call it.
+    ///
+    /// # Errors
+    /// Also if `proceed` returns false.
+    pub fn validate_while(
+        &self,
+        frame: &Frame<'_>,
+        proceed: &dyn Fn() -> bool,
+    ) -> Result<(), PayloadError> {
         guarded(|| match &self.parsed {
             Parsed::Avro(types) => avro::validate(types, frame.body),
             Parsed::Protobuf(schema) => schema.validate(frame),
-            Parsed::Json(schema) => schema.validate(frame.body),
+            Parsed::Json(schema) => schema.validate(frame.body, proceed),
         })
     }
 

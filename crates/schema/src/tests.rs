@@ -1,6 +1,7 @@
 //! Tests through the public API.
 
 mod avro;
+mod footprint;
 mod json_schema;
 mod protobuf;
 

@@ -11,6 +11,8 @@ use crate::limits::{Budget, DEPTH_MAX, OUTPUT_BYTES_MAX};
 /// Nulls and records occupy no bytes, so the payload's size alone does not bound the work.
 const VALUES_PER_BYTE: usize = 16;
 const VALUES_BASE: usize = 256;
+/// Reading cannot be interrupted, and this many values take a fraction of a second.
+const VALUES_MAX: usize = 1 << 26;
 
 pub(crate) fn validate(types: &Types, payload: &[u8]) -> PayloadResult {
     Reader::<false>::read(types, payload).map(drop)
@@ -30,7 +32,7 @@ struct Reader<'a, const PRINT: bool> {
 
 impl<'a, const PRINT: bool> Reader<'a, PRINT> {
     fn read(types: &'a Types, payload: &'a [u8]) -> PayloadResult<Vec<u8>> {
-        let budget = Budget(VALUES_BASE + VALUES_PER_BYTE * payload.len());
+        let budget = Budget(VALUES_MAX.min(VALUES_BASE + VALUES_PER_BYTE * payload.len()));
         let mut reader = Self {
             types,
             input: Input(payload),

@@ -68,6 +68,15 @@ pub(super) struct Field {
     pub(super) attributes: Object,
 }
 
+impl Types {
+    /// The memory that the size of the text does not bound: full names repeat their namespace.
+    pub(crate) fn table_bytes(&self) -> usize {
+        let all = self.table.iter();
+        let names = all.flat_map(|each| each.name.iter().chain(&each.aliases));
+        self.table.capacity() * size_of::<Type>() + 2 * names.map(String::capacity).sum::<usize>()
+    }
+}
+
 impl Index<TypeId> for Types {
     type Output = Type;
 

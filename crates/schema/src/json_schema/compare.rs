@@ -11,12 +11,15 @@ use regex::{Regex, RegexBuilder};
 
 use super::assertions::{ANY_TYPE, ARRAY, OBJECT, TypeSet, Verdict, text_cost};
 use super::graph::{Applied, Graph, Id, Node, Plain};
+use super::pattern::{CACHE_BYTES, REGEX_BYTES_MAX};
 use crate::compatibility::{Incompatibility, Policy};
 use crate::limits::Budget;
 
 const RECURSION_MAX: usize = 256;
 /// A pair costs more than other steps, because its result is stored.
 const STEPS_PER_PAIR: usize = 8;
+/// Few of a pattern's states are active at a time, so matching is cheap against its worst case.
+const MATCH_STEPS_PER_STEP: usize = 256;
 
 /// Returns the first incompatibility.
 pub(super) fn compare(reader: &Graph, writer: &Graph, policy: Policy) -> Verdict {
@@ -186,10 +189,16 @@ impl<'a> Check<'a> {
     /// The subschemas of `object` that apply to the property `name`.
     fn schemas_of(&mut self, object: &'a Plain, name: &str, graph: &Graph) -> Vec<Id> {
         let mut schemas = Vec::from_iter(object.properties.get(name).copied());
-        for Applied { key, schema, .. } in object.all(Keyword::PatternProperties) {
+        let mut patterns = object.all(Keyword::PatternProperties).peekable();
+        let steps = name.len() * graph.name_states / MATCH_STEPS_PER_STEP;
+        if patterns.peek().is_some() && !self.budget.spend(steps) {
+            return schemas;
+        }
+        for Applied { key, schema, .. } in patterns {
             let compile = || {
                 RegexBuilder::new(key)
-                    .size_limit(graph.regex_bytes)
+                    .size_limit(REGEX_BYTES_MAX)
+                    .dfa_size_limit(CACHE_BYTES)
                     .build()
                     .ok()
             };

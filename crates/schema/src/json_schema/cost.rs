@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::assertions::text_cost;
 use super::graph::{Graph, Id, Node, Plain};
+use super::meter::Meter;
 use crate::limits::Budget;
 
 const STEPS_BASE: usize = 8192;
@@ -37,7 +38,7 @@ pub(super) fn needs_estimate(graph: &Graph) -> bool {
 }
 
 /// Whether the work is proportional to the payload's size, assuming that every branch is tried.
-pub(super) fn is_affordable(graph: &Graph, payload: &[u8], mode: Mode) -> bool {
+pub(super) fn is_affordable(graph: &Graph, payload: &[u8], mode: Mode, meter: &Meter<'_>) -> bool {
     let ceiling = if mode == Mode::Explain {
         EXPLAIN_STEPS_MAX
     } else {
@@ -54,6 +55,7 @@ pub(super) fn is_affordable(graph: &Graph, payload: &[u8], mode: Mode) -> bool {
         in_branch: false,
     }];
     while let Some(mut visit) = pending.pop() {
+        meter.tick();
         let (node, value) = (&graph[visit.schema], visit.value);
         visit.repetitions <<= u8::from(repeats(graph, node));
         visit.in_branch |= matches!(node, Node::Any(_));

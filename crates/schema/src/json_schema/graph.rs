@@ -16,8 +16,8 @@ pub(super) struct Graph {
     pub(super) nodes: Vec<Node>,
     /// The schema `true`, which stands for an absent subschema.
     pub(super) anything: Id,
-    /// The size limit of one compiled pattern.
-    pub(super) regex_bytes: usize,
+    /// The states of all `patternProperties`, which bound the steps of matching a byte of a name.
+    pub(super) name_states: usize,
 }
 
 #[derive(Debug)]
@@ -50,13 +50,13 @@ pub(super) struct Applied {
 impl Graph {
     pub(super) const ROOT: Id = 0;
 
-    pub(super) fn new(source: &SchemaGraph<'_>, regex_bytes: usize) -> Self {
+    pub(super) fn new(source: &SchemaGraph<'_>, name_states: usize) -> Self {
         // Source nodes keep their indexes, and the parts that they are split into follow them.
         let nodes = source.nodes().map(|_| Node::All(Vec::new())).collect();
         let mut graph = Self {
             nodes,
             anything: 0,
-            regex_bytes,
+            name_states,
         };
         graph.anything = graph.add(Node::Plain(Box::default()));
         for id in source.nodes() {

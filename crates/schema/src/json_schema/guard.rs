@@ -6,6 +6,7 @@ use jsonschema_graph::{Keyword, NodeId, Position, SchemaGraph};
 use serde_json::Value;
 
 use crate::error::{SchemaError, invalid};
+use crate::footprint::value_bytes;
 use crate::limits::{DEPTH_MAX, ELEMENTS_MAX, NAME_BYTES_MAX, at_most};
 
 /// The total length of all JSON Pointers into a document, per byte of the document.
@@ -16,9 +17,19 @@ const CHAIN_MAX: usize = 16;
 const EXPANSION_MAX: usize = 2048;
 const PATTERNS_MAX: usize = 256;
 const PATTERN_BYTES_MAX: usize = 2048;
-/// The compiled size of all patterns together, and of one.
-const REGEX_BYTES_TOTAL: usize = 32 << 20;
-const REGEX_BYTES_MAX: usize = 2 << 20;
+/// The memory of a compiled schema without its patterns, and of a subschema without its keywords.
+const COMPILED_BYTES_MAX: usize = 128 << 20;
+const SUBSCHEMA_BYTES: usize = 1536;
+/// Keywords whose subschemas are compiled in every draft. The value of any other may be copied.
+const APPLICATORS: [&str; 7] = [
+    "additionalProperties",
+    "allOf",
+    "anyOf",
+    "items",
+    "oneOf",
+    "patternProperties",
+    "properties",
+];
 /// The library compiles this many references recursively, and queues further ones.
 const NESTED_REFERENCES: usize = 8;
 /// The nested subschemas that fit a 2 MiB stack in a debug build, to compile and to validate.
@@ -27,8 +38,8 @@ const VALIDATION_DEPTH_MAX: usize = 256;
 
 /// The limits that depend on the schema.
 pub(super) struct Allowance {
-    /// The size of one compiled pattern.
-    pub(super) regex_bytes: usize,
+    /// An upper bound of the compiled schema's memory, without its patterns.
+    pub(super) heap_bytes: usize,
     pub(super) payload_depth: usize,
 }
 
@@ -70,9 +81,11 @@ pub(super) fn check_document(document: &Value, bytes: usize) -> Result<(), Schem
 pub(super) fn check_graph(graph: &SchemaGraph<'_>) -> Result<Allowance, SchemaError> {
     let mut known = vec![None; graph.nodes().count()];
     at_most(known.len(), ELEMENTS_MAX, "subschemas")?;
-    let mut patterns = BTreeSet::new();
+    let (mut patterns, mut heap_bytes) = (BTreeSet::new(), 0);
     for id in graph.nodes() {
-        expansion(graph, id, &mut Vec::new(), &mut known)?;
+        let expansion = expansion(graph, id, &mut Vec::new(), &mut known)?;
+        heap_bytes += compiled_bytes(graph, id, expansion);
+        at_most(heap_bytes, COMPILED_BYTES_MAX, "bytes when compiled")?;
         let schema = graph.node(id).contents();
         patterns.extend(schema["pattern"].as_str());
         let keyed = schema["patternProperties"]
@@ -95,9 +108,23 @@ pub(super) fn check_graph(graph: &SchemaGraph<'_>) -> Result<Allowance, SchemaEr
     )?;
     let chain = known.iter().flatten().map(|each| each.longest_chain).max();
     Ok(Allowance {
-        regex_bytes: REGEX_BYTES_MAX.min(REGEX_BYTES_TOTAL / patterns.len().max(1)),
+        heap_bytes,
         payload_depth: DEPTH_MAX.min(VALIDATION_DEPTH_MAX / chain.unwrap_or(1)),
     })
+}
+
+/// The memory of one subschema, in the library's validator and in our graph.
+fn compiled_bytes(graph: &SchemaGraph<'_>, id: NodeId, expansion: Expansion) -> usize {
+    let node = graph.node(id);
+    let location = 128 + 2 * (node.resource().as_str().len() + node.pointer().len());
+    let keywords = node.contents().as_object().into_iter().flatten();
+    let keywords = keywords.map(|(keyword, value)| {
+        let is_copied = !APPLICATORS.contains(&keyword.as_str());
+        let copies = if is_copied { 2 * value_bytes(value) } else { 0 };
+        let summary = usize::from(keyword.starts_with("unevaluated")) * expansion.summary_bytes;
+        location + 2 * keyword.len() + copies + summary
+    });
+    SUBSCHEMA_BYTES + 2 * location + keywords.sum::<usize>()
 }
 
 /// The subschemas that apply to the same value as a schema, including itself.
@@ -105,6 +132,8 @@ pub(super) fn check_graph(graph: &SchemaGraph<'_>) -> Result<Allowance, SchemaEr
 struct Expansion {
     count: usize,
     longest_chain: usize,
+    /// What an `unevaluated` keyword keeps of these subschemas and their property names.
+    summary_bytes: usize,
 }
 
 fn expansion(
@@ -117,9 +146,17 @@ fn expansion(
     if stack.contains(&id) {
         return fail("the schema refers to itself without descending into the value");
     }
-    let mut total = known[id.index()].unwrap_or(Expansion {
-        count: 1,
-        longest_chain: 1,
+    let mut total = known[id.index()].unwrap_or_else(|| {
+        let properties = graph.node(id).contents()["properties"].as_object();
+        let names = properties
+            .into_iter()
+            .flatten()
+            .map(|(name, _)| 64 + name.len());
+        Expansion {
+            count: 1,
+            longest_chain: 1,
+            summary_bytes: 256 + names.sum::<usize>(),
+        }
     });
     at_most(
         stack.len() + total.longest_chain,
@@ -140,6 +177,7 @@ fn expansion(
         }
         let child = expansion(graph, edge.target, stack, known)?;
         total.count += child.count;
+        total.summary_bytes += child.summary_bytes;
         total.longest_chain = total.longest_chain.max(child.longest_chain + 1);
     }
     stack.pop();

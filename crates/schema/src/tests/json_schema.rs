@@ -137,3 +137,49 @@ fn expensive_validation_is_refused() {
         "too complex",
     );
 }
+
+#[test]
+fn patterns_match_as_in_ecma_262() {
+    for (pattern, matching, other) in [
+        ("b+c", "abbcd", "ac"),
+        ("^$", "", "\n"),
+        (r"^\d{2}-\w+$", "12-a_", "١٢-a"),
+        ("^.{2,100000}$", "éé", "é"),
+        (r"\bcat\b", "écat", "cats"),
+        (r"^\<a\\b\>$", r"<a\b>", "a"),
+        ("^(?i:[a-z]+)$", "aB", "a1"),
+    ] {
+        let schema = schema(&json!({"pattern": pattern}).to_string());
+        let check = |value: serde_json::Value| validate(&schema, value.to_string().as_bytes());
+        assert_eq!((check(json!(matching)), check(json!(1))), (Ok(()), Ok(())));
+        assert_error(check(json!(other)), "does not match");
+    }
+}
+
+#[test]
+fn x20_validation_can_be_interrupted_within_a_record_and_within_a_string() {
+    let long = "ab".repeat(20_000);
+    for (text, payload) in [
+        (json!({"items": {"minimum": 0}}), json!(vec![1; 2000])),
+        (json!({"pattern": "^(ab)*(cd)?$"}), json!(long)),
+        (
+            json!({"propertyNames": {"pattern": "^(ab)*(cd)?$"}}),
+            json!({&long: 1}),
+        ),
+    ] {
+        let schema = schema(&text.to_string());
+        let record = [&[0; 5], payload.to_string().as_bytes()].concat();
+        let frame = Frame::parse(&record, None).unwrap();
+        assert_error(schema.validate_while(&frame, &|| false), "interrupted");
+        assert_eq!(schema.validate(&frame), Ok(()));
+    }
+}
+
+#[test]
+fn x20_what_cannot_be_interrupted_is_limited() {
+    let schema = schema(r#"{"patternProperties":{"^a{1000}b":false}}"#);
+    let name = json!({"c".repeat(100_000): 1}).to_string();
+    assert_error(validate(&schema, name.as_bytes()), "name is too long");
+    let objects = format!("[{}0]", "{},".repeat(200_000));
+    assert_error(validate(&schema, objects.as_bytes()), "too many values");
+}
