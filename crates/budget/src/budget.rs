@@ -112,6 +112,13 @@ impl Budget {
         state.position(tenant).is_some() || state.is_claimed(tenant)
     }
 
+    /// Returns whether a tenant waits that holds nothing. Long work on a slot should then yield.
+    #[must_use]
+    pub fn is_starving(&self) -> bool {
+        let State { ledger, queues, .. } = &*self.0.state.lock();
+        queues.iter().any(|(tenant, _)| ledger.held(tenant) == 0)
+    }
+
     /// Waits until [`Budget::is_reclaiming`], which it checks whenever a request starts to wait.
     pub async fn reclaiming(&self, tenant: &Tenant) {
         loop {
