@@ -36,12 +36,14 @@ def test_subjects_follow_the_acls_of_their_topics(
         ("read", "GET /subjects/orders-value/versions", None),
         ("write", "POST /subjects/orders-key/versions", avro("int")),
         ("delete", "DELETE /subjects/orders-key", None),
-        ("alter-configs", "PUT /config/orders-key", {"alias": "secret-value"}),
+        ("alter-configs", "PUT /config/orders-key", {"alias": "orders-value"}),
     ]
     for operation, request, body in requests:
         assert bob.error(request, body) == 40301
         cli.run(f"acl add bob {operation} --topic orders")
         assert bob.error(request, body) is None
+    assert bob.error("PUT /config/orders-key", {"alias": "secret-value"}) == 40301
+    admin("PUT /config/orders-key", {"alias": "secret-value"})
     assert bob("GET /subjects") == [found["subject"] for found in bob("GET /schemas")] == ["orders-value"]
     for path in ("", "/schema", "/subjects", "?subject=secret-value", "?subject=orders-value"):
         assert bob.error(f"GET /schemas/ids/{secret}{path}") == 40403
@@ -59,3 +61,6 @@ def test_subjects_follow_the_acls_of_their_topics(
     path = f"GET /schemas/ids/{admin.register('orders', reference)}"
     assert (bob.error(path), bob.error(f"{path}?format=resolved")) == (None, 40301)
     assert admin.error(f"{path}?format=resolved") is None
+    admin("PUT /config/old", {"alias": "orders"})
+    admin("DELETE /subjects/old")
+    assert "DELETE /subjects/old, an alias of orders" in cluster.log_path(1).read_text()

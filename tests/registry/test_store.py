@@ -144,3 +144,13 @@ def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) 
 
     assert produce(number + 1) == protocol.Code.NOT_ENOUGH_REPLICAS
     assert (produce(number), rest(f"GET /schemas/ids/{number}")) == (0, known)
+
+
+def test_x20_every_node_charges_a_record_to_its_writer(cluster: OttlaProcesses) -> None:
+    nodes(cluster)[1].register("own", record(doc="x" * 100_000))
+    foreign = stored("SCHEMA", "foreign", version=1, id=9, **record(doc="y" * 50_000))
+    clients.produce(cluster.bootstrap, TOPIC, [foreign])
+    for node, rest in nodes(cluster).items():
+        assert rest("GET /subjects") == ["foreign", "own"]
+        names = [f'ottla_budget_{name}{{resource="registry_stored_bytes"}}' for name in ("largest_share", "used")]
+        assert [http.metric(cluster.nodes[node].http, name) // 10_000 for name in names] == [10, 15]

@@ -1,5 +1,6 @@
 """Broker-side validation of schema ids and payloads."""
 
+import json
 import struct
 import uuid
 from collections.abc import Sequence
@@ -86,3 +87,16 @@ def test_other_batches_of_a_request_are_unaffected(brokers: Brokers, rest: Rest)
     response = brokers.send(1, protocol.PRODUCE, 9, transactional_id=None, acks=-1, timeout=20_000, topics=entries)
     assert [topic["partitions"][0]["error"] for topic in response["topics"]] == [0, _INVALID_RECORD, 0, 0]
     assert [bool(partition.fetch()["records"]) for partition in partitions] == [True, False, True, True]
+
+
+def test_x20_a_batch_that_takes_too_long_is_rejected(brokers: Brokers, rest: Rest) -> None:
+    partition = Partition(brokers, {_PAYLOAD.format("value"): "true"}, (1,))
+    schema = {"items": {"allOf": [{"minimum": -n} for n in range(2000)]}}
+    number = rest.register(f"{partition.topic}-value", {"schemaType": "JSON", "schema": json.dumps(schema)})
+    builder = DefaultRecordBatchBuilder(2, 1, False, -1, -1, -1, 32 << 20)
+    for delta in range(16):
+        builder.append(delta, None, None, _framed(number, json.dumps([1] * 500_000).encode()), [])
+    response = partition.produce(bytes(builder.build()))
+    assert (response["error"], response["record_errors"]) == (_INVALID_RECORD, [])
+    assert "takes more than 5 s" in response["message"]
+    assert partition.produce(_batch("value", [_framed(number, b"[1]")]))["offset"] == 0

@@ -16,6 +16,8 @@ pub(crate) struct Budgets {
     pub(crate) large_requests: Budget,
     /// Produce requests that are decompressed on a blocking thread.
     pub(crate) decompressions: Budget,
+    /// Produce requests whose records are validated against schemas on a blocking thread.
+    pub(crate) schema_checks: Budget,
     /// Regular expressions that are evaluated on a blocking thread.
     pub(crate) patterns: Budget,
     /// Listings that are being built. Each can have millions of rows.
@@ -39,6 +41,7 @@ impl Budgets {
             network_turns: slots("network_turns", threads),
             large_requests: slots("large_requests", blocking_jobs_max()),
             decompressions: slots("decompressions", blocking_jobs_max()),
+            schema_checks: slots("schema_checks", blocking_jobs_max()),
             patterns: slots("patterns", 1),
             listings: slots("listing_slots", 1),
             offset_lookups: slots("offset_lookups", 24),
@@ -55,7 +58,7 @@ fn slots(resource: &'static str, share: usize) -> Budget {
 
 /// Returns how many jobs of one kind a tenant may run on blocking threads: half the cores, but at
 /// most three, because a decompression may use 256 MiB.
-pub(crate) fn blocking_jobs_max() -> usize {
+fn blocking_jobs_max() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / 2).clamp(1, 3)
 }
@@ -67,6 +70,7 @@ pub(crate) fn usage(shared: &Shared) -> Vec<Usage> {
         &budgets.network_turns,
         &budgets.large_requests,
         &budgets.decompressions,
+        &budgets.schema_checks,
         &budgets.patterns,
         &budgets.listings,
         &budgets.offset_lookups,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
@@ -51,8 +51,6 @@ pub(crate) struct Shared {
     pub(crate) revocations: Revocations,
     pub(crate) quotas: Arc<QuotaManager>,
     pub(crate) tasks: TaskTracker,
-    /// Limits the number of Produce requests whose schemas are validated concurrently.
-    pub(crate) schema_checks: Arc<Semaphore>,
     pub(crate) budgets: Budgets,
     pub(crate) connections: Arc<Connections>,
 }

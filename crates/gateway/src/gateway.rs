@@ -12,7 +12,7 @@ use std::{
 use socket2::SockRef;
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{Semaphore, mpsc},
+    sync::mpsc,
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -29,7 +29,7 @@ use ottla_security::{
 
 use crate::{
     GatewayConfig,
-    budgets::{Budgets, blocking_jobs_max},
+    budgets::Budgets,
     config_layers::DynamicLayers,
     connection::{Closed, Connection, ConnectionSettings},
     context::Shared,
@@ -116,7 +116,6 @@ impl Gateway {
             auto_creating: parking_lot::Mutex::default(),
             rejections: RejectionLog::default(),
             tasks: TaskTracker::new(),
-            schema_checks: Arc::new(Semaphore::new(blocking_jobs_max())),
             connections: Arc::new(Connections::new(open_files_max())),
             budgets,
         });

@@ -52,4 +52,4 @@ pub use metrics::{
     ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, LatencyBuckets,
     LoginCounts, QuotaClient, QuotaUsage, Stage, ThrottleSnapshot,
 };
-pub use schema_source::{RecordCheck, RecordPart, SchemaSource, Schemas};
+pub use schema_source::{BatchScope, RecordCheck, RecordPart, SchemaSource};

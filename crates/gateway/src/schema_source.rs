@@ -9,20 +9,28 @@ use ottla_records::Record;
 
 /// A schema registry.
 pub trait SchemaSource: fmt::Debug + Send + Sync {
-    /// Returns the registered schemas, or the reason why the registry is unavailable. With
-    /// `current` they include every completed registration; otherwise they may come from a cache.
-    fn schemas(&self, current: bool) -> BoxFuture<'_, Result<Box<dyn Schemas>, String>>;
-}
+    /// Updates the cached schemas: with `current` to include every completed registration, and
+    /// otherwise if that is due. The error says why the registry is unavailable.
+    fn refresh(&self, current: bool) -> BoxFuture<'_, Result<(), String>>;
 
-/// The contents of a schema registry at one point in time.
-pub trait Schemas: Send {
     /// Returns the check for the keys or values of one batch. It runs on a blocking thread.
     fn check<'a>(
-        &'a self,
-        topic: &'a str,
+        &self,
+        scope: BatchScope<'a>,
         part: RecordPart,
         rule: SchemaValidation,
     ) -> RecordCheck<'a>;
+}
+
+/// What a check needs to know about its batch and producer.
+#[derive(Clone, Copy)]
+pub struct BatchScope<'a> {
+    /// The batch's topic.
+    pub topic: &'a str,
+    /// Whether the producer has DESCRIBE on a topic, and so may see the schemas of its subjects.
+    pub may_describe: &'a dyn Fn(&str) -> bool,
+    /// A check calls this every few milliseconds of work, and fails once it returns false.
+    pub proceed: &'a dyn Fn() -> bool,
 }
 
 /// Validates one record. The error is the message for the producer.

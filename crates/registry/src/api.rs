@@ -3,13 +3,20 @@
 mod call;
 mod configs;
 mod deletion;
+mod limits;
 mod routes;
 mod schemas;
 mod subjects;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use axum::{
     Extension, Router,
@@ -21,30 +28,22 @@ use axum::{
     },
     response::{IntoResponse as _, Response},
 };
-use futures::StreamExt as _;
 use percent_encoding::percent_decode_str;
-use tokio::{
-    sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit},
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use ottla_budget::{Budget, Lease};
 
 use crate::{
     error::{Code, Error, MEDIA_TYPE, Result},
     host::Caller,
-    snapshot::Snapshot,
-    store::Registry,
+    store::{Registry, Write},
     subject::NAME_BYTES_MAX,
 };
 use call::{Reply, Request};
+pub(crate) use limits::Limits;
 use routes::Route;
 
-/// Maximum size of a request body: the largest schema, escaped as a JSON string.
-const BODY_BYTES_MAX: usize = 3 * ottla_schema::SCHEMA_BYTES_MAX;
-/// Maximum size of all request bodies in memory.
-const BODIES_BYTES_MAX: usize = 32 << 20;
-/// Maximum size of all unsent responses. Small ones do not count, so slow readers cannot block them.
-const RESPONSES_BYTES_MAX: usize = 64 << 20;
-const SMALL_RESPONSE_BYTES: usize = 64 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// A node pauses after this many writes. Otherwise a busy node with the lowest latency to the
 /// partition leader could win every append.
@@ -52,25 +51,15 @@ const WRITES_PER_TURN: u64 = 64;
 
 struct Api {
     registry: Registry,
-    bodies: Semaphore,
-    responses: Arc<Semaphore>,
-    /// One thread for handlers that parse schemas and one for the others, so that expensive schemas
-    /// delay neither look-ups nor the broker.
-    parsing: Arc<Mutex<()>>,
-    reading: Arc<Mutex<()>>,
-    /// Serializes this node's writes, and counts them.
-    writes: Mutex<u64>,
+    /// The number of this node's writes.
+    writes: AtomicU64,
 }
 
 /// Returns the REST API. Every request needs a [`Caller`] extension.
 pub fn router(registry: Registry) -> Router {
     let api = Api {
         registry,
-        bodies: Semaphore::new(BODIES_BYTES_MAX),
-        responses: Arc::new(Semaphore::new(RESPONSES_BYTES_MAX)),
-        parsing: Arc::default(),
-        reading: Arc::default(),
-        writes: Mutex::new(0),
+        writes: AtomicU64::new(0),
     };
     Router::new().fallback(serve).with_state(Arc::new(api))
 }
@@ -83,14 +72,7 @@ async fn serve(
     headers: HeaderMap,
     body: Body,
 ) -> Response {
-    let respond = async {
-        let (body, _memory) = api.read_body(body).await?;
-        let (route, mut request) = routes::find(&method, &uri, caller)?;
-        (request.body, request.cluster_id) = (body, api.registry.cluster_id());
-        let line = audit_line(&method, &uri, &request);
-        let reply = api.execute(route, &Arc::new(request), &line).await?;
-        charge_response(&api.responses, reply.body)
-    };
+    let respond = api.respond(&method, &uri, caller, body);
     let result = timeout(REQUEST_TIMEOUT, respond).await.unwrap_or_else(|_| {
         Err(Code::Timeout.with("The request timed out. It may still take effect."))
     });
@@ -136,109 +118,105 @@ fn audit_line(method: &Method, uri: &Uri, request: &Request) -> String {
     line
 }
 
-fn overloaded() -> Error {
-    Error::http(
-        StatusCode::TOO_MANY_REQUESTS,
-        "Too many large requests are in progress.",
-    )
-}
-
-struct ChargedBody {
-    body: String,
-    _memory: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for ChargedBody {
-    fn as_ref(&self) -> &[u8] {
-        self.body.as_bytes()
-    }
-}
-
-/// Charges a large response to `budget` until it is sent or its connection closes.
-fn charge_response(budget: &Arc<Semaphore>, body: String) -> Result<Bytes> {
-    if body.len() <= SMALL_RESPONSE_BYTES {
-        return Ok(Bytes::from(body));
-    }
-    let bytes = u32::try_from(body.capacity().min(RESPONSES_BYTES_MAX)).unwrap_or(u32::MAX);
-    let permit = Arc::clone(budget).try_acquire_many_owned(bytes);
-    Ok(Bytes::from_owner(ChargedBody {
-        body,
-        _memory: permit.map_err(|_| overloaded())?,
-    }))
-}
-
 impl Api {
-    /// Reads a body, and charges each chunk to the memory budget as it arrives.
-    async fn read_body(&self, body: Body) -> Result<(Vec<u8>, SemaphorePermit<'_>)> {
-        let charge = |bytes: usize| {
-            let permit = self
-                .bodies
-                .try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
-            permit.map_err(|_| overloaded())
+    async fn respond(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        caller: Arc<dyn Caller>,
+        body: Body,
+    ) -> Result<Bytes> {
+        let (limits, tenant) = (self.registry.limits(), caller.tenant().clone());
+        let routed = routes::find(method, uri, caller).and_then(|(route, request)| {
+            route.authorize(&request)?;
+            Ok((route, request))
+        });
+        let (route, mut request) = match routed {
+            Ok(routed) => routed,
+            Err(error) => return Err(limits::discard(body, error).await),
         };
-        let (mut chunks, mut body, mut memory) = (body.into_data_stream(), Vec::new(), charge(0)?);
-        while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(|error| Error::http(StatusCode::BAD_REQUEST, error))?;
-            if body.len() + chunk.len() > BODY_BYTES_MAX {
-                // Closing a connection with unread data resets it, and the client misses the response.
-                drop((body, memory));
-                while let Some(Ok(_)) = chunks.next().await {}
-                return Err(
-                    Code::TooLarge.with(format!("The request exceeds {BODY_BYTES_MAX} bytes."))
-                );
-            }
-            memory.merge(charge(chunk.len())?);
-            body.extend_from_slice(&chunk);
+        if route.has_body() {
+            request.body = limits.read_body(&tenant, body).await?;
         }
-        Ok((body, memory))
+        request.cluster_id = self.registry.cluster_id();
+        let line = audit_line(method, uri, &request);
+        let reply = self.execute(route, &Arc::new(request), &line).await?;
+        limits.charge_response(&tenant, reply.body)
     }
 
     async fn execute(&self, route: Route, request: &Arc<Request>, line: &str) -> Result<Reply> {
-        if route.may_use_cache
-            && let Ok(reply) = self.run(route, request, self.registry.recent().await).await
-            && !reply.is_provisional
-        {
-            return Ok(reply);
-        }
-        // Most registrations are of known schemas, so only an actual write waits for its turn.
-        let (mut turn, mut started) = (None, Instant::now());
-        let reply = loop {
-            let snapshot = self.registry.snapshot().await?;
-            let reply = self.run(route, request, snapshot.clone()).await?;
-            if reply.records.is_empty() {
+        if route.may_use_cache {
+            self.registry.refresh_if_due().await;
+            if let Ok((reply, _)) = self.run(route, request, None).await
+                && !reply.is_provisional
+            {
                 return Ok(reply);
             }
-            if turn.is_none() {
-                // Log first: the append can complete after the client has disconnected.
-                request.caller.audit(line);
-                turn = self.writes.try_lock().ok();
+        }
+        // Most registrations are of known schemas, so only an actual write waits for its turn.
+        let (writers, tenant) = (&self.registry.limits().writers, request.caller.tenant());
+        let (mut turn, mut audited) = (None, None);
+        loop {
+            let started = Instant::now();
+            self.registry.refresh().await?;
+            let (reply, write) = self.run(route, request, turn.clone()).await?;
+            let Some(write) = write else {
+                return Ok(reply);
+            };
+            // Log first: the append can complete after the client has disconnected.
+            if audited.as_ref() != Some(&reply.resolved) {
+                request.caller.audit(&match &reply.resolved {
+                    Some(subject) => format!("{line}, an alias of {subject}"),
+                    None => line.to_owned(),
+                });
+                audited = Some(reply.resolved.clone());
             }
+            turn = turn.or_else(|| writers.try_acquire(tenant, 1).ok().map(Arc::new));
             if turn.is_none() {
-                drop((snapshot, reply));
-                turn = Some(self.writes.lock().await);
-            } else if self.registry.commit(snapshot, &reply.records).await? {
-                break reply;
-            }
-            started = Instant::now();
-        };
-        if let Some(mut writes) = turn {
-            *writes += 1;
-            if writes.is_multiple_of(WRITES_PER_TURN) {
-                sleep((2 * started.elapsed()).min(Duration::from_millis(200))).await;
+                drop((reply, write));
+                turn = Some(Arc::new(writers.acquire(tenant, 1).await));
+            } else if self.registry.commit(write).await? {
+                if (self.writes.fetch_add(1, Relaxed) + 1).is_multiple_of(WRITES_PER_TURN) {
+                    sleep((2 * started.elapsed()).min(Duration::from_millis(200))).await;
+                }
+                return Ok(reply);
             }
         }
-        Ok(reply)
     }
 
-    async fn run(&self, route: Route, request: &Arc<Request>, snapshot: Snapshot) -> Result<Reply> {
-        let parses = !request.body.is_empty() || request.param("format").is_some();
-        let thread = Arc::clone(if parses { &self.parsing } else { &self.reading })
-            .lock_owned()
-            .await;
-        let request = Arc::clone(request);
-        let handled = tokio::task::spawn_blocking(move || {
-            let _thread = thread;
-            route.handle(&request, &snapshot)
+    /// Runs the handler on a blocking thread. A request that has the `turn` to write waits for no
+    /// other, because all writers wait for it.
+    async fn run(
+        &self,
+        route: Route,
+        request: &Arc<Request>,
+        turn: Option<Arc<Lease>>,
+    ) -> Result<(Reply, Option<Write>)> {
+        let limits = self.registry.limits();
+        let threads = Budget::clone(match turn {
+            Some(_) => &limits.writers,
+            None if route.has_body() || request.param("format").is_some() => &limits.parsers,
+            None => &limits.readers,
+        });
+        let thread = match turn {
+            Some(turn) => turn,
+            None => Arc::new(threads.acquire(request.caller.tenant(), 1).await),
+        };
+        let (request, snapshot) = (Arc::clone(request), self.registry.cached());
+        let abandoned = CancellationToken::new();
+        let _waiting = abandoned.clone().drop_guard();
+        let handled = tokio::task::spawn_blocking(move || -> Result<_> {
+            let (_thread, started) = (thread, Instant::now());
+            let proceed = || match abandoned.is_cancelled() {
+                true => Err(Code::Timeout.with("The client has left.")),
+                false => limits::check_time(&threads, started.elapsed()),
+            };
+            let mut reply = route.handle(&request, &snapshot, &proceed)?;
+            let records = std::mem::take(&mut reply.records);
+            let owner = reply.owner.as_ref().unwrap_or(request.caller.tenant());
+            let write =
+                (!records.is_empty()).then(|| Write::new(&snapshot, &records, owner.clone()));
+            Ok((reply, write))
         });
         handled
             .await

@@ -1,30 +1,28 @@
 //! The rules for a submitted schema: whether it is known, whether it is compatible, and its id.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc};
 
 use serde_json::Value;
-use tokio::time::Instant;
 use uuid::Uuid;
 
+use ottla_budget::Tenant;
 use ottla_schema::{Policy, Schema};
 
 use crate::{
-    content::{Content, Version, without_empty},
-    error::{Code, Result},
+    compact::Compact,
+    content::{Content, SETTINGS_BYTES_MAX, Version, without_empty},
+    error::{Code, Error, HIDDEN, Result},
     settings::Mode,
     snapshot::Snapshot,
     state::Lookup,
     subject::{context_of, qualify},
 };
 
-/// Maximum size of a schema's metadata and rules, and of a config, as JSON.
-pub(crate) const SETTINGS_BYTES_MAX: usize = 64 << 10;
-/// Total size of all versions at which new ones are refused. Every broker keeps them in memory.
-pub(crate) const STORED_BYTES_MAX: usize = 256 << 20;
 /// How many of the newest versions are parsed to find a schema that is stored with another text.
 const EQUIVALENTS_MAX: usize = 100;
-/// Time after which a compatibility check does not continue with the next version.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Called between the versions that a handler works on. An error stops the handler.
+pub(crate) type Proceed<'a> = &'a dyn Fn() -> Result<()>;
 
 /// A valid schema that a client submitted for a subject.
 pub(crate) struct Candidate<'a> {
@@ -33,6 +31,9 @@ pub(crate) struct Candidate<'a> {
     content: Content,
     schema: Schema,
     normalize: bool,
+    /// Whether the client may see all subjects that the schema refers to, directly or not.
+    is_visible: bool,
+    proceed: Proceed<'a>,
 }
 
 impl<'a> Candidate<'a> {
@@ -43,14 +44,10 @@ impl<'a> Candidate<'a> {
         subject: &'a str,
         mut content: Content,
         normalize: bool,
+        visible: &dyn Fn(&str) -> bool,
+        proceed: Proceed<'a>,
     ) -> Result<Candidate<'a>> {
-        if content.metadata.to_string().len() + content.rule_set.to_string().len()
-            > SETTINGS_BYTES_MAX
-        {
-            return Err(Code::TooLarge.with(format!(
-                "Metadata and rules exceed {SETTINGS_BYTES_MAX} bytes."
-            )));
-        }
+        check_settings(&content)?;
         if content.text.trim().is_empty() {
             let latest = snapshot
                 .versions(subject)
@@ -72,7 +69,10 @@ impl<'a> Candidate<'a> {
                 .next_back();
             reference.version = latest.map_or(-1, |latest| latest.version);
         }
-        let (schema, _) = snapshot.parse_content(subject, &content)?;
+        let referenced = snapshot.state.referenced_subjects(subject, &content);
+        let is_visible = referenced.iter().all(|subject| visible(subject));
+        let schema = snapshot.state.parse(subject, &content);
+        let schema = schema.map_err(|error| shown(error, is_visible))?;
         let normalize = normalize || snapshot.state.config(subject, "normalize") == true;
         if normalize {
             content.text = schema.normalized();
@@ -86,11 +86,13 @@ impl<'a> Candidate<'a> {
             content,
             schema,
             normalize,
+            is_visible,
+            proceed,
         })
     }
 
     /// Finds the newest version with this schema. Metadata and rules count only if they were given.
-    pub(crate) fn registered(&self, deleted: bool) -> Option<&'a Version> {
+    pub(crate) fn registered(&self, deleted: bool) -> Result<Option<&'a Version>> {
         let own = &self.content;
         let similar = self
             .snapshot
@@ -115,11 +117,16 @@ impl<'a> Candidate<'a> {
         let exact = similar
             .clone()
             .find(|version| version.content.text == own.text);
-        exact.or_else(|| {
-            similar
-                .take(EQUIVALENTS_MAX)
-                .find(|version| self.snapshot.parse(version).is_ok_and(is_equivalent))
-        })
+        if exact.is_some() {
+            return Ok(exact);
+        }
+        for version in similar.take(EQUIVALENTS_MAX) {
+            (self.proceed)()?;
+            if self.snapshot.parse(version).is_ok_and(is_equivalent) {
+                return Ok(Some(version));
+            }
+        }
+        Ok(None)
     }
 
     /// Fills in metadata and rules from the latest version and from the subject's config. Returns
@@ -147,15 +154,15 @@ impl<'a> Candidate<'a> {
                     .state
                     .config(self.subject, &format!("{kind}{name}"))
             };
-            let mut merged = config("default").clone();
-            merge(
-                &mut merged,
-                previous.filter(|_| own.is_null()).unwrap_or(own),
-            );
-            merge(&mut merged, config("override"));
-            *own = without_empty(merged);
+            let mut merged = config("default");
+            let given = previous.filter(|_| own.is_null()).unwrap_or(own);
+            merge(&mut merged, &given.to_value());
+            merge(&mut merged, &config("override"));
+            *own = Compact::new(&without_empty(merged));
         }
-        let lists = self.content.rule_set.as_object().into_iter().flatten();
+        check_settings(&self.content)?;
+        let rule_set = self.content.rule_set.to_value();
+        let lists = rule_set.as_object().into_iter().flatten();
         let mut rules = lists.filter_map(|(_, list)| list.as_array()).flatten();
         if rules.any(|rule| !rule["name"].is_string()) {
             return Err(Code::InvalidRules.with("Every rule needs a name."));
@@ -168,6 +175,7 @@ impl<'a> Candidate<'a> {
     pub(crate) fn incompatibilities(
         &self,
         versions: &mut dyn Iterator<Item = &'a Version>,
+        visible: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<String>> {
         let config = |name| self.snapshot.state.config(self.subject, name);
         let level = self.snapshot.compatibility(self.subject);
@@ -176,21 +184,24 @@ impl<'a> Candidate<'a> {
         } else {
             Policy::Strict
         };
-        let group = config("compatibilityGroup").as_str();
-        let in_group = |version: &&Version| {
-            group.is_none_or(|name| {
-                version.content.metadata["properties"][name]
-                    == self.content.metadata["properties"][name]
-            })
+        let group = config("compatibilityGroup");
+        let group_of = |content: &Content| {
+            let name = group.as_str()?;
+            Some(content.metadata.get(&["properties", name]))
         };
-        let (mut problems, started) = (Vec::new(), Instant::now());
-        for version in versions.filter(in_group).take(level.depth()) {
-            if started.elapsed() > CHECK_TIME_MAX {
-                return Err(Code::TooLarge.with(format!(
-                    "Checking {level} takes too long. Delete old versions."
-                )));
+        let (own_group, mut left, mut problems) =
+            (group_of(&self.content), level.depth(), Vec::new());
+        while left > 0
+            && let Some(version) = versions.next()
+        {
+            (self.proceed)()?;
+            if group_of(&version.content) != own_group {
+                continue;
             }
-            let (old, number) = (self.snapshot.parse(version)?, version.version);
+            left -= 1;
+            let is_visible = || self.snapshot.are_references_visible(version, visible);
+            let (old, number) = (self.snapshot.parse(version), version.version);
+            let old = old.map_err(|error| shown(error, is_visible()))?;
             if level.is_backward() {
                 let found = self.schema.incompatibilities(&old, policy).into_iter();
                 problems.extend(found.map(|why| {
@@ -204,6 +215,11 @@ impl<'a> Candidate<'a> {
                 }));
             }
             if !problems.is_empty() {
+                if !(self.is_visible && is_visible()) {
+                    problems = vec![format!(
+                        "{level}: version {number} is incompatible: {HIDDEN}"
+                    )];
+                }
                 break;
             }
         }
@@ -211,13 +227,13 @@ impl<'a> Candidate<'a> {
     }
 
     /// Makes this the subject's next version. `id` and `number` are the client's choices, if any.
-    pub(crate) fn into_version(self, id: Option<i32>, number: Option<i32>) -> Result<Version> {
+    pub(crate) fn into_version(
+        self,
+        [id, number]: [Option<i32>; 2],
+        owner: &Tenant,
+        visible: &dyn Fn(&str) -> bool,
+    ) -> Result<Version> {
         let (state, subject) = (&self.snapshot.state, self.subject);
-        if state.version_bytes >= STORED_BYTES_MAX {
-            return Err(Code::TooLarge.with(format!(
-                "The registry is full ({STORED_BYTES_MAX} bytes). Delete versions permanently."
-            )));
-        }
         let context = context_of(subject);
         let exhausted = || Code::NotPermitted.with("No ids or version numbers are left.");
         let last = state
@@ -241,7 +257,7 @@ impl<'a> Candidate<'a> {
                 return Err(Code::InvalidSchema
                     .with(format!("Version {version} does not follow version {last}.")));
             }
-            (false, None) => self.check_new()?,
+            (false, None) => self.check_new(visible)?,
         }
         let digest = self.content.digest();
         let mut same_digest = state.find(&Lookup::Hash(digest));
@@ -273,6 +289,7 @@ impl<'a> Candidate<'a> {
                 guid,
                 ..self.content
             }),
+            owner: owner.clone(),
         })
     }
 
@@ -295,7 +312,7 @@ impl<'a> Candidate<'a> {
         Ok(())
     }
 
-    fn check_new(&self) -> Result<()> {
+    fn check_new(&self, visible: &dyn Fn(&str) -> bool) -> Result<()> {
         let (state, subject) = (&self.snapshot.state, self.subject);
         for reference in &self.content.references {
             let target = state.version(
@@ -308,9 +325,11 @@ impl<'a> Candidate<'a> {
             }
         }
         if state.config(subject, "validateNewSchemas") != false {
-            self.schema.check_defaults()?;
+            let checked = self.schema.check_defaults();
+            checked.map_err(|error| shown(error.into(), self.is_visible))?;
         }
-        let problems = self.incompatibilities(&mut self.snapshot.versions(subject).rev())?;
+        let problems =
+            self.incompatibilities(&mut self.snapshot.versions(subject).rev(), visible)?;
         if problems.is_empty() {
             return Ok(());
         }
@@ -319,6 +338,19 @@ impl<'a> Candidate<'a> {
             problems.join("; ")
         )))
     }
+}
+
+fn check_settings(content: &Content) -> Result<()> {
+    if content.metadata.text().len() + content.rule_set.text().len() > SETTINGS_BYTES_MAX {
+        return Err(Code::TooLarge.with(format!(
+            "Metadata and rules exceed {SETTINGS_BYTES_MAX} bytes."
+        )));
+    }
+    Ok(())
+}
+
+fn shown(error: Error, is_visible: bool) -> Error {
+    if is_visible { error } else { error.masked() }
 }
 
 /// Merges objects by key and lists by element. Rules with the same name are the same element.
@@ -331,11 +363,9 @@ fn merge(base: &mut Value, over: &Value) {
             }
         }
         (Value::Array(base), Value::Array(over)) => {
-            base.retain(|old| {
-                !over
-                    .iter()
-                    .any(|new| new.get("name").unwrap_or(new) == old.get("name").unwrap_or(old))
-            });
+            let name = |element: &Value| element.get("name").unwrap_or(element).to_string();
+            let replaced: HashSet<String> = over.iter().map(name).collect();
+            base.retain(|old| !replaced.contains(&name(old)));
             base.extend_from_slice(over);
         }
         (base, over) => base.clone_from(over),

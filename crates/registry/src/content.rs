@@ -4,12 +4,18 @@ use std::sync::Arc;
 
 use md5::{Digest as _, Md5};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value, json, value::RawValue};
 use uuid::Uuid;
 
+use ottla_budget::Tenant;
 use ottla_schema::Format;
 
+use crate::{compact::Compact, subject::context_of};
+
 pub(crate) type Object = Map<String, Value>;
+
+/// Maximum size of a schema's metadata and rules, and of a change to a config, as JSON.
+pub(crate) const SETTINGS_BYTES_MAX: usize = 64 << 10;
 
 /// One version of a subject.
 #[derive(Clone, Debug)]
@@ -22,11 +28,13 @@ pub struct Version {
     pub id: i32,
     /// Whether the version is soft-deleted. Its id still resolves.
     pub deleted: bool,
-    /// The schema, shared by all versions with this id.
+    /// The schema, shared by the versions with this id, unless another registry respelled it.
     pub content: Arc<Content>,
+    /// Who is charged for the version and for its parsed schema.
+    pub(crate) owner: Tenant,
 }
 
-/// What a schema id stands for. Equality ignores the GUID.
+/// What a schema id stands for. Equality ignores the GUID and the digest.
 #[derive(Clone, Debug, Default)]
 pub struct Content {
     /// The schema language.
@@ -37,8 +45,10 @@ pub struct Content {
     pub references: Vec<SchemaReference>,
     /// The identifier that serializers can send in a record header instead of the id.
     pub guid: Uuid,
-    pub(crate) metadata: Value,
-    pub(crate) rule_set: Value,
+    /// [`Content::digest`], once the content is stored.
+    pub(crate) digest: Uuid,
+    pub(crate) metadata: Compact,
+    pub(crate) rule_set: Compact,
 }
 
 /// A dependency on another registered schema.
@@ -63,8 +73,8 @@ pub(crate) struct SchemaJson {
     schema: Option<String>,
     schema_type: Option<Format>,
     references: Option<Vec<SchemaReference>>,
-    metadata: Option<Object>,
-    rule_set: Option<Object>,
+    metadata: Option<Box<RawValue>>,
+    rule_set: Option<Box<RawValue>>,
 }
 
 impl SchemaJson {
@@ -78,16 +88,28 @@ impl SchemaJson {
         (self.schema_type == Some(Format::Protobuf) && is_base64).then_some("serialized")
     }
 
-    /// Returns the content, without a GUID.
-    pub(crate) fn into_content(self) -> Content {
-        Content {
+    /// Returns the content, without a GUID. The error says which part is malformed.
+    pub(crate) fn into_content(self) -> Result<Content, String> {
+        let mut references = self.references.unwrap_or_default();
+        references.shrink_to_fit();
+        Ok(Content {
             format: self.schema_type.unwrap_or_default(),
             text: self.schema.unwrap_or_default(),
-            references: self.references.unwrap_or_default(),
-            guid: Uuid::nil(),
-            metadata: without_empty(self.metadata.into()),
-            rule_set: without_empty(self.rule_set.into()),
-        }
+            references,
+            metadata: object(self.metadata.as_deref()).ok_or("metadata is not an object")?,
+            rule_set: object(self.rule_set.as_deref()).ok_or("ruleSet is not an object")?,
+            ..Content::default()
+        })
+    }
+}
+
+fn object(json: Option<&RawValue>) -> Option<Compact> {
+    match json.map(RawValue::get) {
+        None => Some(Compact::default()),
+        Some(text) if !text.starts_with('{') => None,
+        // A request with this much is refused, and a record is loaded without building a tree.
+        Some(text) if text.len() > 4 * SETTINGS_BYTES_MAX => Some(Compact::verbatim(text)),
+        Some(text) => Some(Compact::new(&without_empty(text.parse().ok()?))),
     }
 }
 
@@ -101,9 +123,7 @@ impl Content {
             hash.update(reference.version.to_be_bytes());
         }
         for part in [&self.metadata, &self.rule_set] {
-            if !part.is_null() {
-                hash.update(part.to_string());
-            }
+            hash.update(part.text());
         }
         Uuid::from_bytes(hash.finalize().into())
     }
@@ -113,8 +133,8 @@ impl Content {
             "guid": self.guid,
             "schemaType": self.format,
             "references": self.references,
-            "metadata": self.metadata,
-            "ruleSet": self.rule_set,
+            "metadata": self.metadata.to_value(),
+            "ruleSet": self.rule_set.to_value(),
             "schema": self.text,
         }))
     }
@@ -131,10 +151,24 @@ impl PartialEq for Content {
 }
 
 impl Version {
-    /// Returns what this version counts towards the registry's size limit.
+    /// Returns the memory of this version, with its entries in the indexes and in one copy of them.
     pub(crate) fn bytes(&self) -> usize {
-        const INDEX_BYTES: usize = 512;
-        INDEX_BYTES + self.to_json().to_string().len()
+        const VERSION_BYTES: usize = 1400;
+        const REFERENCE_BYTES: usize = 400;
+        let (content, context) = (&self.content, context_of(&self.subject));
+        let references = content.references.iter();
+        let references = references
+            .map(|to| REFERENCE_BYTES + to.name.len() + 2 * to.subject.len() + context.len());
+        let texts = [
+            &*self.subject,
+            self.owner.as_str(),
+            &content.text,
+            content.metadata.text(),
+            content.rule_set.text(),
+        ];
+        let texts = texts.into_iter().map(str::len);
+        // The context's highest id has an entry too.
+        VERSION_BYTES + 2 * context.len() + texts.chain(references).sum::<usize>()
     }
 
     pub(crate) fn to_json(&self) -> Value {

@@ -13,6 +13,9 @@ use ottla_schema::SchemaError;
 
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
+/// Stands for a reason that could name the fields of a hidden schema.
+pub(crate) const HIDDEN: &str = "the details need DESCRIBE for every subject that is referred to";
+
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// A failed registry operation. As a response it is `{"error_code": N, "message": "..."}`.
@@ -67,6 +70,12 @@ impl Error {
             code: status.as_u16(),
             message: message.to_string(),
         }
+    }
+
+    /// Replaces a message that may quote a schema which the client may not see.
+    pub(crate) fn masked(self) -> Error {
+        let message = format!("The schema is invalid: {HIDDEN}.");
+        Error { message, ..self }
     }
 
     pub(crate) fn subject_not_found(subject: &str) -> Error {

@@ -3,6 +3,7 @@
 use futures::future::BoxFuture;
 
 use ottla_access::{Operation, Resource};
+use ottla_budget::Tenant;
 use ottla_client::TopicId;
 
 /// A node's view of the cluster metadata.
@@ -21,6 +22,8 @@ pub trait Host: Send + Sync {
 
 /// The authenticated client of a request, which must carry it as an `Arc<dyn Caller>` extension.
 pub trait Caller: Send + Sync {
+    /// Who is charged for the request, and for what it stores.
+    fn tenant(&self) -> &Tenant;
     /// Checks a permission without logging, to filter a listing.
     fn permits(&self, operation: Operation, resource: Resource<'_>) -> bool;
     /// Checks a permission, and writes a denial to the audit log.

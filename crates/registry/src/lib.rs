@@ -9,13 +9,17 @@
 //! * Within a context, an id never stands for two schemas.
 //! * A request sees every registration that was answered before it began, on any node.
 //! * Schemas are parsed on blocking threads, and never while a lock on the state is held.
+//! * Every record is charged to the tenant that it names. Only writes are refused, never loading.
 
 mod api;
+mod cache;
 mod candidate;
+mod compact;
 mod content;
 mod error;
 mod host;
 mod record;
+mod references;
 mod settings;
 mod snapshot;
 mod state;

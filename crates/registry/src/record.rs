@@ -53,6 +53,12 @@ impl Key {
         }
     }
 
+    pub(crate) fn decode(key: &[u8]) -> serde_json::Result<Key> {
+        let key: Key = serde_json::from_slice(key)?;
+        let subject = key.subject.unwrap_or_default();
+        Ok(Key::new(key.keytype, &subject, key.version))
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a key has only strings and numbers")
     }
@@ -92,17 +98,5 @@ impl Record {
             &format!("{context}{ID_MAX_SUBJECT}"),
             json!({"maxId": id}),
         )
-    }
-
-    pub(crate) fn decode(key: &[u8], value: &[u8]) -> serde_json::Result<Record> {
-        let key: Key = serde_json::from_slice(key)?;
-        Ok(Record {
-            key: Key::new(key.keytype, &key.subject.unwrap_or_default(), key.version),
-            value: if value.is_empty() {
-                Value::Null
-            } else {
-                serde_json::from_slice(value)?
-            },
-        })
     }
 }

@@ -1,46 +1,26 @@
-//! An immutable view of the registry, and the cache of parsed schemas behind it.
+//! An immutable view of the registry.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use lru::LruCache;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use ottla_schema::{REFERENCES_MAX, Reference, Schema, SchemaId};
+use ottla_schema::{Schema, SchemaId};
 
 use crate::{
-    content::{Content, Version},
-    error::{Code, Result},
+    cache::Cache,
+    content::Version,
+    error::Result,
     settings::{self, Level},
     state::{Lookup, State},
-    subject::{context_of, qualify, split},
+    subject::{context_of, split},
 };
-
-/// Maximum source text of the cached schemas. A parsed schema is many times larger than its text.
-const CACHED_BYTES_MAX: usize = 2 << 20;
-/// What each cached schema counts in addition to its text.
-const CACHED_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// The registry at one point in time. Drop it soon: a change copies the index while one exists.
 #[derive(Clone, Default)]
 pub struct Snapshot {
     pub(crate) state: Arc<State>,
-    pub(crate) parsed: Arc<Mutex<Parsed>>,
-}
-
-pub(crate) struct Parsed {
-    /// Schemas and their sizes by the address of their content, which the entry keeps allocated.
-    schemas: LruCache<usize, (Arc<Schema>, usize, Arc<Content>)>,
-    bytes: usize,
-}
-
-impl Default for Parsed {
-    fn default() -> Parsed {
-        Parsed {
-            schemas: LruCache::unbounded(),
-            bytes: 0,
-        }
-    }
+    pub(crate) cache: Arc<Mutex<Cache>>,
 }
 
 impl Snapshot {
@@ -62,7 +42,7 @@ impl Snapshot {
     /// Returns the effective compatibility level of a subject.
     #[must_use]
     pub fn compatibility(&self, subject: &str) -> Level {
-        settings::parse(self.state.config(subject, "compatibilityLevel")).unwrap_or_default()
+        settings::parse(&self.state.config(subject, "compatibilityLevel")).unwrap_or_default()
     }
 
     /// Finds a schema among the `visible` subjects, including soft-deleted versions.
@@ -82,7 +62,7 @@ impl Snapshot {
         };
         let mut own = self.state.versions(subject, true).rev();
         own.find(|version| has_id(version, id) && visible(subject))
-            .or_else(|| first(&|other| split(other).1 == subject))
+            .or_else(|| (!subject.is_empty()).then(|| first(&|other| split(other).1 == subject))?)
             .or_else(|| first(&|other| context_of(other) == context_of(subject)))
             .or_else(|| first(&|_| matches!(id, SchemaId::Guid(_))))
     }
@@ -103,95 +83,26 @@ impl Snapshot {
     /// # Errors
     /// The schema came from another registry and is invalid here, or lacks a reference.
     pub fn parse(&self, version: &Version) -> Result<Arc<Schema>> {
-        let key = Arc::as_ptr(&version.content).addr();
-        if let Some((schema, ..)) = self.parsed.lock().schemas.get(&key) {
-            return Ok(Arc::clone(schema));
+        if let Some(schema) = self.cache.lock().get(version) {
+            return Ok(schema);
         }
-        let (schema, bytes) = self.parse_content(&version.subject, &version.content)?;
-        let (schema, bytes) = (Arc::new(schema), bytes + CACHED_OVERHEAD_BYTES);
-        let mut parsed = self.parsed.lock();
-        if parsed
-            .schemas
-            .put(
-                key,
-                (Arc::clone(&schema), bytes, Arc::clone(&version.content)),
-            )
-            .is_none()
-        {
-            parsed.bytes += bytes;
-        }
-        while parsed.bytes > CACHED_BYTES_MAX
-            && let Some((_, (_, bytes, _))) = parsed.schemas.pop_lru()
-        {
-            parsed.bytes = parsed.bytes.saturating_sub(bytes);
-        }
+        let schema = Arc::new(self.state.parse(&version.subject, &version.content)?);
+        let evicted = self.cache.lock().insert(version, &schema);
+        drop(evicted);
         Ok(schema)
     }
 
-    /// Parses a schema with its references, and returns it with the total size of their texts.
-    pub(crate) fn parse_content(
+    /// Returns whether all subjects that a version refers to, directly or not, are `visible`.
+    /// Otherwise nothing that is derived from its parsed schema may be shown.
+    pub fn are_references_visible(
         &self,
-        subject: &str,
-        content: &Content,
-    ) -> Result<(Schema, usize)> {
-        let mut references = Vec::new();
-        self.collect_references(subject, content, &mut BTreeMap::new(), &mut references)?;
-        let bytes: usize = references
-            .iter()
-            .map(|reference| reference.text.len())
-            .sum();
-        Ok((
-            Schema::parse(content.format, &content.text, &references)?,
-            bytes + content.text.len(),
-        ))
-    }
-
-    /// Returns the subjects that a version refers to, directly or not.
-    pub(crate) fn referenced_subjects(&self, version: &Version) -> Result<Vec<String>> {
-        let (mut seen, mut found) = (BTreeMap::new(), Vec::new());
-        self.collect_references(&version.subject, &version.content, &mut seen, &mut found)?;
-        Ok(seen.into_values().collect())
-    }
-
-    /// Collects the transitive references, dependencies first. `seen` bounds depth and breaks cycles.
-    fn collect_references<'a>(
-        &'a self,
-        subject: &str,
-        content: &'a Content,
-        seen: &mut BTreeMap<&'a str, String>,
-        found: &mut Vec<Reference<'a>>,
-    ) -> Result<()> {
-        for reference in &content.references {
-            if seen.contains_key(reference.name.as_str()) {
-                continue;
-            }
-            if seen.len() >= REFERENCES_MAX {
-                return Err(Code::TooLarge.with(format!(
-                    "The schema has more than {REFERENCES_MAX} references."
-                )));
-            }
-            let (subject, number) = (
-                qualify(context_of(subject), &reference.subject),
-                reference.version,
-            );
-            seen.insert(reference.name.as_str(), subject.clone());
-            let missing = || {
-                Code::InvalidSchema.with(format!(
-                    "The referenced version {number} of '{subject}' does not exist."
-                ))
-            };
-            let target = &self
-                .state
-                .version(&subject, number)
-                .ok_or_else(missing)?
-                .content;
-            self.collect_references(&subject, target, seen, found)?;
-            found.push(Reference {
-                name: &reference.name,
-                text: &target.text,
-            });
-        }
-        Ok(())
+        version: &Version,
+        visible: &dyn Fn(&str) -> bool,
+    ) -> bool {
+        let subjects = self
+            .state
+            .referenced_subjects(&version.subject, &version.content);
+        subjects.iter().all(|subject| visible(subject))
     }
 }
 

@@ -1,21 +1,26 @@
 //! The contents of the registry, as a pure function of its topic's records.
 
+mod charges;
+
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
 };
 
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 use uuid::Uuid;
 
+use ottla_budget::Tenant;
 use ottla_client::TopicId;
 
 use crate::{
-    content::{Object, SchemaJson, Version},
+    compact::Compact,
+    content::{Content, SchemaJson, Version},
     record::{Key, KeyType, Record},
     settings::{self, Mode},
     subject::{context_of, qualify},
 };
+pub(crate) use charges::Charges;
 
 #[derive(Clone, Default)]
 pub(crate) struct State {
@@ -27,21 +32,24 @@ pub(crate) struct State {
     pub(crate) foreign_offset: Option<i64>,
     pub(crate) skipped_records: u64,
     pub(crate) version_count: usize,
-    /// The sum of [`Version::bytes`].
-    pub(crate) version_bytes: usize,
+    pub(crate) charges: Charges,
     /// The versions of each subject in ascending order, including the soft-deleted ones.
     pub(crate) subjects: BTreeMap<Arc<str>, Vec<Arc<Version>>>,
     /// Configs by subject or context prefix. The default context holds the global config.
-    pub(crate) configs: HashMap<String, Object>,
+    pub(crate) configs: HashMap<String, Compact>,
     pub(crate) modes: HashMap<String, Mode>,
-    index: HashMap<Lookup, Vec<Arc<Version>>>,
+    index: BTreeMap<IndexKey, Arc<Version>>,
     id_max: HashMap<String, i32>,
     /// Other registries' encodings of a key, which compaction treats as different keys.
     key_variants: HashMap<Key, Vec<Vec<u8>>>,
 }
 
+/// A look-up, whether the subject has a context, the subject and the version. So the matches of one
+/// context are adjacent, and those of the default context come first.
+type IndexKey = (Lookup, bool, Arc<str>, i32);
+
 /// A way to find versions, across all contexts.
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lookup {
     Id(i32),
     /// By GUID or by content digest, which are usually equal.
@@ -72,16 +80,37 @@ impl State {
         &'a self,
         lookup: &Lookup,
     ) -> impl Iterator<Item = &'a Version> + Clone + use<'a> {
-        self.index
-            .get(lookup)
-            .into_iter()
-            .flatten()
-            .map(Arc::as_ref)
+        self.find_from(lookup, "")
+    }
+
+    pub(crate) fn find_in<'a, 'c>(
+        &'a self,
+        context: &'c str,
+        lookup: &Lookup,
+    ) -> impl Iterator<Item = &'a Version> + use<'a, 'c> {
+        let found = self.find_from(lookup, context);
+        found.take_while(move |version| context_of(&version.subject) == context)
+    }
+
+    fn find_from<'a>(
+        &'a self,
+        lookup: &Lookup,
+        context: &str,
+    ) -> impl Iterator<Item = &'a Version> + Clone + use<'a> {
+        let lookup = lookup.clone();
+        let start = (
+            lookup.clone(),
+            !context.is_empty(),
+            context.into(),
+            i32::MIN,
+        );
+        let found = self.index.range(start..);
+        let found = found.take_while(move |((other, ..), _)| *other == lookup);
+        found.map(|(_, version)| &**version)
     }
 
     pub(crate) fn by_id(&self, context: &str, id: i32) -> Option<&Version> {
-        self.find(&Lookup::Id(id))
-            .find(|version| context_of(&version.subject) == context)
+        self.find_in(context, &Lookup::Id(id)).next()
     }
 
     /// Returns the highest id that was ever assigned in a context.
@@ -90,11 +119,13 @@ impl State {
     }
 
     /// Returns a config of the subject, else of its context, else the global one, else null.
-    pub(crate) fn config(&self, subject: &str, name: &str) -> &Value {
-        let mut scopes = scopes(subject).into_iter();
-        scopes
-            .find_map(|scope| self.configs.get(scope)?.get(name))
-            .unwrap_or(&Value::Null)
+    pub(crate) fn config(&self, subject: &str, name: &str) -> Value {
+        let configs = scopes(subject).map(|scope| self.configs.get(scope));
+        let mut values = configs
+            .into_iter()
+            .flatten()
+            .map(|config| config.get(&[name]));
+        values.find(|value| !value.is_null()).unwrap_or_default()
     }
 
     pub(crate) fn mode(&self, subject: &str) -> Mode {
@@ -126,40 +157,56 @@ impl State {
     }
 
     /// Applies a record, whose value is empty if it is a tombstone. The error says why it was skipped.
-    pub(crate) fn apply(&mut self, raw_key: &[u8], value: &[u8]) -> Result<(), String> {
-        let Record { key, value } =
-            Record::decode(raw_key, value).map_err(|error| error.to_string())?;
-        if !value.is_null() && key.encode() != raw_key {
-            let variants = self.key_variants.entry(key.clone()).or_default();
-            variants.push(raw_key.to_vec());
-            variants.dedup();
+    /// Only a record of another registry can make this parse schemas.
+    pub(crate) fn apply(
+        &mut self,
+        raw_key: &[u8],
+        value: &[u8],
+        owner: &Tenant,
+    ) -> Result<(), String> {
+        let key = Key::decode(raw_key).map_err(|error| error.to_string())?;
+        let fields: Option<Fields<'_>> = match value {
+            [] => None,
+            _ => serde_json::from_slice(value).map_err(|error| error.to_string())?,
+        };
+        if key.encode() != raw_key {
+            self.track_variant(&key, raw_key, fields.is_some());
         }
-        let (subject, number) = (key.subject.unwrap_or_default(), key.version.unwrap_or(0));
-        let int = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok());
-        match (key.keytype, value) {
-            (KeyType::Schema, Value::Null) => self.remove(&subject, number),
-            (KeyType::Schema, value) => self.apply_schema(&subject, number, value)?,
-            (KeyType::Config, Value::Object(mut config)) => {
-                config.retain(|name, value| {
-                    !value.is_null() && !["subject", "offset", "ts"].contains(&name.as_str())
-                });
-                self.configs.insert(subject, config);
+        let (subject, number) = (
+            key.subject.clone().unwrap_or_default(),
+            key.version.unwrap_or(0),
+        );
+        if matches!(key.keytype, KeyType::Config | KeyType::Mode | KeyType::Noop) {
+            let bytes = fields.is_some().then_some(value.len());
+            self.charges.set_record(&key, owner, bytes);
+        }
+        match (key.keytype, fields) {
+            (KeyType::Schema, None) => self.remove(&subject, number),
+            (KeyType::Schema, Some(fields)) => {
+                let id = field(&fields, "id").ok_or("missing id")?;
+                self.apply_schema((&subject, number), id, value, owner)?;
             }
-            (KeyType::Config, _) => {
+            (KeyType::Config, Some(mut config)) => {
+                config.retain(|name, value| {
+                    value.get() != "null" && !["subject", "offset", "ts"].contains(&name.as_str())
+                });
+                let text = serde_json::to_string(&config).map_err(|error| error.to_string())?;
+                self.configs.insert(subject, Compact::verbatim(&text));
+            }
+            (KeyType::Config, None) => {
                 self.configs.remove(&subject);
             }
-            (KeyType::Mode, Value::Null) => {
+            (KeyType::Mode, None) => {
                 self.modes.remove(&subject);
             }
-            (KeyType::Mode, value) => {
-                self.modes.insert(
-                    subject,
-                    settings::parse(&value["mode"]).ok_or("unknown mode")?,
-                );
+            (KeyType::Mode, Some(fields)) => {
+                let mode = field::<String>(&fields, "mode");
+                let mode = settings::parse(&mode.into()).ok_or("unknown mode")?;
+                self.modes.insert(subject, mode);
             }
-            (KeyType::Other, _) | (_, Value::Null) => {}
-            (KeyType::DeleteSubject, value) => {
-                let last = int(&value["version"]).ok_or("missing version")?;
+            (KeyType::Other, _) | (_, None) => {}
+            (KeyType::DeleteSubject, Some(fields)) => {
+                let last: i32 = field(&fields, "version").ok_or("missing version")?;
                 let live = self
                     .versions(&subject, false)
                     .filter(|version| version.version <= last);
@@ -172,11 +219,13 @@ impl State {
             }
             (KeyType::ClearSubject, _) => {
                 let cleared = self.in_scope(&subject).filter(|version| version.deleted);
-                for version in cleared.cloned().collect::<Vec<_>>() {
+                for version in cleared.cloned().collect::<Vec<_>>().iter().rev() {
                     self.remove(&version.subject, version.version);
                 }
             }
-            (KeyType::Noop, value) => self.reserve_id(&subject, int(&value["maxId"]).unwrap_or(0)),
+            (KeyType::Noop, Some(fields)) => {
+                self.reserve_id(&subject, field(&fields, "maxId").unwrap_or(0));
+            }
         }
         Ok(())
     }
@@ -189,33 +238,60 @@ impl State {
         })
     }
 
-    fn apply_schema(&mut self, subject: &str, version: i32, value: Value) -> Result<(), String> {
-        let id = value["id"]
-            .as_i64()
-            .and_then(|id| i32::try_from(id).ok())
-            .ok_or("missing id")?;
+    /// Remembers another encoding of a key while the topic has a value for it.
+    fn track_variant(&mut self, key: &Key, raw_key: &[u8], has_value: bool) {
+        let mut variants = self.key_variants.remove(key).unwrap_or_default();
+        variants.retain(|variant| variant != raw_key);
+        variants.extend(has_value.then(|| raw_key.to_vec()));
+        if !variants.is_empty() {
+            self.key_variants.insert(key.clone(), variants);
+        }
+    }
+
+    fn apply_schema(
+        &mut self,
+        (subject, version): (&str, i32),
+        id: i32,
+        value: &[u8],
+        owner: &Tenant,
+    ) -> Result<(), String> {
         // Records may carry this id even if the schema has a format that is unknown here.
         self.reserve_id(subject, id);
-        let json: SchemaJson = serde_json::from_value(value).map_err(|error| error.to_string())?;
+        let json: SchemaJson = serde_json::from_slice(value).map_err(|error| error.to_string())?;
         let (deleted, guid) = (
             json.deleted == Some(true),
             json.guid.as_ref().and_then(|guid| guid.parse().ok()),
         );
-        let mut content = json.into_content();
-        content.guid = guid.unwrap_or_else(|| content.digest());
-        let content = match self.by_id(context_of(subject), id) {
-            Some(known) if *known.content == content => Arc::clone(&known.content),
-            Some(_) => return Err(format!("id {id} already belongs to another schema")),
-            None => Arc::new(content),
-        };
+        let mut content = json.into_content()?;
+        content.digest = content.digest();
+        content.guid = guid.unwrap_or(content.digest);
         self.insert(Version {
             subject: subject.into(),
             version,
             id,
             deleted,
-            content,
+            content: self.share(subject, id, content)?,
+            owner: owner.clone(),
         });
         Ok(())
+    }
+
+    /// Returns the known content of `id` if it is equal. Fails if `id` stands for another schema.
+    fn share(&self, subject: &str, id: i32, content: Content) -> Result<Arc<Content>, String> {
+        let context = context_of(subject);
+        let Some(known) = self.by_id(context, id) else {
+            return Ok(Arc::new(content));
+        };
+        let similar = self.find_in(context, &Lookup::Hash(content.digest));
+        let mut candidates = [known].into_iter().chain(similar);
+        match candidates.find(|other| other.id == id && *other.content == content) {
+            Some(equal) => Ok(Arc::clone(&equal.content)),
+            // Each version keeps its spelling, so that the state does not depend on compaction.
+            None if self.is_respelling(subject, [&known.content, &content]) => {
+                Ok(Arc::new(content))
+            }
+            None => Err(format!("id {id} already belongs to another schema")),
+        }
     }
 
     fn reserve_id(&mut self, subject: &str, id: i32) {
@@ -227,23 +303,21 @@ impl State {
     }
 
     fn insert(&mut self, version: Version) {
-        self.remove(&version.subject, version.version);
-        self.version_bytes += version.bytes();
         let version = Arc::new(version);
-        for lookup in lookups(&version) {
-            self.index
-                .entry(lookup)
-                .or_default()
-                .push(Arc::clone(&version));
+        let versions = self.subjects.entry(Arc::clone(&version.subject));
+        // Most subjects have one version.
+        let versions = versions.or_insert_with(|| Vec::with_capacity(1));
+        match versions.binary_search_by_key(&version.version, |other| other.version) {
+            Ok(at) => {
+                let replaced = std::mem::replace(&mut versions[at], Arc::clone(&version));
+                self.forget(&replaced);
+            }
+            Err(at) => versions.insert(at, Arc::clone(&version)),
         }
-        let versions = self
-            .subjects
-            .entry(Arc::clone(&version.subject))
-            .or_default();
-        versions.insert(
-            versions.partition_point(|other| other.version < version.version),
-            version,
-        );
+        let keys = index_keys(&version);
+        self.index
+            .extend(keys.map(|key| (key, Arc::clone(&version))));
+        self.charges.ledger.charge(&version.owner, version.bytes());
         self.version_count += 1;
     }
 
@@ -258,16 +332,23 @@ impl State {
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
-        for lookup in lookups(&removed) {
-            let mut others = self.index.remove(&lookup).unwrap_or_default();
-            others.retain(|other| !Arc::ptr_eq(other, &removed));
-            if !others.is_empty() {
-                self.index.insert(lookup, others);
-            }
-        }
-        self.version_count -= 1;
-        self.version_bytes -= removed.bytes();
+        self.forget(&removed);
     }
+
+    fn forget(&mut self, version: &Version) {
+        for key in index_keys(version) {
+            self.index.remove(&key);
+        }
+        self.charges.ledger.release(&version.owner, version.bytes());
+        self.version_count -= 1;
+    }
+}
+
+/// The members of a record's value, unparsed.
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
+fn field<T: serde::de::DeserializeOwned>(fields: &Fields<'_>, name: &str) -> Option<T> {
+    serde_json::from_str(fields.get(name)?.get()).ok()
 }
 
 /// Returns the scopes whose settings apply to a subject, narrowest first.
@@ -275,19 +356,18 @@ pub(crate) fn scopes(subject: &str) -> [&str; 3] {
     [subject, context_of(subject), ""]
 }
 
-fn lookups(version: &Version) -> Vec<Lookup> {
+fn index_keys(version: &Version) -> impl Iterator<Item = IndexKey> {
     let (content, context) = (&version.content, context_of(&version.subject));
-    let mut lookups = vec![
+    let own = [
         Lookup::Id(version.id),
         Lookup::Hash(content.guid),
-        Lookup::Hash(content.digest()),
+        Lookup::Hash(content.digest),
     ];
-    lookups.dedup();
-    lookups.extend(
-        content
-            .references
-            .iter()
-            .map(|to| Lookup::ReferrersOf(qualify(context, &to.subject).into(), to.version)),
-    );
-    lookups
+    let references = content.references.iter();
+    let references = references
+        .map(move |to| Lookup::ReferrersOf(qualify(context, &to.subject).into(), to.version));
+    own.into_iter().chain(references).map(move |lookup| {
+        let subject = Arc::clone(&version.subject);
+        (lookup, !context.is_empty(), subject, version.version)
+    })
 }

@@ -17,18 +17,21 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use ottla_client::ClientConfig;
+use ottla_budget::{Tenant, Usage};
+use ottla_client::{ClientConfig, TopicId};
 
 use crate::{
+    api::Limits,
+    cache::Cache,
     error::{Code, Result},
     host::Host,
     record::Record,
-    snapshot::{Parsed, Snapshot},
+    snapshot::Snapshot,
 };
 use reader::Reader;
 use topic::{TIMEOUT, Topic};
 
-/// Age at which [`Registry::recent`] refreshes the state, and how long it waits for that.
+/// Age at which [`Registry::refresh_if_due`] refreshes the state, and how long it waits for that.
 const REFRESH_AFTER: Duration = Duration::from_secs(1);
 const REFRESH_WAIT: Duration = Duration::from_millis(100);
 const WAITERS_MAX: usize = 1024;
@@ -44,10 +47,34 @@ struct Shared {
     reader: Arc<Reader>,
     waiters: mpsc::Sender<oneshot::Sender<Result<()>>>,
     refresh_due: Mutex<Instant>,
-    parsed: Arc<Mutex<Parsed>>,
+    cache: Arc<Mutex<Cache>>,
+    limits: Limits,
     successes: AtomicU64,
     failures: AtomicU64,
     conflicts: AtomicU64,
+}
+
+/// Encoded records, and the state that they were decided on.
+pub(crate) struct Write {
+    topic_id: Option<TopicId>,
+    position: i64,
+    records: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    owner: Tenant,
+}
+
+impl Write {
+    pub(crate) fn new(
+        Snapshot { state, .. }: &Snapshot,
+        records: &[Record],
+        owner: Tenant,
+    ) -> Write {
+        Write {
+            topic_id: state.topic_id,
+            position: state.position,
+            records: state.encode(records),
+            owner,
+        }
+    }
 }
 
 /// Statistics of one node. The gauges describe the state as of the node's last request.
@@ -87,7 +114,8 @@ impl Registry {
             reader: Arc::clone(&reader),
             waiters,
             refresh_due: Mutex::new(Instant::now()),
-            parsed: Arc::default(),
+            cache: Arc::default(),
+            limits: Limits::default(),
             successes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             conflicts: AtomicU64::new(0),
@@ -100,6 +128,14 @@ impl Registry {
     /// # Errors
     /// The topic could not be read to its end within 10 seconds.
     pub async fn snapshot(&self) -> Result<Snapshot> {
+        self.refresh().await.map(|()| self.cached())
+    }
+
+    /// Brings [`Registry::cached`] up to date.
+    ///
+    /// # Errors
+    /// As for [`Registry::snapshot`].
+    pub async fn refresh(&self) -> Result<()> {
         let (waiter, done) = oneshot::channel();
         let refresh = async {
             self.0.waiters.send(waiter).await.ok()?;
@@ -108,20 +144,18 @@ impl Registry {
         let result = timeout(TIMEOUT, refresh).await.ok().flatten();
         result.ok_or_else(|| {
             Code::Timeout.with("The schema registry's topic is unavailable or still loading.")
-        })??;
-        Ok(self.cached())
+        })?
     }
 
-    /// Returns a snapshot that is about a second old at most, or any older while the topic is
-    /// unavailable. If it lacks a schema, try [`Registry::snapshot`].
-    pub async fn recent(&self) -> Snapshot {
+    /// Makes [`Registry::cached`] about a second old at most, unless the topic is unavailable. If it
+    /// then lacks a schema, try [`Registry::refresh`].
+    pub async fn refresh_if_due(&self) {
         let now = Instant::now();
         if now >= *self.0.refresh_due.lock() {
-            let _ = timeout(REFRESH_WAIT, self.snapshot()).await;
+            let _ = timeout(REFRESH_WAIT, self.refresh()).await;
             // Set last, so that concurrent callers wait for the refresh too.
             *self.0.refresh_due.lock() = now + REFRESH_AFTER;
         }
-        self.cached()
     }
 
     /// Returns this node's statistics, without reading the topic.
@@ -139,11 +173,27 @@ impl Registry {
         }
     }
 
-    fn cached(&self) -> Snapshot {
+    /// Returns the use of each limited resource, without reading the topic.
+    #[must_use]
+    pub fn budgets(&self) -> Vec<Usage> {
+        let stored = self.0.reader.state().charges.usage();
+        let mut all = vec![stored, self.0.cache.lock().usage()];
+        all.extend(self.0.limits.usage());
+        all
+    }
+
+    /// Returns the state as of the last refresh. Call it after waiting for a thread, not before:
+    /// each waiter could otherwise keep another copy of the indexes.
+    #[must_use]
+    pub fn cached(&self) -> Snapshot {
         Snapshot {
             state: self.0.reader.state(),
-            parsed: Arc::clone(&self.0.parsed),
+            cache: Arc::clone(&self.0.cache),
         }
+    }
+
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.0.limits
     }
 
     pub(crate) fn cluster_id(&self) -> Option<String> {
@@ -159,19 +209,17 @@ impl Registry {
         counter.fetch_add(1, Relaxed);
     }
 
-    /// Commits records that were decided on `snapshot`. Returns false, without writing, if the
-    /// snapshot is outdated. After an error the outcome is unknown.
-    pub(crate) async fn commit(&self, snapshot: Snapshot, records: &[Record]) -> Result<bool> {
-        let (topic_id, position, records) = (
-            snapshot.state.topic_id,
-            snapshot.state.position,
-            snapshot.state.encode(records),
-        );
-        drop(snapshot);
-        let Some(topic_id) = topic_id else {
+    /// Returns false, without writing, if the state has changed since the records were decided.
+    /// After an error the outcome is unknown.
+    pub(crate) async fn commit(&self, write: Write) -> Result<bool> {
+        let Some(topic_id) = write.topic_id else {
             return self.0.writer.create().await.map(|()| false);
         };
-        let committed = self.0.writer.append(topic_id, position, &records).await?;
+        let committed = self
+            .0
+            .writer
+            .append(topic_id, write.position, &write.records, &write.owner)
+            .await?;
         self.0.conflicts.fetch_add(u64::from(!committed), Relaxed);
         *self.0.refresh_due.lock() = Instant::now();
         Ok(committed)

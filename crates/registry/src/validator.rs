@@ -5,8 +5,10 @@ use std::sync::Arc;
 use ottla_schema::{Frame, Schema, SchemaId};
 
 use crate::{
+    content::Version,
+    error::HIDDEN,
     snapshot::{Snapshot, has_id},
-    subject::context_of,
+    subject::{context_of, topic_of},
 };
 
 /// The subject under which a record's schema must be registered, in the default context.
@@ -20,21 +22,34 @@ pub enum SubjectName {
 
 /// Validates the keys or the values of a batch.
 pub struct Validator<'a> {
-    snapshot: &'a Snapshot,
+    snapshot: Snapshot,
     subject: SubjectName,
     payload: bool,
+    may_describe: &'a dyn Fn(&str) -> bool,
+    proceed: &'a dyn Fn() -> bool,
     /// The previous record's id, and its schema if that is needed.
     last: Option<(SchemaId, Option<Arc<Schema>>)>,
 }
 
 impl<'a> Validator<'a> {
     /// Creates a validator of schema ids, and with `payload` also of the data.
+    ///
+    /// `may_describe` says whether the producer has DESCRIBE on a topic. `proceed` is called during
+    /// long work, and the check fails if it returns false.
     #[must_use]
-    pub fn new(snapshot: &'a Snapshot, subject: SubjectName, payload: bool) -> Validator<'a> {
+    pub fn new(
+        snapshot: Snapshot,
+        subject: SubjectName,
+        payload: bool,
+        may_describe: &'a dyn Fn(&str) -> bool,
+        proceed: &'a dyn Fn() -> bool,
+    ) -> Validator<'a> {
         Validator {
             snapshot,
             subject,
             payload,
+            may_describe,
+            proceed,
             last: None,
         }
     }
@@ -58,7 +73,8 @@ impl<'a> Validator<'a> {
             self.check_subject(frame.id, &format!("{prefix}{name}"))?;
         }
         if self.payload {
-            schema.validate(&frame).map_err(|error| error.to_string())?;
+            let validated = schema.validate_while(&frame, self.proceed);
+            validated.map_err(|error| self.shown(frame.id, error.to_string()))?;
         }
         Ok(())
     }
@@ -70,15 +86,36 @@ impl<'a> Validator<'a> {
                 return Ok(None);
             }
         }
-        let version = self
-            .snapshot
-            .with_id(id)
-            .find(|version| context_of(&version.subject).is_empty());
-        let version = version.ok_or_else(|| format!("schema {id} is not registered"))?;
-        self.snapshot
-            .parse(version)
-            .map(Some)
-            .map_err(|error| format!("schema {id}: {error}"))
+        let version = self.find(id)?;
+        if !(self.proceed)() {
+            return Err("the validation was interrupted".to_owned());
+        }
+        let schema = self.snapshot.parse(version).map(Some);
+        schema.map_err(|error| self.shown(id, format!("schema {id}: {error}")))
+    }
+
+    /// Finds a version that the producer could also read from the registry.
+    fn find(&self, id: SchemaId) -> Result<&Version, String> {
+        let all = self.snapshot.with_id(id);
+        let mut all = all.take_while(|version| context_of(&version.subject).is_empty());
+        let found = all.find(|version| match &self.subject {
+            SubjectName::Fixed(subject) => *version.subject == **subject,
+            SubjectName::RecordName(_) => self.can_see(&version.subject),
+        });
+        found.ok_or_else(|| format!("schema {id} is not registered, or you may not see it"))
+    }
+
+    /// Returns `reason`, unless it could name a field of a referenced schema that is hidden.
+    fn shown(&self, id: SchemaId, reason: String) -> String {
+        let visible = |subject: &str| self.can_see(subject);
+        match self.find(id) {
+            Ok(version) if self.snapshot.are_references_visible(version, &visible) => reason,
+            Ok(_) | Err(_) => format!("the data does not match schema {id}: {HIDDEN}"),
+        }
+    }
+
+    fn can_see(&self, subject: &str) -> bool {
+        (self.may_describe)(topic_of(subject))
     }
 
     fn check_subject(&self, id: SchemaId, subject: &str) -> Result<(), String> {

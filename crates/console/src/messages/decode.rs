@@ -15,6 +15,8 @@ use crate::{context::Context, error::PageError};
 
 /// Maximum number of remembered lookups. Binary data can look like any schema id.
 const SCHEMAS_MAX: usize = 256;
+/// Maximum memory of the remembered schemas, which the registry's cache may have evicted.
+const SCHEMAS_BYTES_MAX: usize = 16 << 20;
 
 /// The key or the value of a record.
 #[derive(Clone, Copy)]
@@ -213,7 +215,16 @@ impl Decoder {
 
     fn decode_frame(&mut self, frame: &Frame<'_>, part: Part) -> Result<Decoded<'static>, String> {
         let (TopicRequest { cx, topic, .. }, id) = (&self.request, frame.id);
-        if self.schemas.len() >= SCHEMAS_MAX {
+        let bytes = || {
+            self.schemas
+                .values()
+                .flatten()
+                .map(|schema| schema.heap_bytes())
+                .sum::<usize>()
+        };
+        if !self.schemas.contains_key(&id)
+            && (self.schemas.len() >= SCHEMAS_MAX || bytes() > SCHEMAS_BYTES_MAX)
+        {
             self.schemas.clear();
         }
         let schema = self.schemas.entry(id).or_insert_with(|| {
@@ -223,6 +234,7 @@ impl Decoder {
                 |subject: &str| cx.allows(Operation::Describe, Resource::topic(topic_of(subject)));
             let version = snapshot.find(id, &part.subject(topic), &visible);
             let version = version
+                .filter(|version| snapshot.are_references_visible(version, &visible))
                 .ok_or_else(|| format!("schema {id} is not registered, or you may not see it"))?;
             snapshot.parse(version).map_err(|error| error.to_string())
         });

@@ -6,8 +6,11 @@ use axum::http::StatusCode;
 use serde_json::Value;
 
 use ottla_access::{Operation, Resource};
+use ottla_budget::Tenant;
 
+use super::limits::Charged;
 use crate::{
+    candidate::Proceed,
     content::Version,
     error::{Code, Error, Result},
     host::Caller,
@@ -17,6 +20,9 @@ use crate::{
     state::State,
     subject::{split, topic_of},
 };
+
+/// Maximum size of a list in a response.
+const LISTED_BYTES_MAX: usize = 16 << 20;
 
 /// A routed request.
 pub(super) struct Request {
@@ -28,7 +34,7 @@ pub(super) struct Request {
     /// The path's other variable: a version, id, GUID or context name.
     pub(super) item: String,
     pub(super) query: Vec<(String, String)>,
-    pub(super) body: Vec<u8>,
+    pub(super) body: Charged,
     pub(super) cluster_id: Option<String>,
 }
 
@@ -41,6 +47,7 @@ pub(super) struct Call<'a> {
     pub(super) subject: &'a str,
     /// The form of the schema text in the response, if not the stored one.
     pub(super) format: Option<&'a str>,
+    pub(super) proceed: Proceed<'a>,
 }
 
 /// A response, and the records to commit before it is sent.
@@ -48,6 +55,10 @@ pub(super) struct Call<'a> {
 pub(super) struct Reply {
     pub(super) body: String,
     pub(super) records: Vec<Record>,
+    /// Who is charged for the records, if not the caller.
+    pub(super) owner: Option<Tenant>,
+    /// The subject that the request acted on, if it named an alias.
+    pub(super) resolved: Option<String>,
     /// Whether a newer state could hold a better match, so that a cached one must not be used.
     pub(super) is_provisional: bool,
 }
@@ -64,12 +75,39 @@ impl Reply {
         Reply::text(body.into().to_string())
     }
 
+    /// Responds with a list, which is limited while it is built.
+    pub(super) fn list(items: impl Iterator<Item = impl Into<Value>>) -> Result<Reply> {
+        let mut body = "[".to_owned();
+        for (count, item) in items.enumerate() {
+            body.extend([if count > 0 { "," } else { "" }, &item.into().to_string()]);
+            if body.len() > LISTED_BYTES_MAX {
+                let reason = format!("The response is too large. Use limit={count}.");
+                return Err(Code::TooLarge.with(reason));
+            }
+        }
+        Ok(Reply::text(body + "]"))
+    }
+
     pub(super) fn after(self, records: Vec<Record>) -> Reply {
         Reply { records, ..self }
     }
 }
 
 impl Request {
+    /// Requires a permission on a subject's topic, or on the cluster if `scope` is a whole context.
+    pub(super) fn authorize(&self, operation: Operation, scope: &str) -> Result<()> {
+        let resource = match split(scope).1 {
+            // Every client needs the settings that its subjects inherit.
+            "" if operation == Operation::Describe => return Ok(()),
+            "" => Resource::CLUSTER,
+            _ => Resource::topic(topic_of(scope)),
+        };
+        if self.caller.authorize(operation, resource) {
+            return Ok(());
+        }
+        Err(Code::Forbidden.with(format!("The request needs {operation} on {resource}.")))
+    }
+
     pub(super) fn params(&self, name: &'static str) -> impl Iterator<Item = &str> {
         self.query
             .iter()
@@ -111,11 +149,9 @@ impl<'a> Call<'a> {
     }
 
     /// Responds with the part of a list that `offset` and `limit` select.
-    pub(super) fn page(&self, items: impl IntoIterator<Item = impl Into<Value>>) -> Reply {
+    pub(super) fn page(&self, items: impl IntoIterator<Item = impl Into<Value>>) -> Result<Reply> {
         let items = items.into_iter().skip(self.count("offset").unwrap_or(0));
-        Reply::json(Value::from_iter(
-            items.take(self.count("limit").unwrap_or(usize::MAX)),
-        ))
+        Reply::list(items.take(self.count("limit").unwrap_or(usize::MAX)))
     }
 
     pub(super) fn can_see(&self, subject: &str) -> bool {
@@ -124,18 +160,15 @@ impl<'a> Call<'a> {
             .permits(Operation::Describe, Resource::topic(topic_of(subject)))
     }
 
-    /// Requires a permission on a subject's topic, or on the cluster if `scope` is a whole context.
     pub(super) fn authorize(&self, operation: Operation, scope: &str) -> Result<()> {
-        let resource = match split(scope).1 {
-            // Every client needs the settings that its subjects inherit.
-            "" if operation == Operation::Describe => return Ok(()),
-            "" => Resource::CLUSTER,
-            _ => Resource::topic(topic_of(scope)),
-        };
-        if self.request.caller.authorize(operation, resource) {
-            return Ok(());
-        }
-        Err(Code::Forbidden.with(format!("The request needs {operation} on {resource}.")))
+        self.request.authorize(operation, scope)
+    }
+
+    /// Returns `reply` with a config or mode to write, if the caller may store it.
+    pub(super) fn storing(&self, reply: Reply, record: Record) -> Result<Reply> {
+        let tenant = self.request.caller.tenant();
+        self.state.charges.check_record(tenant, &record)?;
+        Ok(reply.after(vec![record]))
     }
 
     /// Fails if another registry wrote the topic's last record, because it may still be running.
@@ -201,13 +234,26 @@ impl<'a> Call<'a> {
             .format
             .is_some_and(|format| format.eq_ignore_ascii_case("resolved"))
         {
-            for subject in self.snapshot.referenced_subjects(version)? {
+            for subject in self
+                .state
+                .referenced_subjects(&version.subject, &version.content)
+            {
                 self.authorize(Operation::Describe, &subject)?;
             }
         }
         let formatted = match self.format {
             None | Some("") => None,
-            Some(format) => self.snapshot.parse(version)?.formatted(format),
+            Some(format) => match self.snapshot.parse(version) {
+                Ok(schema) => schema.formatted(format),
+                Err(error)
+                    if self
+                        .snapshot
+                        .are_references_visible(version, &|subject| self.can_see(subject)) =>
+                {
+                    return Err(error);
+                }
+                Err(error) => return Err(error.masked()),
+            },
         };
         Ok(formatted.unwrap_or_else(|| version.content.text.clone()))
     }
@@ -220,7 +266,7 @@ impl<'a> Call<'a> {
 
     /// Parses the body. Valid JSON of the wrong shape is reported with `code`.
     pub(super) fn body<T: serde::de::DeserializeOwned>(&self, code: Code) -> Result<T> {
-        serde_json::from_slice(&self.request.body).map_err(|error| {
+        serde_json::from_slice(&self.request.body.bytes).map_err(|error| {
             let message = format!("Invalid request body: {error}");
             if error.is_data() {
                 code.with(message)

@@ -6,13 +6,13 @@ use ottla_access::Operation;
 
 use super::call::{Call, Reply};
 use crate::{
-    candidate::SETTINGS_BYTES_MAX,
-    content::Object,
+    compact::Compact,
+    content::{Object, SETTINGS_BYTES_MAX},
     error::{Code, Error, Result},
     record::{KeyType, Record},
     settings::{self, Level, Mode},
     state::scopes,
-    subject::context_of,
+    subject::{context_of, qualify},
 };
 
 pub(super) fn get(call: &Call<'_>) -> Result<Reply> {
@@ -27,10 +27,7 @@ pub(super) fn get(call: &Call<'_>) -> Result<Reply> {
         .into_iter()
         .rev()
         .filter(|scope| inherits || *scope == call.subject);
-    let mut config: Object = scopes
-        .filter_map(|scope| call.state.configs.get(scope).cloned())
-        .flatten()
-        .collect();
+    let mut config: Object = scopes.flat_map(|scope| stored(call, scope)).collect();
     config.insert(
         "compatibilityLevel".to_owned(),
         json!(call.snapshot.compatibility(call.subject)),
@@ -40,12 +37,7 @@ pub(super) fn get(call: &Call<'_>) -> Result<Reply> {
 
 /// Changes the given fields of a config, and responds with them.
 pub(super) fn set(call: &Call<'_>) -> Result<Reply> {
-    let mut config = call
-        .state
-        .configs
-        .get(call.subject)
-        .cloned()
-        .unwrap_or_default();
+    let mut config = stored(call, call.subject);
     let mut changed = Object::new();
     for (name, mut value) in body(call, Code::InvalidConfig)? {
         let (is_valid, expected) = match name.as_str() {
@@ -70,6 +62,13 @@ pub(super) fn set(call: &Call<'_>) -> Result<Reply> {
         if !is_valid {
             return Err(Code::InvalidConfig.with(format!("Invalid {name}: expected {expected}.")));
         }
+        // An alias redirects the requests of all users, so its author must control the target.
+        if name == "alias"
+            && let Some(alias) = value.as_str().filter(|alias| !alias.is_empty())
+        {
+            let target = qualify(context_of(call.subject), alias);
+            call.authorize(Operation::AlterConfigs, &target)?;
+        }
         let stored = if name == "compatibility" {
             "compatibilityLevel"
         } else {
@@ -82,11 +81,8 @@ pub(super) fn set(call: &Call<'_>) -> Result<Reply> {
         }
     }
     call.check_writable()?;
-    Ok(Reply::json(changed).after(vec![Record::new(
-        KeyType::Config,
-        call.subject,
-        config.into(),
-    )]))
+    let record = Record::new(KeyType::Config, call.subject, config.into());
+    call.storing(Reply::json(changed), record)
 }
 
 pub(super) fn delete(call: &Call<'_>) -> Result<Reply> {
@@ -138,7 +134,10 @@ pub(super) fn set_mode(call: &Call<'_>) -> Result<Reply> {
         }
     }
     let json = json!({"mode": mode});
-    Ok(Reply::json(json.clone()).after(vec![Record::new(KeyType::Mode, call.subject, json)]))
+    call.storing(
+        Reply::json(json.clone()),
+        Record::new(KeyType::Mode, call.subject, json),
+    )
 }
 
 pub(super) fn delete_mode(call: &Call<'_>) -> Result<Reply> {
@@ -158,8 +157,15 @@ pub(super) fn delete_mode(call: &Call<'_>) -> Result<Reply> {
     ))
 }
 
+fn stored(call: &Call<'_>, scope: &str) -> Object {
+    match call.state.configs.get(scope).map(Compact::to_value) {
+        Some(Value::Object(config)) => config,
+        _ => Object::new(),
+    }
+}
+
 fn body(call: &Call<'_>, code: Code) -> Result<Object> {
-    if call.request.body.len() > SETTINGS_BYTES_MAX {
+    if call.request.body.bytes.len() > SETTINGS_BYTES_MAX {
         return Err(Code::TooLarge.with(format!("The request exceeds {SETTINGS_BYTES_MAX} bytes.")));
     }
     call.body(code)

@@ -40,10 +40,8 @@ pub(super) fn subject(call: &Call<'_>) -> Result<Reply> {
             json!({"version": last}),
         ));
     }
-    Ok(Reply::json(Value::from_iter(
-        versions.iter().map(|version| version.version),
-    ))
-    .after(records))
+    let numbers = Value::from_iter(versions.iter().map(|version| version.version));
+    Ok(reply(numbers, versions[0], records))
 }
 
 pub(super) fn version(call: &Call<'_>) -> Result<Reply> {
@@ -63,7 +61,15 @@ pub(super) fn version(call: &Call<'_>) -> Result<Reply> {
     if !permanent {
         records.push(Record::schema(version, true));
     }
-    Ok(Reply::json(number).after(records))
+    Ok(reply(number.into(), version, records))
+}
+
+/// A deletion is never refused, so what it leaves stays with the owner of the `deleted` version.
+fn reply(body: Value, deleted: &Version, records: Vec<Record>) -> Reply {
+    Reply {
+        owner: Some(deleted.owner.clone()),
+        ..Reply::json(body).after(records)
+    }
 }
 
 /// A context exists only while it has subjects, so there is nothing to write.
@@ -83,7 +89,10 @@ pub(super) fn context(call: &Call<'_>) -> Result<Reply> {
 fn delete(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record>> {
     call.check_writable()?;
     let (state, subject, permanent) = (call.state, call.subject, call.flag("permanent"));
-    let remains = |other: &Version| !versions.iter().any(|version| std::ptr::eq(*version, other));
+    let remains = |other: &Version| {
+        let found = versions.binary_search_by_key(&other.version, |version| version.version);
+        *other.subject != *subject || found.is_err()
+    };
     for version in versions {
         // A soft-deleted referrer is still readable by id, so it needs its references.
         let mut referrers = state.find(&Lookup::ReferrersOf(
@@ -100,7 +109,13 @@ fn delete(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record>> {
     }
     let mut records = Vec::new();
     if permanent {
-        records.extend(versions.iter().map(|version| Record::tombstone(version)));
+        // Newest first, which the state removes without moving the others.
+        records.extend(
+            versions
+                .iter()
+                .rev()
+                .map(|version| Record::tombstone(version)),
+        );
         records.push(Record::id_max(
             context_of(subject),
             state.id_max(context_of(subject)),

@@ -7,15 +7,18 @@ use axum::{
     http::{Method, StatusCode, Uri},
 };
 use percent_encoding::percent_decode_str;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use ottla_access::Operation::{self, AlterConfigs, Delete, Describe, Write};
 
 use super::{
     call::{Call, Reply, Request},
-    configs, deletion, schemas, subjects,
+    configs, deletion,
+    limits::Charged,
+    schemas, subjects,
 };
 use crate::{
+    candidate::Proceed,
     error::{Error, Result},
     host::Caller,
     snapshot::Snapshot,
@@ -146,7 +149,7 @@ pub(super) fn find(
             subject: decode(subject)?,
             item: decode(item)?,
             query,
-            body: Vec::new(),
+            body: Charged::default(),
             cluster_id: None,
         };
         if route.permission.is_none() {
@@ -158,33 +161,50 @@ pub(super) fn find(
 }
 
 impl Route {
-    /// Resolves the subject, checks the permission on it, and runs the handler.
-    pub(super) fn handle(self, request: &Request, snapshot: &Snapshot) -> Result<Reply> {
+    pub(super) fn has_body(self) -> bool {
+        matches!(self.method, "POST" | "PUT")
+    }
+
+    /// Checks the permission on the subject as it is named, which needs no body and no state.
+    pub(super) fn authorize(self, request: &Request) -> Result<()> {
+        self.authorize_subject(request, &qualify(&request.context, &request.subject))
+    }
+
+    /// Runs the handler of an authorized request. The target of an alias needs the permission too.
+    pub(super) fn handle(
+        self,
+        request: &Request,
+        snapshot: &Snapshot,
+        proceed: Proceed<'_>,
+    ) -> Result<Reply> {
         let state = &*snapshot.state;
-        let mut subject = qualify(&request.context, &request.subject);
+        let (named, mut resolved) = (qualify(&request.context, &request.subject), None);
         // Config and mode requests address the alias itself.
         if !self.path.ends_with("{subject?}")
-            && let Some(alias) = state
-                .configs
-                .get(&subject)
-                .and_then(|config| config.get("alias")?.as_str())
-            && !alias.is_empty()
             && !request.subject.is_empty()
+            && let Some(config) = state.configs.get(&named)
+            && let Value::String(alias) = config.get(&["alias"])
+            && !alias.is_empty()
         {
-            subject = qualify(context_of(&subject), alias);
+            let target = resolved.insert(qualify(context_of(&named), &alias));
+            self.authorize_subject(request, target)?;
         }
-        let call = Call {
+        let reply = (self.handler)(&Call {
             request,
             snapshot,
             state,
-            subject: &subject,
+            subject: resolved.as_ref().unwrap_or(&named),
             format: request.param("format"),
-        };
-        if let Some(operation) = self.permission {
-            subject::check(&subject)?;
-            call.authorize(operation, &subject)?;
-        }
-        (self.handler)(&call)
+            proceed,
+        })?;
+        Ok(Reply { resolved, ..reply })
+    }
+
+    fn authorize_subject(self, request: &Request, subject: &str) -> Result<()> {
+        self.permission.map_or(Ok(()), |operation| {
+            subject::check(subject)?;
+            request.authorize(operation, subject)
+        })
     }
 
     /// Matches a path, and returns its subject and its other variable, each empty if there is none.

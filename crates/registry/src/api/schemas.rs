@@ -35,17 +35,17 @@ pub(super) fn text(call: &Call<'_>) -> Result<Reply> {
 }
 
 pub(super) fn subjects(call: &Call<'_>) -> Result<Reply> {
-    Ok(call.page(BTreeSet::from_iter(
+    call.page(BTreeSet::from_iter(
         uses(call)?.into_iter().map(|(subject, _)| subject),
-    )))
+    ))
 }
 
 pub(super) fn versions(call: &Call<'_>) -> Result<Reply> {
-    Ok(call.page(
+    call.page(
         uses(call)?
             .into_iter()
             .map(|(subject, version)| json!({"subject": subject, "version": version})),
-    ))
+    )
 }
 
 pub(super) fn ids(call: &Call<'_>) -> Result<Reply> {
@@ -56,10 +56,10 @@ pub(super) fn ids(call: &Call<'_>) -> Result<Reply> {
         .filter(|version| call.can_see(&version.subject))
         .map(|version| (context_name(&version.subject), version.id))
         .collect();
-    Ok(call.page(
+    call.page(
         ids.into_iter()
             .map(|(context, id)| json!({"context": context, "id": id})),
-    ))
+    )
 }
 
 fn reply(call: &Call<'_>, version: &Version, body: String) -> Reply {

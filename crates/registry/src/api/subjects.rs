@@ -17,9 +17,8 @@ use crate::{
     subject::{context_name, context_of, qualify, split},
 };
 
-/// Maximum number of schemas in a listing, as in Confluent's registry, and their maximum size.
+/// Maximum number of schemas in a listing, as in Confluent's registry.
 const LISTED_MAX: usize = 1000;
-const LISTED_BYTES_MAX: usize = 16 << 20;
 
 pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
     if split(call.subject).1.is_empty() {
@@ -32,16 +31,18 @@ pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
     let is_chosen = |known: &&Version| {
         id.is_none_or(|id| id == known.id) && number.is_none_or(|number| number == known.version)
     };
-    let mut known = candidate.registered(false).filter(is_chosen);
+    let mut known = candidate.registered(false)?.filter(is_chosen);
     // An imported schema is stored as it comes.
     if known.is_none() && id.is_none() && candidate.inherit()? {
-        known = candidate.registered(false).filter(is_chosen);
+        known = candidate.registered(false)?.filter(is_chosen);
     }
     if let Some(known) = known {
         return call.describe(known);
     }
     call.check_writable()?;
-    let version = candidate.into_version(id, number)?;
+    let owner = call.request.caller.tenant();
+    let version = candidate.into_version([id, number], owner, &|subject| call.can_see(subject))?;
+    call.state.charges.check(owner, version.bytes())?;
     Ok(call
         .describe(&version)?
         .after(vec![Record::schema(&version, false)]))
@@ -51,7 +52,7 @@ pub(super) fn look_up(call: &Call<'_>) -> Result<Reply> {
     call.check_subject_exists(call.flag("deleted"))?;
     let json: SchemaJson = call.body(Code::InvalidSchema)?;
     let call = &call.with_default_format(json.text_format());
-    let found = candidate(call, json)?.registered(call.flag("deleted"));
+    let found = candidate(call, json)?.registered(call.flag("deleted"))?;
     call.describe(found.ok_or_else(|| Code::SchemaNotFound.with("Schema not found"))?)
 }
 
@@ -66,7 +67,8 @@ pub(super) fn check(call: &Call<'_>) -> Result<Reply> {
     }
     let mut candidate = candidate(call, call.body(Code::InvalidSchema)?)?;
     candidate.inherit()?;
-    let problems = candidate.incompatibilities(&mut versions.into_iter())?;
+    let problems =
+        candidate.incompatibilities(&mut versions.into_iter(), &|subject| call.can_see(subject))?;
     let mut json = json!({"is_compatible": problems.is_empty()});
     if call.flag("verbose") {
         json["messages"] = problems.into();
@@ -75,7 +77,9 @@ pub(super) fn check(call: &Call<'_>) -> Result<Reply> {
 }
 
 fn candidate<'a>(call: &Call<'a>, json: SchemaJson) -> Result<Candidate<'a>> {
-    let content = json.into_content();
+    let content = json
+        .into_content()
+        .map_err(|reason| Code::InvalidSchema.with(format!("Invalid request body: {reason}")))?;
     if content.references.len() > REFERENCES_MAX {
         return Err(Code::TooLarge.with(format!(
             "The schema has more than {REFERENCES_MAX} references."
@@ -87,7 +91,15 @@ fn candidate<'a>(call: &Call<'a>, json: SchemaJson) -> Result<Candidate<'a>> {
             &qualify(context_of(call.subject), &reference.subject),
         )?;
     }
-    Candidate::new(call.snapshot, call.subject, content, call.flag("normalize"))
+    let visible = |subject: &str| call.can_see(subject);
+    Candidate::new(
+        call.snapshot,
+        call.subject,
+        content,
+        call.flag("normalize"),
+        &visible,
+        call.proceed,
+    )
 }
 
 pub(super) fn get(call: &Call<'_>) -> Result<Reply> {
@@ -102,14 +114,19 @@ pub(super) fn text(call: &Call<'_>) -> Result<Reply> {
 /// Returns the newest version whose metadata has all the given properties.
 pub(super) fn with_metadata(call: &Call<'_>) -> Result<Reply> {
     call.check_subject_exists(call.flag("deleted"))?;
-    let found = call
+    for version in call
         .state
         .versions(call.subject, call.flag("deleted"))
-        .rfind(|version| {
-            let mut wanted = call.request.params("key").zip(call.request.params("value"));
-            wanted.all(|(key, value)| version.content.metadata["properties"][key] == value)
-        });
-    call.describe(found.ok_or_else(|| Code::SchemaNotFound.with("Schema not found"))?)
+        .rev()
+    {
+        (call.proceed)()?;
+        let properties = version.content.metadata.get(&["properties"]);
+        let mut wanted = call.request.params("key").zip(call.request.params("value"));
+        if wanted.all(|(key, value)| properties[key] == value) {
+            return call.describe(version);
+        }
+    }
+    Err(Code::SchemaNotFound.with("Schema not found"))
 }
 
 pub(super) fn referrers(call: &Call<'_>) -> Result<Reply> {
@@ -120,7 +137,7 @@ pub(super) fn referrers(call: &Call<'_>) -> Result<Reply> {
     ));
     let listed =
         all.filter(|version| call.lists(version.deleted) && call.can_see(&version.subject));
-    Ok(call.page(listed.map(|version| version.id).collect::<BTreeSet<_>>()))
+    call.page(listed.map(|version| version.id).collect::<BTreeSet<_>>())
 }
 
 pub(super) fn list_versions(call: &Call<'_>) -> Result<Reply> {
@@ -130,20 +147,20 @@ pub(super) fn list_versions(call: &Call<'_>) -> Result<Reply> {
         .versions(call.subject, true)
         .filter(|version| call.lists(version.deleted));
     let negative = call.flag("deletedAsNegative");
-    Ok(call.page(listed.map(|version| {
+    call.page(listed.map(|version| {
         if negative && version.deleted {
             version.version.saturating_neg()
         } else {
             version.version
         }
-    })))
+    }))
 }
 
 pub(super) fn list(call: &Call<'_>) -> Result<Reply> {
-    Ok(call.page(
+    call.page(
         matching(call)
             .filter(|subject| call.lists(call.snapshot.versions(subject).next().is_none())),
-    ))
+    )
 }
 
 pub(super) fn list_schemas(call: &Call<'_>) -> Result<Reply> {
@@ -158,25 +175,14 @@ pub(super) fn list_schemas(call: &Call<'_>) -> Result<Reply> {
         versions.skip(older)
     });
     let limit = call.count("limit").unwrap_or(LISTED_MAX).min(LISTED_MAX);
-    let (mut listed, mut bytes) = (Vec::new(), 0);
-    for version in all.skip(call.count("offset").unwrap_or(0)).take(limit) {
-        let json = version.to_json().to_string();
-        bytes += json.len();
-        if bytes > LISTED_BYTES_MAX {
-            return Err(Code::TooLarge.with(format!(
-                "The response is too large. Use limit={}.",
-                listed.len()
-            )));
-        }
-        listed.push(json);
-    }
-    Ok(Reply::text(format!("[{}]", listed.join(","))))
+    let listed = all.skip(call.count("offset").unwrap_or(0)).take(limit);
+    Reply::list(listed.map(Version::to_json))
 }
 
 pub(super) fn list_contexts(call: &Call<'_>) -> Result<Reply> {
     let names: BTreeSet<&str> = matching(call).map(context_name).chain(["."]).collect();
     let prefix = call.request.param("contextPrefix").unwrap_or_default();
-    Ok(call.page(names.into_iter().filter(|name| name.starts_with(prefix))))
+    call.page(names.into_iter().filter(|name| name.starts_with(prefix)))
 }
 
 /// Returns the visible subjects that match `subjectPrefix`, where `:*:` stands for any context.

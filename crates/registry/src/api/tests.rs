@@ -1,24 +1,32 @@
 //! Random requests against the handlers, with a model of the compacted topic.
 
+mod tenants;
+
 use std::{collections::HashMap, sync::Arc};
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use ottla_access::{Operation, Resource};
+use ottla_budget::Tenant;
 
-use super::routes;
-use crate::{Caller, Snapshot, state::State, subject::context_of};
+use super::{call::Reply, routes};
+use crate::{Caller, Error, Snapshot, candidate::Proceed, state::State, subject::context_of};
 
-struct Anyone;
+/// May do anything, except that only `admin` has access to the topic `secret`.
+struct User(Tenant);
 
-impl Caller for Anyone {
-    fn permits(&self, _: Operation, _: Resource<'_>) -> bool {
-        true
+impl Caller for User {
+    fn tenant(&self) -> &Tenant {
+        &self.0
     }
 
-    fn authorize(&self, _: Operation, _: Resource<'_>) -> bool {
-        true
+    fn permits(&self, _: Operation, resource: Resource<'_>) -> bool {
+        resource != Resource::topic("secret") || self.0.as_str() == "admin"
+    }
+
+    fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.permits(operation, resource)
     }
 
     fn audit(&self, _: &str) {}
@@ -27,40 +35,63 @@ impl Caller for Anyone {
 #[derive(Default)]
 struct Model {
     snapshot: Snapshot,
-    log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    log: Vec<(Vec<u8>, Option<Vec<u8>>, Tenant)>,
 }
 
 impl Model {
     fn call(&mut self, method: &str, path: &str, body: &Value) -> Result<Value, u16> {
-        let (route, mut request) = routes::find(
-            &method.parse().unwrap(),
-            &path.parse().unwrap(),
-            Arc::new(Anyone),
-        )
-        .unwrap();
-        request.body = body.to_string().into_bytes();
-        let reply = route
-            .handle(&request, &self.snapshot)
-            .map_err(|error| error.code)?;
+        let result = self.call_as("admin", &format!("{method} {path}"), body);
+        result.map_err(|error| error.code)
+    }
+
+    fn call_as(&mut self, user: &str, request: &str, body: &Value) -> Result<Value, Error> {
+        let reply = self.decide(user, request, body, &|| Ok(()))?;
+        let owner = reply.owner.unwrap_or(Tenant::named(user));
         for (key, value) in self.snapshot.state.encode(&reply.records) {
-            self.append(key, value);
+            self.append(key, value, &owner).unwrap();
         }
         Ok(serde_json::from_str(&reply.body).unwrap())
     }
 
-    fn append(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
-        Arc::make_mut(&mut self.snapshot.state)
-            .apply(&key, value.as_deref().unwrap_or_default())
-            .unwrap();
-        self.log.push((key, value));
+    fn decide(
+        &self,
+        user: &str,
+        request: &str,
+        body: &Value,
+        proceed: Proceed<'_>,
+    ) -> Result<Reply, Error> {
+        let (method, path) = request.split_once(' ').unwrap();
+        let (method, path) = (method.parse().unwrap(), path.parse().unwrap());
+        let (route, mut request) =
+            routes::find(&method, &path, Arc::new(User(Tenant::named(user))))?;
+        route.authorize(&request)?;
+        request.body.bytes = body.to_string().into_bytes();
+        route.handle(&request, &self.snapshot, proceed)
+    }
+
+    fn append(
+        &mut self,
+        key: Vec<u8>,
+        value: Option<Vec<u8>>,
+        owner: &Tenant,
+    ) -> Result<(), String> {
+        let state = Arc::make_mut(&mut self.snapshot.state);
+        state.apply(&key, value.as_deref().unwrap_or_default(), owner)?;
+        self.log.push((key, value, owner.clone()));
+        Ok(())
+    }
+
+    fn set_capacity(&mut self, bytes: usize) {
+        let state = Arc::make_mut(&mut self.snapshot.state);
+        state.charges.ledger.set_capacity(bytes);
     }
 
     /// Keeps each key's last record unless it is a tombstone, and restarts from the result.
     fn compact(&mut self) {
         let log = std::mem::take(self).log;
-        for (at, (key, value)) in log.iter().enumerate() {
-            if value.is_some() && log[at + 1..].iter().all(|(later, _)| later != key) {
-                self.append(key.clone(), value.clone());
+        for (at, (key, value, owner)) in log.iter().enumerate() {
+            if value.is_some() && log[at + 1..].iter().all(|(later, ..)| later != key) {
+                self.append(key.clone(), value.clone(), owner).unwrap();
             }
         }
     }
@@ -68,8 +99,9 @@ impl Model {
 
 fn contents(state: &State) -> String {
     format!(
-        "{:?} {:?}",
+        "{:?} {:?} {:?}",
         state.subjects,
+        state.charges.ledger,
         ["", ":.c:"].map(|context| state.id_max(context))
     )
 }
@@ -85,7 +117,7 @@ proptest! {
                 0..3 => {
                     let schema = json!({"type": "record", "name": "R", "doc": number.to_string(), "fields": []});
                     let body = json!({"schema": schema.to_string()});
-                    let id = model.call("POST", &format!("{path}/versions"), &body).unwrap()["id"].as_i64();
+                    let id = model.call_as(&format!("user-{action}"), &format!("POST {path}/versions"), &body).unwrap()["id"].as_i64();
                     assert_eq!(*ids.entry((context_of(subject), id)).or_insert(number), number);
                 }
                 3..7 => {
@@ -106,10 +138,13 @@ proptest! {
 fn a_deleted_schema_stays_deleted_if_its_key_had_another_field_order() {
     let mut model = Model::default();
     let key = br#"{"subject":"a","version":1,"magic":0,"keytype":"SCHEMA"}"#;
-    model.append(
-        key.to_vec(),
-        Some(br#"{"id":7,"schema":"\"int\""}"#.to_vec()),
-    );
+    model
+        .append(
+            key.to_vec(),
+            Some(br#"{"id":7,"schema":"\"int\""}"#.to_vec()),
+            &Tenant::named("unknown"),
+        )
+        .unwrap();
     for path in ["/subjects/a", "/subjects/a?permanent=true"] {
         assert_eq!(model.call("DELETE", path, &Value::Null), Ok(json!([1])));
     }
@@ -123,7 +158,7 @@ fn a_deleted_schema_stays_deleted_if_its_key_had_another_field_order() {
 #[test]
 fn a_full_registry_accepts_only_known_schemas_until_one_is_deleted() {
     let (mut model, body) = (Model::default(), json!({"schema": "\"int\""}));
-    Arc::make_mut(&mut model.snapshot.state).version_bytes = crate::candidate::STORED_BYTES_MAX - 1;
+    model.set_capacity(3600);
     for (method, path, error) in [
         ("POST", "/subjects/a/versions", None),
         ("POST", "/subjects/b/versions", Some(42209)),
@@ -137,13 +172,44 @@ fn a_full_registry_accepts_only_known_schemas_until_one_is_deleted() {
 }
 
 #[test]
-fn an_unsent_response_blocks_only_large_ones() {
-    let large = super::SMALL_RESPONSE_BYTES + 1;
-    let budget = Arc::new(super::Semaphore::new(large));
-    let respond = |bytes: usize| super::charge_response(&budget, "x".repeat(bytes));
-    let unsent = respond(large).unwrap();
-    assert_eq!(respond(large).unwrap_err().code, 429);
-    respond(large - 1).unwrap();
-    drop(unsent);
-    respond(large).unwrap();
+fn another_registry_may_respell_a_schema_but_not_change_it() {
+    let avro = r#"{"type":"record","name":"R","fields":[{"name":"x","type":"int"}]}"#;
+    let proto = r#"syntax = "proto3"; message R { int32 x = 1; }"#;
+    for (format, text, respelled) in [
+        (
+            "AVRO",
+            avro,
+            avro.replace(r#""int""#, r#" {"type": "int"}"#),
+        ),
+        (
+            "AVRO",
+            r#"["null","Unresolved"]"#,
+            r#"["null", "Unresolved"]"#.to_owned(),
+        ),
+        (
+            "JSON",
+            r#"{"title":"x","type":"null"}"#,
+            r#"{"type":"null","title":"x"}"#.to_owned(),
+        ),
+        ("PROTOBUF", proto, proto.replace("; ", "; // Note\n")),
+    ] {
+        let mut model = Model::default();
+        let mut write = |subject: &str, text: &str, deleted: bool| {
+            let key = json!({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1});
+            let value = json!({"id": 1, "schemaType": format, "schema": text, "deleted": deleted});
+            let value = Some(value.to_string().into());
+            model.append(key.to_string().into(), value, &Tenant::named("unknown"))
+        };
+        write("a", text, false).unwrap();
+        write("b", &respelled, false).unwrap();
+        write("a", &respelled, true).unwrap();
+        write("c", &text.replace(['x', 'U'], "y"), false).unwrap_err();
+        assert_eq!(
+            model.call("GET", "/subjects", &Value::Null),
+            Ok(json!(["b"]))
+        );
+        let before = contents(&model.snapshot.state);
+        model.compact();
+        assert_eq!(contents(&model.snapshot.state), before);
+    }
 }

@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use ottla_client::{ConsumerRecord, TopicId};
 
-use super::topic::{Topic, is_ours};
+use super::topic::{Topic, is_ours, owner};
 use crate::{
     error::{Code, Result},
     state::State,
@@ -69,7 +69,7 @@ impl Reader {
                 // Compaction or DeleteRecords has overtaken this node, and may have removed tombstones that it needs.
                 return self.load(topic_id, end).await;
             }
-            if copy.is_some() || !self.apply_in_place(&records, next) {
+            if copy.is_some() || !self.apply_in_place(topic_id, &records, next) {
                 copy =
                     Some(apply_to_copy(copy.unwrap_or_else(|| self.state()), records, next).await?);
             }
@@ -122,12 +122,13 @@ impl Reader {
         )))
     }
 
-    /// Applies a small change if no snapshot shares the state, and returns whether it did.
-    fn apply_in_place(&self, records: &[ConsumerRecord], next: i64) -> bool {
+    /// Applies a small change of our own if no snapshot shares the state, and returns whether it did.
+    fn apply_in_place(&self, topic_id: TopicId, records: &[ConsumerRecord], next: i64) -> bool {
         let parts = records
             .iter()
             .flat_map(|record| record.key.iter().chain(&record.value));
         parts.map(|part| part.len()).sum::<usize>() <= IN_PLACE_BYTES_MAX
+            && records.iter().all(|record| is_ours(record, topic_id))
             && Arc::get_mut(&mut self.state.lock())
                 .map(|state| apply(state, records, next))
                 .is_some()
@@ -159,7 +160,7 @@ fn apply(state: &mut State, records: &[ConsumerRecord], next: i64) {
     for record in records {
         let [key, value] =
             [&record.key, &record.value].map(|part| part.as_deref().unwrap_or_default());
-        if let Err(reason) = state.apply(key, value) {
+        if let Err(reason) = state.apply(key, value, &owner(record)) {
             state.skipped_records += 1;
             if state.skipped_records <= 100 {
                 warn!(

@@ -7,6 +7,7 @@ use std::{
 
 use uuid::Uuid;
 
+use ottla_budget::Tenant;
 use ottla_client::{
     Admin, AdminError, ClientConfig, ConfigError, ConsumerRecord, ErrorCode, IsolationLevel,
     NewTopic, OffsetSpec, TopicId, TopicPartition,
@@ -21,9 +22,11 @@ use crate::{
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one attempt. A leader that is silent for this long has been replaced.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The header of our records: the topic id, so that mirrored records count as another registry's,
-/// followed by a unique id of the write.
+/// The header of our records: `TOPIC_ID/WRITE_ID/OWNER`. With the topic id, mirrored records count
+/// as another registry's. Other registries ignore headers.
 const WRITER_HEADER: &str = "ottla.writer";
+/// The tenant of the records that name none.
+const UNKNOWN_OWNER: &str = "unknown";
 
 pub(super) struct Topic {
     pub(super) host: Arc<dyn Host>,
@@ -104,6 +107,7 @@ impl Topic {
         id: TopicId,
         offset: i64,
         records: &[(Vec<u8>, Option<Vec<u8>>)],
+        owner: &Tenant,
     ) -> Result<bool> {
         if self.id().await? != Some(id) {
             return Ok(false);
@@ -114,7 +118,7 @@ impl Topic {
                 self.partition.topic
             )));
         }
-        let writer = format!("{id}/{}", Uuid::new_v4().simple());
+        let writer = format!("{id}/{}/{owner}", Uuid::new_v4().simple());
         Ok(self
             .admin()?
             .append_at(
@@ -136,11 +140,17 @@ impl Topic {
 
 /// Returns whether a node of this cluster wrote the record to the topic with this id.
 pub(super) fn is_ours(record: &ConsumerRecord, id: TopicId) -> bool {
-    let writer = record
-        .headers
-        .iter()
-        .find(|(name, _)| name == WRITER_HEADER);
-    writer
-        .and_then(|(_, value)| value.as_ref())
-        .is_some_and(|value| value.starts_with(id.to_string().as_bytes()))
+    writer(record).is_some_and(|writer| writer.starts_with(&id.to_string()))
+}
+
+/// Returns who is charged for a record.
+pub(super) fn owner(record: &ConsumerRecord) -> Tenant {
+    let owner = writer(record).and_then(|writer| writer.splitn(3, '/').nth(2));
+    Tenant::named(owner.unwrap_or(UNKNOWN_OWNER))
+}
+
+fn writer(record: &ConsumerRecord) -> Option<&str> {
+    let mut headers = record.headers.iter();
+    let (_, value) = headers.find(|(name, _)| name == WRITER_HEADER)?;
+    str::from_utf8(value.as_deref()?).ok()
 }

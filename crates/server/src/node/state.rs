@@ -197,6 +197,7 @@ impl NodeStatus for NodeState {
         let mut budgets = self.port_budgets();
         budgets.extend(self.state_usage());
         budgets.extend(self.gateway.lock().iter().flat_map(|it| it.budgets()));
+        budgets.extend(self.registry.lock().iter().flat_map(Registry::budgets));
         NodeMetrics {
             budgets,
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),

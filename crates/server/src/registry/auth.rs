@@ -10,6 +10,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use ottla_access::{Operation, Resource, Subject};
+use ottla_budget::Tenant;
 use ottla_console::{is_allowed_host, is_same_origin};
 use ottla_registry::{Caller, Error, Registry};
 use ottla_security::Principal;
@@ -50,6 +51,7 @@ async fn identify(
         Ok(principal) => {
             let user = User {
                 access: Arc::clone(&auth.access),
+                tenant: Tenant::of(principal.as_str(), client.address),
                 principal,
                 address: client.address,
             };
@@ -70,6 +72,7 @@ struct User {
     access: Arc<Access>,
     principal: Principal,
     address: IpAddr,
+    tenant: Tenant,
 }
 
 impl User {
@@ -82,6 +85,10 @@ impl User {
 }
 
 impl Caller for User {
+    fn tenant(&self) -> &Tenant {
+        &self.tenant
+    }
+
     fn permits(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.access.permits(self.subject(), operation, resource)
     }

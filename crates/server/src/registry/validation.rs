@@ -2,36 +2,36 @@
 
 use futures::future::BoxFuture;
 use ottla_config::{SchemaValidation, SubjectStrategy};
-use ottla_gateway::{RecordCheck, RecordPart, SchemaSource, Schemas};
+use ottla_gateway::{BatchScope, RecordCheck, RecordPart, SchemaSource};
 use ottla_registry::{
-    KEY_SCHEMA_ID_HEADER, Registry, Snapshot, SubjectName, VALUE_SCHEMA_ID_HEADER, Validator,
+    KEY_SCHEMA_ID_HEADER, Registry, SubjectName, VALUE_SCHEMA_ID_HEADER, Validator,
 };
 
 #[derive(Debug)]
 pub(crate) struct Validation(pub(crate) Registry);
 
-struct Registered(Snapshot);
-
 impl SchemaSource for Validation {
-    fn schemas(&self, current: bool) -> BoxFuture<'_, Result<Box<dyn Schemas>, String>> {
+    fn refresh(&self, current: bool) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let snapshot = if current {
-                self.0.snapshot().await.map_err(|error| error.to_string())?
-            } else {
-                self.0.recent().await
-            };
-            Ok(Box::new(Registered(snapshot)) as Box<dyn Schemas>)
+            if current {
+                return self.0.refresh().await.map_err(|error| error.to_string());
+            }
+            self.0.refresh_if_due().await;
+            Ok(())
         })
     }
-}
 
-impl Schemas for Registered {
     fn check<'a>(
-        &'a self,
-        topic: &'a str,
+        &self,
+        scope: BatchScope<'a>,
         part: RecordPart,
         rule: SchemaValidation,
     ) -> RecordCheck<'a> {
+        let BatchScope {
+            topic,
+            may_describe,
+            proceed,
+        } = scope;
         let (name, header) = match part {
             RecordPart::Key => ("key", KEY_SCHEMA_ID_HEADER),
             RecordPart::Value => ("value", VALUE_SCHEMA_ID_HEADER),
@@ -41,7 +41,13 @@ impl Schemas for Registered {
             SubjectStrategy::Record => SubjectName::RecordName(String::new()),
             SubjectStrategy::TopicRecord => SubjectName::RecordName(format!("{topic}-")),
         };
-        let mut validator = Validator::new(&self.0, subject, rule.payload);
+        let mut validator = Validator::new(
+            self.0.cached(),
+            subject,
+            rule.payload,
+            may_describe,
+            proceed,
+        );
         Box::new(move |record| {
             let data = if part == RecordPart::Key {
                 record.key

@@ -3,14 +3,23 @@
 //! Batches are first checked against cached schemas, and those that fail are checked again against
 //! the current ones. So valid records do not wait for the registry, and a schema that was just
 //! registered on another node is never rejected. The connection reads no further request meanwhile.
+//!
+//! # Invariants
+//! * A request gives up its slot to a tenant that has none after a slice of time, also in the
+//!   middle of a record, and resumes with that record.
+//! * Validation stops at the request's deadline, and when its caller is dropped.
 
-use std::{borrow::Cow, sync::Arc};
+#[cfg(test)]
+mod tests;
 
-use tokio::task::JoinError;
+use std::{borrow::Cow, cell::Cell, sync::Arc, time::Duration};
+
+use tokio::{task::JoinError, time::Instant};
 use tokio_util::sync::CancellationToken;
 
+use ottla_access::{Operation, Resource};
 use ottla_broker::ProduceEntry;
-use ottla_metadata::Image;
+use ottla_budget::Budget;
 use ottla_records::{BATCH_OVERHEAD, BatchError, Codec, RecordIter, decompress};
 use ottla_wire::ErrorCode;
 
@@ -18,7 +27,7 @@ use super::{RecordError, Rejection, ValidatedRequest, run_with_permit};
 use crate::{
     connection::MemoryPermit,
     context::RequestContext,
-    schema_source::{RecordPart, Schemas},
+    schema_source::{BatchScope, RecordPart, SchemaSource},
     topic_rules::TopicRules,
 };
 
@@ -26,23 +35,37 @@ use crate::{
 const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of invalid records reported per request, apart from one for each batch.
 const RECORD_ERRORS_MAX: usize = 1000;
+/// The time on a thread after which a batch is rejected for good.
+const BATCH_TIME_MAX: Duration = Duration::from_secs(5);
+/// A request's slice doubles with each turn, so that a large record gets through under contention.
+const SLICE_MIN: Duration = Duration::from_millis(20);
+const SLICE_MAX: Duration = Duration::from_millis(320);
+/// Between records, the clock is read after this many bytes or 16 records.
+const BYTES_PER_CHECK: usize = 16 << 10;
+const RECORD_BYTES_MIN: usize = BYTES_PER_CHECK / 16;
 
 /// A batch that has not passed schema validation.
 pub(super) struct Pending {
     /// The batch's index in [`ValidatedRequest::entries`].
     entry: usize,
     rules: Arc<TopicRules>,
-    rejection: Rejection,
+    /// `None` until all records have been checked.
+    rejection: Option<Rejection>,
+    /// The number of records that have been checked, and the errors among them.
+    checked: usize,
+    errors: Vec<RecordError>,
+    spent: Duration,
 }
 
-impl Pending {
-    pub(super) fn new(entry: usize, rules: Arc<TopicRules>) -> Pending {
-        Pending {
-            entry,
-            rules,
-            rejection: ErrorCode::RequestTimedOut.into(),
-        }
-    }
+/// One request's stay on a thread.
+struct Turn<'a> {
+    source: &'a dyn SchemaSource,
+    may_describe: &'a dyn Fn(&str) -> bool,
+    slots: &'a Budget,
+    abandoned: &'a CancellationToken,
+    slice_end: Instant,
+    deadline: Instant,
+    errors_max: usize,
 }
 
 impl ValidatedRequest {
@@ -52,77 +75,67 @@ impl ValidatedRequest {
         cx: &RequestContext,
         mut permit: MemoryPermit,
     ) -> Result<(ValidatedRequest, MemoryPermit), JoinError> {
+        let (deadline, slots) = (cx.default_deadline(), &cx.shared.budgets.schema_checks);
         for current in [false, true] {
             if self.schema_checks.is_empty() {
                 return Ok((self, permit));
             }
-            let schemas = match &cx.config().schemas {
-                Some(source) => source.schemas(current).await,
+            let source = match &cx.config().schemas {
+                Some(source) => source.refresh(current).await.map(|()| source),
                 None => Err("this broker has no schema registry".to_owned()),
             };
-            let schemas = match schemas {
-                Ok(schemas) => schemas,
-                Err(reason) => {
-                    for pending in &mut self.schema_checks {
-                        // Producers retry this code, and know that nothing was written.
-                        pending.rejection = ErrorCode::NotEnoughReplicas.into();
-                        pending.rejection.message = Some(reason.clone());
+            for pending in &mut self.schema_checks {
+                // Producers retry this code, and know that nothing was written.
+                let unavailable = |reason| rejection(ErrorCode::NotEnoughReplicas, reason);
+                pending.rejection = source.clone().err().map(unavailable);
+                (pending.checked, pending.errors) = (0, Vec::new());
+            }
+            let Ok(source) = source else { break };
+            let errors_max = RECORD_ERRORS_MAX.div_ceil(self.schema_checks.len());
+            let mut slice = SLICE_MIN;
+            while self.has_unchecked_batches() && Instant::now() < deadline {
+                let slot = slots.acquire(&cx.peer.tenant, 1).await;
+                let (own, source) = (cx.clone(), Arc::clone(source));
+                let job = move |abandoned: &CancellationToken| {
+                    let turn = Turn {
+                        source: &*source,
+                        may_describe: &|topic| {
+                            own.allows(Operation::Describe, Resource::topic(topic))
+                        },
+                        slots: &own.shared.budgets.schema_checks,
+                        abandoned,
+                        slice_end: Instant::now() + slice,
+                        deadline,
+                        errors_max,
+                    };
+                    match &own.throttle {
+                        Some(throttle) => throttle.timed(|| self.check_pending(&own, &turn)),
+                        None => self.check_pending(&own, &turn),
                     }
-                    break;
-                }
-            };
-            let (shared, image, throttle) = (&cx.shared, cx.image(), cx.throttle.clone());
-            let job = move |abandoned: &CancellationToken| {
-                let check = || self.check_pending(&*schemas, &image, abandoned);
-                match throttle {
-                    Some(throttle) => throttle.timed(check),
-                    None => check(),
-                }
-            };
-            (self, permit) = run_with_permit(
-                shared.schema_checks.clone().acquire_owned().await,
-                &shared.tasks,
-                permit,
-                job,
-            )
-            .await?;
+                };
+                (self, permit) = run_with_permit(slot, &cx.shared.tasks, permit, job).await?;
+                slice = SLICE_MAX.min(2 * slice);
+            }
         }
         self.reject_pending();
         Ok((self, permit))
     }
 
+    fn has_unchecked_batches(&self) -> bool {
+        let mut all = self.schema_checks.iter();
+        all.any(|pending| pending.rejection.is_none())
+    }
+
     /// Removes the valid batches from `schema_checks`, and records the errors of the others.
-    fn check_pending(
-        mut self,
-        schemas: &dyn Schemas,
-        image: &Image,
-        abandoned: &CancellationToken,
-    ) -> ValidatedRequest {
-        let errors_max = RECORD_ERRORS_MAX.div_ceil(self.schema_checks.len());
+    fn check_pending(mut self, cx: &RequestContext, turn: &Turn<'_>) -> ValidatedRequest {
+        let image = cx.image();
         self.schema_checks.retain_mut(|pending| {
             let entry = &self.entries[pending.entry];
-            let Some(topic) = image
-                .topic_name(entry.id.topic_id)
-                .filter(|_| !abandoned.is_cancelled())
-            else {
-                return true;
-            };
-            let (message, records) =
-                match invalid_records(schemas, topic, &pending.rules, entry, errors_max) {
-                    Ok(records) => match records.first() {
-                        Some(first) => (
-                            format!("record {}: {}", first.batch_index, first.message),
-                            records,
-                        ),
-                        None => return false,
-                    },
-                    Err(error) => (format!("schema validation: {error}"), Vec::new()),
-                };
-            pending.rejection = Rejection {
-                code: ErrorCode::InvalidRecord,
-                message: Some(message),
-                records,
-            };
+            match image.topic_name(entry.id.topic_id) {
+                _ if pending.rejection.is_some() => {}
+                Some(topic) => return !pending.check(topic, entry, turn),
+                None => pending.rejection = Some(ErrorCode::UnknownTopicOrPartition.into()),
+            }
             true
         });
         self
@@ -138,6 +151,11 @@ impl ValidatedRequest {
                 self.entries.push(entry);
                 continue;
             };
+            let rejection = rejection.unwrap_or_else(|| {
+                let reason =
+                    "schema validation did not finish within the broker's request.timeout.ms";
+                self::rejection(ErrorCode::RequestTimedOut, reason.to_owned())
+            });
             if rejection.code.is_retriable() {
                 self.retriable.push((entry.id, entry.header));
             }
@@ -146,39 +164,107 @@ impl ValidatedRequest {
     }
 }
 
-fn invalid_records(
-    schemas: &dyn Schemas,
-    topic: &str,
-    rules: &TopicRules,
-    entry: &ProduceEntry,
-    errors_max: usize,
-) -> Result<Vec<RecordError>, BatchError> {
-    let body = &entry.batch[BATCH_OVERHEAD..];
-    let body = match entry.header.attributes.codec()? {
-        Codec::None => Cow::Borrowed(body),
-        codec => Cow::Owned(decompress(codec, body, DECOMPRESSED_BYTES_MAX)?),
-    };
-    let parts = [
-        (RecordPart::Key, rules.key_validation),
-        (RecordPart::Value, rules.value_validation),
-    ];
-    let mut checks = parts.map(|(part, rule)| Some(schemas.check(topic, part, rule?)));
-    let mut errors = Vec::new();
-    for (record, batch_index) in RecordIter::new(&entry.header, &body).zip(0..) {
-        let record = record?;
-        if let Err(message) = checks
-            .iter_mut()
-            .flatten()
-            .try_for_each(|check| check(&record))
-        {
-            errors.push(RecordError {
-                batch_index,
-                message: format!("{message:.512}").into(),
-            });
-            if errors.len() == errors_max {
-                break;
-            }
+impl Pending {
+    pub(super) fn new(entry: usize, rules: Arc<TopicRules>) -> Pending {
+        Pending {
+            entry,
+            rules,
+            rejection: None,
+            checked: 0,
+            errors: Vec::new(),
+            spent: Duration::ZERO,
         }
     }
-    Ok(errors)
+
+    /// Checks records until the batch or the turn ends. Returns whether the batch has passed.
+    fn check(&mut self, topic: &str, entry: &ProduceEntry, turn: &Turn<'_>) -> bool {
+        let (started, is_stopped) = (Instant::now(), Cell::new(false));
+        let deadline = (turn.deadline).min(started + BATCH_TIME_MAX.saturating_sub(self.spent));
+        let proceed = || {
+            let now = Instant::now();
+            let must_yield = now >= turn.slice_end && turn.slots.is_starving();
+            let stops = now >= deadline || must_yield || turn.abandoned.is_cancelled();
+            is_stopped.set(is_stopped.get() || stops);
+            !is_stopped.get()
+        };
+        let scope = BatchScope {
+            topic,
+            may_describe: turn.may_describe,
+            proceed: &proceed,
+        };
+        let result = self.check_records(entry, scope, turn, &is_stopped);
+        self.spent += started.elapsed();
+        let message = match (result, self.errors.first()) {
+            (Err(error), _) => format!("schema validation: {error}"),
+            (Ok(()), _) if is_stopped.get() && self.spent < BATCH_TIME_MAX => return false,
+            (Ok(()), _) if is_stopped.get() => format!(
+                "schema validation of this batch takes more than {} s: send smaller batches, or simplify the schema",
+                BATCH_TIME_MAX.as_secs()
+            ),
+            (Ok(()), Some(first)) => format!("record {}: {}", first.batch_index, first.message),
+            (Ok(()), None) => return true,
+        };
+        self.rejection = Some(Rejection {
+            records: std::mem::take(&mut self.errors),
+            ..rejection(ErrorCode::InvalidRecord, message)
+        });
+        false
+    }
+
+    fn check_records(
+        &mut self,
+        entry: &ProduceEntry,
+        scope: BatchScope<'_>,
+        turn: &Turn<'_>,
+        is_stopped: &Cell<bool>,
+    ) -> Result<(), BatchError> {
+        if !(scope.proceed)() {
+            return Ok(());
+        }
+        let body = &entry.batch[BATCH_OVERHEAD..];
+        let body = match entry.header.attributes.codec()? {
+            Codec::None => Cow::Borrowed(body),
+            codec => Cow::Owned(decompress(codec, body, DECOMPRESSED_BYTES_MAX)?),
+        };
+        let parts = [
+            (RecordPart::Key, self.rules.key_validation),
+            (RecordPart::Value, self.rules.value_validation),
+        ];
+        let mut checks = parts.map(|(part, rule)| Some(turn.source.check(scope, part, rule?)));
+        let records = RecordIter::new(&entry.header, &body).zip(0..);
+        let mut bytes = 0;
+        for (record, batch_index) in records.skip(self.checked) {
+            if bytes >= BYTES_PER_CHECK {
+                bytes = 0;
+                if !(scope.proceed)() {
+                    break;
+                }
+            }
+            let record = record?;
+            let mut all = checks.iter_mut().flatten();
+            match all.try_for_each(|check| check(&record)) {
+                Ok(()) => {}
+                // The verdict on an interrupted record means nothing.
+                Err(_) if is_stopped.get() => break,
+                Err(message) => self.errors.push(RecordError {
+                    batch_index,
+                    message: format!("{message:.512}").into(),
+                }),
+            }
+            self.checked += 1;
+            if self.errors.len() == turn.errors_max {
+                break;
+            }
+            let size = [record.key, record.value].map(|part| part.map_or(0, <[u8]>::len));
+            bytes += RECORD_BYTES_MIN.max(size[0] + size[1]);
+        }
+        Ok(())
+    }
+}
+
+fn rejection(code: ErrorCode, message: String) -> Rejection {
+    Rejection {
+        message: Some(message),
+        ..code.into()
+    }
 }

@@ -1,0 +1,125 @@
+//! Tests of the turns and deadlines of validation, with a check that yields on request.
+
+use futures::{FutureExt as _, future::BoxFuture};
+
+use ottla_broker::TxnCheck;
+use ottla_budget::Tenant;
+use ottla_config::{SchemaValidation, SubjectStrategy};
+use ottla_records::{BatchBuilder, BatchHeader};
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
+
+use super::*;
+use crate::schema_source::RecordCheck;
+
+/// Rejects the value `bad`. For `long` it runs the hook, then asks whether to proceed.
+struct Source(Arc<dyn Fn() + Send + Sync>);
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Source")
+    }
+}
+
+impl SchemaSource for Source {
+    fn refresh(&self, _: bool) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn check<'a>(
+        &self,
+        scope: BatchScope<'a>,
+        _: RecordPart,
+        _: SchemaValidation,
+    ) -> RecordCheck<'a> {
+        let hook = Arc::clone(&self.0);
+        Box::new(move |record| match record.value {
+            Some(b"bad") => Err("bad".to_owned()),
+            Some(b"long") => {
+                hook();
+                (scope.proceed)().then_some(()).ok_or("stopped".to_owned())
+            }
+            _ => Ok(()),
+        })
+    }
+}
+
+fn batch(values: &[&str]) -> (Pending, ProduceEntry) {
+    let mut rules = TopicRules::with_max_bytes(1 << 20);
+    rules.value_validation = Some(SchemaValidation {
+        strategy: SubjectStrategy::Topic,
+        payload: true,
+    });
+    let mut builder = BatchBuilder::new(1);
+    for value in values {
+        builder.push(1, None, Some(value.as_bytes()), &[]);
+    }
+    let batch = builder.build();
+    let entry = ProduceEntry {
+        id: PartitionId {
+            topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
+            partition: PartitionIndex(0),
+        },
+        header: BatchHeader::parse(&batch).unwrap(),
+        batch,
+        txn: TxnCheck::None,
+    };
+    (Pending::new(0, Arc::new(rules)), entry)
+}
+
+/// Runs a turn whose slice is over, and returns whether the batch has passed.
+fn take_turn(
+    (pending, entry): &mut (Pending, ProduceEntry),
+    (slots, abandoned): (&Budget, &CancellationToken),
+    hook: impl Fn() + Send + Sync + 'static,
+) -> bool {
+    let turn = Turn {
+        source: &Source(Arc::new(hook)),
+        may_describe: &|_| true,
+        slots,
+        abandoned,
+        slice_end: Instant::now(),
+        deadline: Instant::now() + 10 * BATCH_TIME_MAX,
+        errors_max: 10,
+    };
+    pending.check("topic", entry, &turn)
+}
+
+#[test]
+fn x20_validation_yields_to_another_tenant_and_resumes_with_the_same_record() {
+    for (waiter, yields) in [("modest", true), ("greedy", false)] {
+        let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
+        let _slot = slots.try_acquire(&Tenant::named("greedy"), 1).unwrap();
+        let (tenant, budget) = (Tenant::named(waiter), slots.clone());
+        let waiting = async move { drop(budget.acquire(&tenant, 1).await) }.shared();
+        let mut batch = batch(&["bad", "good", "long", "bad"]);
+        let arrive = move || assert!(waiting.clone().now_or_never().is_none());
+        assert!(!take_turn(&mut batch, (&slots, &abandoned), arrive));
+        assert_eq!(batch.0.rejection.is_none(), yields);
+        if yields {
+            assert_eq!(batch.0.checked, 2);
+            assert!(!take_turn(&mut batch, (&slots, &abandoned), || {}));
+        }
+        let errors = batch.0.rejection.unwrap().records;
+        assert!(errors.iter().map(|error| error.batch_index).eq([0, 3]));
+    }
+}
+
+#[test]
+fn x20_validation_stops_when_its_client_leaves() {
+    let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
+    let (mut batch, token) = (batch(&["good", "long", "good"]), abandoned.clone());
+    assert!(!take_turn(&mut batch, (&slots, &abandoned), move || token.cancel()));
+    assert_eq!(batch.0.checked, 1);
+}
+
+#[test]
+fn x20_a_batch_that_takes_too_long_is_rejected_for_good() {
+    let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
+    let mut batch = batch(&["long"]);
+    assert!(take_turn(&mut batch, (&slots, &abandoned), || {}));
+    (batch.0.checked, batch.0.spent) = (0, BATCH_TIME_MAX);
+    assert!(!take_turn(&mut batch, (&slots, &abandoned), || {}));
+    let Rejection { code, message, .. } = batch.0.rejection.unwrap();
+    assert_eq!(code, ErrorCode::InvalidRecord);
+    assert!(message.unwrap().contains("more than 5 s"));
+}

@@ -1,0 +1,154 @@
+//! What requests hold of a node, charged to their tenants.
+
+use std::time::Duration;
+
+use axum::{
+    body::{Body, Bytes, HttpBody as _},
+    http::StatusCode,
+};
+use futures::StreamExt as _;
+use tokio::time::{sleep, timeout};
+
+use ottla_budget::{Budget, Lease, Tenant, Usage};
+
+use crate::error::{Code, Error, Result};
+
+/// Maximum size of a request body: the largest schema, escaped as a JSON string.
+const BODY_BYTES_MAX: usize = 3 * ottla_schema::SCHEMA_BYTES_MAX;
+/// How long a client can keep something for which another waits.
+const TURN: Duration = Duration::from_secs(1);
+/// Time after which a handler does not continue with the next version.
+const HANDLER_TIME_MAX: Duration = Duration::from_secs(5);
+/// Smaller responses are not charged, so slow readers cannot block them. A connection has one.
+pub(super) const SMALL_RESPONSE_BYTES: usize = 64 << 10;
+
+pub(crate) struct Limits {
+    pub(super) bodies: Budget,
+    pub(super) body_timeout: Duration,
+    pub(super) responses: Budget,
+    /// Threads for handlers that parse schemas, and for the others, so that expensive schemas delay
+    /// neither look-ups nor the broker. Of two threads a tenant gets one.
+    pub(super) parsers: Budget,
+    pub(super) readers: Budget,
+    /// Serializes this node's writes.
+    pub(super) writers: Budget,
+}
+
+/// A body, and the lease on its memory.
+#[derive(Default)]
+pub(super) struct Charged {
+    pub(super) bytes: Vec<u8>,
+    pub(super) _memory: Option<Lease>,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            bodies: Budget::new("registry_request_bytes", 32 << 20),
+            body_timeout: Duration::from_secs(10),
+            responses: Budget::new("registry_response_bytes", 64 << 20),
+            parsers: Budget::new("registry_parsers", 2),
+            readers: Budget::new("registry_readers", 2),
+            writers: Budget::new("registry_writers", 1),
+        }
+    }
+}
+
+impl Limits {
+    pub(crate) fn usage(&self) -> [Usage; 5] {
+        [
+            &self.bodies,
+            &self.responses,
+            &self.parsers,
+            &self.readers,
+            &self.writers,
+        ]
+        .map(Budget::usage)
+    }
+
+    /// Waits for the memory of a body, which is the maximum if its length is unknown, and reads it.
+    pub(super) async fn read_body(&self, tenant: &Tenant, body: Body) -> Result<Charged> {
+        let too_large =
+            || Code::TooLarge.with(format!("The request exceeds {BODY_BYTES_MAX} bytes."));
+        let length = match body.size_hint().exact().map(usize::try_from) {
+            None => BODY_BYTES_MAX,
+            Some(Ok(length @ ..=BODY_BYTES_MAX)) => length,
+            Some(_) => return Err(discard(body, too_large()).await),
+        };
+        let mut memory = self.bodies.acquire(tenant, length).await;
+        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::with_capacity(length));
+        let read = async {
+            while let Some(chunk) = chunks.next().await {
+                let chunk = chunk.map_err(|error| Error::http(StatusCode::BAD_REQUEST, error))?;
+                if bytes.len() + chunk.len() > length {
+                    return Err(too_large());
+                }
+                bytes.extend_from_slice(&chunk);
+            }
+            Ok(())
+        };
+        let overdue = timeout(self.body_timeout, async {
+            sleep(TURN).await;
+            self.bodies.reclaiming(tenant).await;
+        });
+        let result = tokio::select! {
+            result = read => result,
+            _ = overdue => {
+                let reason = "The request body arrived too slowly.";
+                return Err(Error::http(StatusCode::REQUEST_TIMEOUT, reason));
+            }
+        };
+        if let Err(error) = result {
+            drop((bytes, memory));
+            return Err(discard(Body::from_stream(chunks), error).await);
+        }
+        bytes.shrink_to_fit();
+        memory.resize(bytes.capacity());
+        Ok(Charged {
+            bytes,
+            _memory: Some(memory),
+        })
+    }
+
+    /// Charges a large response until it is sent or its connection closes.
+    pub(super) fn charge_response(&self, tenant: &Tenant, mut body: String) -> Result<Bytes> {
+        body.shrink_to_fit();
+        if body.len() <= SMALL_RESPONSE_BYTES {
+            return Ok(Bytes::from(body));
+        }
+        let memory = self.responses.try_acquire(tenant, body.len());
+        let memory = memory.map_err(|error| Error::http(StatusCode::TOO_MANY_REQUESTS, error))?;
+        Ok(Bytes::from_owner(Charged {
+            bytes: body.into_bytes(),
+            _memory: Some(memory),
+        }))
+    }
+}
+
+/// Returns `error` after skipping what arrives of a refused body in a short time. Closing a
+/// connection with unread data resets it, and the client would miss the response.
+pub(super) async fn discard(body: Body, error: Error) -> Error {
+    let mut chunks = body.into_data_stream();
+    let skip = async { while let Some(Ok(_)) = chunks.next().await {} };
+    let _ = timeout(TURN, skip).await;
+    error
+}
+
+/// Fails if a handler that has had one of `threads` for `elapsed` must stop.
+pub(super) fn check_time(threads: &Budget, elapsed: Duration) -> Result<()> {
+    if elapsed > HANDLER_TIME_MAX {
+        let reason = "Checking the subject's versions takes too long. Delete old versions.";
+        return Err(Code::TooLarge.with(reason));
+    }
+    if elapsed > TURN && threads.is_starving() {
+        let reason = "Checking the subject's versions takes long, and others wait. Try again.";
+        return Err(Error::http(StatusCode::TOO_MANY_REQUESTS, reason));
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! The cache of parsed schemas. Each is charged to the owner of its version.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use lru::LruCache;
+
+use ottla_budget::{Ledger, Tenant, Usage};
+use ottla_schema::Schema;
+
+use crate::content::{Content, Version};
+
+const CACHED_BYTES_MAX: usize = 128 << 20;
+
+pub(crate) struct Cache {
+    /// Each tenant's schemas by the address of their content. No cache is empty.
+    tenants: BTreeMap<Tenant, LruCache<usize, Entry>>,
+    ledger: Ledger,
+}
+
+struct Entry {
+    schema: Arc<Schema>,
+    /// Keeps the address from being reused.
+    _content: Weak<Content>,
+}
+
+impl Default for Cache {
+    fn default() -> Cache {
+        Cache::new(CACHED_BYTES_MAX)
+    }
+}
+
+impl Cache {
+    pub(crate) fn new(capacity_bytes: usize) -> Cache {
+        Cache {
+            tenants: BTreeMap::new(),
+            ledger: Ledger::new("schema_cache_bytes", capacity_bytes),
+        }
+    }
+
+    pub(crate) fn get(&mut self, version: &Version) -> Option<Arc<Schema>> {
+        let entry = self.tenants.get_mut(&version.owner)?.get(&key(version))?;
+        Some(Arc::clone(&entry.schema))
+    }
+
+    /// Adds a schema, and evicts the least recently used ones of whoever holds the most. Returns
+    /// those, for the caller to drop outside its lock.
+    pub(crate) fn insert(&mut self, version: &Version, schema: &Arc<Schema>) -> Vec<Arc<Schema>> {
+        let entry = Entry {
+            schema: Arc::clone(schema),
+            _content: Arc::downgrade(&version.content),
+        };
+        let own = self.tenants.entry(version.owner.clone());
+        let own = own.or_insert_with(LruCache::unbounded);
+        if !own.contains(&key(version)) {
+            own.put(key(version), entry);
+            self.ledger.charge(&version.owner, schema.heap_bytes());
+        }
+        std::iter::from_fn(|| self.evict()).collect()
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        self.ledger.usage()
+    }
+
+    /// Returns `None` if the cache is within its capacity.
+    fn evict(&mut self) -> Option<Arc<Schema>> {
+        let Usage { used, capacity, .. } = self.ledger.usage();
+        let tenant = self.ledger.largest().filter(|_| used > capacity)?.0.clone();
+        let own = self.tenants.get_mut(&tenant)?;
+        let (_, Entry { schema, .. }) = own.pop_lru()?;
+        if own.is_empty() {
+            self.tenants.remove(&tenant);
+        }
+        self.ledger.release(&tenant, schema.heap_bytes());
+        Some(schema)
+    }
+}
+
+fn key(version: &Version) -> usize {
+    Arc::as_ptr(&version.content).addr()
+}

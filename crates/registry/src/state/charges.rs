@@ -1,0 +1,89 @@
+//! Who is charged for the registry's state, which every broker keeps in memory.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use ottla_budget::{Ledger, Tenant, Usage};
+
+use crate::{
+    error::{Code, Result},
+    record::{Key, Record},
+};
+
+const STORED_BYTES_MAX: usize = 256 << 20;
+
+#[derive(Clone)]
+pub(crate) struct Charges {
+    pub(crate) ledger: Ledger,
+    /// The owner and the bytes of each config, mode and highest id. A version has its own.
+    records: HashMap<Key, (Tenant, usize)>,
+    /// Counted here because handlers cannot change the ledger.
+    refusals: Arc<AtomicU64>,
+}
+
+impl Default for Charges {
+    fn default() -> Charges {
+        Charges {
+            ledger: Ledger::new("registry_stored_bytes", STORED_BYTES_MAX),
+            records: HashMap::new(),
+            refusals: Arc::default(),
+        }
+    }
+}
+
+impl Charges {
+    /// Fails unless `tenant` may store `bytes` more.
+    pub(crate) fn check(&self, tenant: &Tenant, bytes: usize) -> Result<()> {
+        if self.ledger.admits(tenant, bytes) {
+            return Ok(());
+        }
+        self.refusals.fetch_add(1, Relaxed);
+        Err(Code::TooLarge.with(format!(
+            "{tenant} has used its share of the registry with {} bytes. Delete versions permanently, or configs.",
+            self.ledger.held(tenant)
+        )))
+    }
+
+    /// Fails unless `tenant` may write a config or mode. The global ones can always be written.
+    pub(crate) fn check_record(
+        &self,
+        tenant: &Tenant,
+        Record { key, value }: &Record,
+    ) -> Result<()> {
+        let own = self.records.get(key).filter(|(owner, _)| owner == tenant);
+        let added = record_bytes(key, tenant, value.to_string().len())
+            .saturating_sub(own.map_or(0, |(_, bytes)| *bytes));
+        self.check(tenant, if key.subject.is_some() { added } else { 0 })
+    }
+
+    /// Replaces the charge for a key. `value_bytes` is `None` for a tombstone.
+    pub(super) fn set_record(&mut self, key: &Key, owner: &Tenant, value_bytes: Option<usize>) {
+        if let Some((owner, bytes)) = self.records.remove(key) {
+            self.ledger.release(&owner, bytes);
+        }
+        if let Some(value_bytes) = value_bytes {
+            let bytes = record_bytes(key, owner, value_bytes);
+            self.ledger.charge(owner, bytes);
+            self.records.insert(key.clone(), (owner.clone(), bytes));
+        }
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        Usage {
+            refusals: self.refusals.load(Relaxed),
+            ..self.ledger.usage()
+        }
+    }
+}
+
+/// The memory of a record's entries in two maps and in one copy of them.
+fn record_bytes(key: &Key, owner: &Tenant, value_bytes: usize) -> usize {
+    const ENTRY_BYTES: usize = 768;
+    let subject_bytes = key.subject.as_ref().map_or(0, String::len);
+    ENTRY_BYTES + 4 * subject_bytes + owner.as_str().len() + value_bytes
+}
