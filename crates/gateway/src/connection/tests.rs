@@ -192,6 +192,18 @@ async fn responses_leave_in_request_order_and_later_requests_are_admitted_meanwh
 }
 
 #[tokio::test]
+async fn x20_a_long_admission_is_dropped_when_its_client_leaves() {
+    let mut fixture = fixture(settings(), None).await;
+    fixture.send(b"a1").await;
+    fixture.calls_reach(1).await;
+    fixture.send(b"2").await;
+    drop(fixture.client);
+    let closed = tokio::time::timeout(Duration::from_secs(60), fixture.served).await;
+    assert!(matches!(closed, Ok(Ok(Closed::ByPeer))));
+    assert_eq!(fixture.calls.load(Relaxed), 1);
+}
+
+#[tokio::test]
 async fn in_flight_requests_are_limited() {
     let mut fixture = fixture(settings(), None).await;
     for body in [&b"w1"[..], b"2", b"3", b"4", b"5"] {

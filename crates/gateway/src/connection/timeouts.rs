@@ -7,7 +7,9 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Closed, Connection, ConnectionSettings, Intake, Service, reclaim::RECLAIM_CHECK};
+use super::{
+    Closed, Connection, ConnectionSettings, Intake, Service, reclaim::RECLAIM_CHECK, transport,
+};
 
 impl<S: Service> Connection<S> {
     /// Checks the idle and stall timeouts on a periodic tick, which avoids resetting a timer per
@@ -25,6 +27,16 @@ impl<S: Service> Connection<S> {
                 return Poll::Ready(Closed::LoginTimeout);
             }
             let inactive_for = now.duration_since(self.last_progress);
+            // A short admission finishes, because a producer with acks=0 may close after its write.
+            if matches!(self.intake, Intake::Admitting(..))
+                && inactive_for >= RECLAIM_CHECK
+                && transport::is_closed_by_peer(&self.stream)
+            {
+                self.outbox.clear();
+                self.end_intake(Closed::ByPeer);
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             let reading = matches!(self.intake, Intake::Reading) && self.has_capacity();
             let stalled = !self.outbox.is_empty() || (reading && !self.inbox.is_empty());
             if !reading && !matches!(self.intake, Intake::AwaitingMemory(..)) {
@@ -56,9 +68,11 @@ impl<S: Service> Connection<S> {
         Poll::Pending
     }
 
-    /// Brings the next tick forward if the connection holds much memory.
+    /// Brings the next tick forward if the connection holds much memory, or is admitting a
+    /// request and so does not read the socket.
     fn watch(&mut self, now: Instant) {
-        if self.timer.deadline() > now + RECLAIM_CHECK && self.is_watched() {
+        let is_admitting = matches!(self.intake, Intake::Admitting(..));
+        if self.timer.deadline() > now + RECLAIM_CHECK && (is_admitting || self.is_watched()) {
             self.timer.as_mut().reset(now + RECLAIM_CHECK);
         }
     }

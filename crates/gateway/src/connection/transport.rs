@@ -8,7 +8,7 @@ use std::{
 
 use bytes::BufMut;
 use futures::FutureExt as _;
-use tokio::io::{AsyncBufRead as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufRead as _, AsyncWriteExt as _, Interest};
 
 use ottla_security::Stream;
 
@@ -33,6 +33,12 @@ pub(super) fn try_read(
             Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
         },
     }
+}
+
+/// Returns whether the peer has closed its side, even if unread data precedes that.
+pub(super) fn is_closed_by_peer(stream: &Stream) -> bool {
+    let ready = stream.tcp().ready(Interest::READABLE).now_or_never();
+    ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
 }
 
 /// Tries to send TLS `close_notify`, without which OpenSSL clients report a protocol error.
