@@ -103,6 +103,9 @@ pub fn check_broker_config(
         "max.connections.per.ip.overrides" => {
             parse_overrides_per_ip(value).map_or_else(|reason| reject(&reason), |_| Ok(()))
         }
+        "ottla.partitions.max" if scope == BrokerScope::One => {
+            reject("cannot be set per broker: set it for all brokers")
+        }
         UNCLEAN_ELECTION if scope == BrokerScope::One => {
             let effective = server.layers(None, cluster_default).value(name);
             let is_on = |value: &str| parse_bool(value.trim()) == Some(true);

@@ -84,7 +84,11 @@ mod tests {
         let mut image = Image::default();
         let topic_id = TopicId::new(Uuid::from_u128(1)).unwrap();
         let name = "t".to_owned();
-        image.apply(&Record::Topic { topic_id, name });
+        image.apply(&Record::Topic {
+            topic_id,
+            name,
+            owner: String::new(),
+        });
         for (number, leader) in [(0, None), (1, Some(BrokerId(2)))] {
             let partition = PartitionIndex(number);
             let state = PartitionRecord {

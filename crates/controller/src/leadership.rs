@@ -172,8 +172,8 @@ impl Leadership {
             .map(|_| ())
     }
 
-    /// Copies this controller's static election configs into the metadata, which is all that
-    /// elections can read.
+    /// Copies this controller's static configs into the metadata, which is all that commands can
+    /// read.
     async fn declare_file_configs(&self) -> Result<(), ProposeError> {
         let resource = ConfigResource::ControllerFile;
         let known = self

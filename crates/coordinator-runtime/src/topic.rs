@@ -157,6 +157,7 @@ fn create_command(spec: &TopicSpec) -> Option<Command> {
         assignments: BTreeMap::new(),
         configs,
         seed,
+        owner: String::new(),
     };
     Some(Command::CreateTopics {
         topics: vec![topic],

@@ -40,18 +40,18 @@ pub(crate) fn start(cx: &RequestContext, name: &str) {
         throttle.record(kind, shared.config.server.topics.num_partitions.into());
     }
     let audit = cx.audit(format!("create topic {name} automatically"));
-    let (shared, name) = (Arc::clone(shared), name.to_owned());
+    let (shared, owner, name) = (Arc::clone(shared), cx.topic_owner(name), name.to_owned());
     let tasks = shared.tasks.clone();
     tasks.spawn(async move {
         let _slot = slot;
-        create(&shared, &name, deadline).await;
+        create(&shared, &name, owner, deadline).await;
         let exists = shared.broker.image().topic(&name).is_some();
         audit.finish((!exists).then_some(ErrorCode::UnknownTopicOrPartition));
         shared.auto_creating.lock().remove(&name);
     });
 }
 
-async fn create(shared: &Shared, name: &str, deadline: Instant) {
+async fn create(shared: &Shared, name: &str, owner: String, deadline: Instant) {
     if name == topic_names::OFFSETS_TOPIC {
         // The group coordinator creates `__consumer_offsets` itself, with the required configs.
         let found = shared.groups.find_coordinator(name, deadline).await;
@@ -83,6 +83,7 @@ async fn create(shared: &Shared, name: &str, deadline: Instant) {
             assignments: BTreeMap::new(),
             configs: BTreeMap::new(),
             seed: rand::random(),
+            owner,
         }],
         validate_only: false,
     };

@@ -141,6 +141,14 @@ impl RequestContext {
         self.arrived + Duration::from_millis(self.config().server.network.request_timeout_ms)
     }
 
+    /// Returns the tenant that is charged for a new topic. Internal topics belong to none.
+    pub(crate) fn topic_owner(&self, name: &str) -> String {
+        match self.image().internal_topics.contains_key(name) {
+            true => String::new(),
+            false => self.peer.tenant.to_string(),
+        }
+    }
+
     /// Starts the audit log entry of an administrative change.
     pub(crate) fn audit(&self, change: String) -> AuditedChange {
         AuditedChange::new(&self.peer, &self.header, change)

@@ -202,6 +202,7 @@ mod tests {
             topic_id: id,
             name: "t".to_owned(),
             partitions: (0..partitions).map(partition).collect(),
+            owner: String::new(),
         };
         let mut image = Image::default();
         image.topic_ids.insert("t".to_owned(), id);

@@ -16,6 +16,7 @@ mod election_requests;
 pub(crate) mod group_configs;
 mod imports;
 mod internal_topics;
+mod partition_limit;
 mod partitions;
 mod quorum;
 mod reassignments;
@@ -66,10 +67,7 @@ impl ClusterState {
     pub fn apply(&mut self, index: u64, command: &Command, live: &BTreeSet<BrokerId>) -> Applied {
         let last = self.image.index;
         assert!(index > last, "index {index} applied after {last}");
-        let mut draft = Draft {
-            image: &mut self.image,
-            records: Vec::new(),
-        };
+        let mut draft = Draft::new(&mut self.image);
         let outcome = draft.decide(index, command, live);
         if matches!(
             command,
@@ -112,9 +110,19 @@ impl ClusterState {
 struct Draft<'a> {
     image: &'a mut Image,
     records: Vec<Record>,
+    /// Built when the command first adds partitions.
+    partitions: Option<ottla_budget::Ledger>,
 }
 
-impl Draft<'_> {
+impl<'a> Draft<'a> {
+    fn new(image: &'a mut Image) -> Draft<'a> {
+        Draft {
+            image,
+            records: Vec::new(),
+            partitions: None,
+        }
+    }
+
     fn decide(&mut self, index: u64, command: &Command, live: &BTreeSet<BrokerId>) -> Outcome {
         match command {
             Command::Barrier => Outcome::Done,
@@ -228,10 +236,7 @@ impl Draft<'_> {
             return change(self);
         }
         let mut scratch = self.image.clone();
-        change(&mut Draft {
-            image: &mut scratch,
-            records: Vec::new(),
-        })
+        change(&mut Draft::new(&mut scratch))
     }
 
     fn emit(&mut self, record: Record) {

@@ -308,6 +308,9 @@ pub struct CreateTopic {
     pub configs: BTreeMap<String, String>,
     /// A random seed that selects the first broker for automatic placement.
     pub seed: u64,
+    /// The tenant that is charged for the topic; empty if a node created it.
+    #[serde(default)]
+    pub owner: String,
 }
 
 /// A topic by name or by id.

@@ -22,6 +22,9 @@ pub struct TopicImage {
     pub name: String,
     /// The state of each partition.
     pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
+    /// See [`crate::CreateTopic::owner`].
+    #[serde(default)]
+    pub owner: String,
 }
 
 /// The cluster metadata as of [`Image::index`].
@@ -90,7 +93,11 @@ impl Image {
             }
             Record::History(history) => self.history = history.clone(),
             Record::Quorum(quorum) => self.quorum.clone_from(quorum),
-            Record::Topic { topic_id, name } => {
+            Record::Topic {
+                topic_id,
+                name,
+                owner,
+            } => {
                 self.retained_topics.remove(topic_id);
                 self.topic_ids.insert(name.clone(), *topic_id);
                 self.topics.entry(*topic_id).or_insert_with(|| {
@@ -98,6 +105,7 @@ impl Image {
                         topic_id: *topic_id,
                         name: name.clone(),
                         partitions: BTreeMap::new(),
+                        owner: owner.clone(),
                     })
                 });
             }

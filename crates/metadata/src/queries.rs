@@ -77,6 +77,7 @@ impl Image {
             records.push(Record::Topic {
                 topic_id,
                 name: topic.name.clone(),
+                owner: topic.owner.clone(),
             });
         }
         for (id, state) in self.partitions() {

@@ -34,6 +34,9 @@ pub enum Record {
         topic_id: TopicId,
         /// The topic name.
         name: String,
+        /// See [`crate::CreateTopic::owner`].
+        #[serde(default)]
+        owner: String,
     },
     /// A broker declared an internal topic, or changed its declaration.
     InternalTopic {

@@ -61,6 +61,9 @@ pub struct RetainedTopic {
     pub configs: BTreeMap<String, String>,
     /// Each partition's last state. A replica that loses data later leaves its ISR and ELR.
     pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
+    /// See [`crate::CreateTopic::owner`].
+    #[serde(default)]
+    pub owner: String,
 }
 
 /// The logs of a retained topic that one broker has checked and found unchanged.

@@ -64,13 +64,9 @@ impl Image {
         };
         TopicRules {
             min_insync_replicas: value(MIN_INSYNC_REPLICAS).and_then(parse_min_isr),
-            unclean_leader_election: value(UNCLEAN_LEADER_ELECTION_ENABLE)
-                .or_else(|| {
-                    self.dynamic(
-                        &ConfigResource::ControllerFile,
-                        UNCLEAN_LEADER_ELECTION_ENABLE,
-                    )
-                })
+            unclean_leader_election: self
+                .dynamic(&resource, UNCLEAN_LEADER_ELECTION_ENABLE)
+                .or_else(|| self.cluster_wide(UNCLEAN_LEADER_ELECTION_ENABLE))
                 .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
                 && !self.is_protected(topic),
         }
@@ -114,6 +110,13 @@ impl Image {
             Some(_) => FlushMode::Page,
             None => unset,
         }
+    }
+
+    /// Returns the dynamic default of all brokers, or else the active controller's static value.
+    pub(crate) fn cluster_wide(&self, key: &str) -> Option<&str> {
+        let file = || self.dynamic(&ConfigResource::ControllerFile, key);
+        self.dynamic(&ConfigResource::ClusterDefault, key)
+            .or_else(file)
     }
 
     fn dynamic(&self, resource: &ConfigResource, key: &str) -> Option<&str> {

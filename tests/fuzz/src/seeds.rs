@@ -305,6 +305,7 @@ fn metadata() -> Vec<Seed> {
         assignments: Default::default(),
         configs: [("retention.ms".to_owned(), "5".to_owned())].into(),
         seed: 3,
+        owner: String::new(),
     };
     let commands = vec![
         Command::Bootstrap {
@@ -344,6 +345,7 @@ fn metadata() -> Vec<Seed> {
         Record::Topic {
             topic_id: id.topic_id,
             name: "t".to_owned(),
+            owner: String::new(),
         },
         Record::Partition {
             id,

@@ -337,6 +337,7 @@ pub(super) fn create_topic(name: &str, partitions: i32) -> Command {
         assignments: BTreeMap::new(),
         configs: BTreeMap::new(),
         seed: 0,
+        owner: String::new(),
     };
     Command::CreateTopics {
         topics: vec![topic],

@@ -173,6 +173,7 @@ impl Cluster {
         let mut records = vec![Record::Topic {
             topic_id,
             name: name.to_owned(),
+            owner: String::new(),
         }];
         for partition in 0..partitions {
             let leader = BROKERS[usize::try_from(partition).unwrap() % 2];

@@ -127,6 +127,7 @@ fn new_topic(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic,
         assignments: assignments(topic)?,
         configs: configs(topic)?,
         seed: rand::random(),
+        owner: cx.topic_owner(&topic.name),
     })
 }
 

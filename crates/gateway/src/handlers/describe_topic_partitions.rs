@@ -198,6 +198,7 @@ mod tests {
                 topic_id,
                 name: name.into(),
                 partitions,
+                owner: String::new(),
             };
             image.topics.insert(topic_id, Arc::new(topic));
             image.topic_ids.insert(name.into(), topic_id);

@@ -95,6 +95,7 @@ mod tests {
             image.apply(&Record::Topic {
                 topic_id: TopicId::new(Uuid::from_u128(number)).unwrap(),
                 name: name.to_owned(),
+                owner: String::new(),
             });
         }
         let group = ConfigResource::Group("g".to_owned());

@@ -371,6 +371,7 @@ mod tests {
                 topic_id: TopicId::new(Uuid::from_u128(number)).unwrap(),
                 name: format!("t{number}"),
                 partitions: [(PartitionIndex(0), state(leader))].into(),
+                owner: String::new(),
             };
             image.topic_ids.insert(topic.name.clone(), topic.topic_id);
             image.topics.insert(topic.topic_id, Arc::new(topic));

@@ -8,6 +8,7 @@ use ottla_budget::Ledger;
 use super::{
     Draft, Occurrences,
     group_configs::{self, GROUP_CONFIG_OWNER},
+    partition_limit::cost_of_configs,
 };
 use crate::elections::{Electable, clear_elr_at_min_isr, update_partitions};
 use crate::reassignment::complete;
@@ -62,6 +63,10 @@ impl Draft<'_> {
                 check_topic_configs(&altered.values)?;
                 let is_changed = |key: &str| altered.changed.contains_key(key);
                 self.check_protected_configs(name, &altered.values, is_changed)?;
+                let before = self.image.configs_of(resource).map_or(0, cost_of_configs);
+                let growth = cost_of_configs(&altered.values).saturating_sub(before);
+                let owner = self.image.topic(name).map(|topic| topic.owner.clone());
+                self.admit_partitions(&owner.unwrap_or_default(), growth)?;
             }
             ConfigResource::ClusterDefault => check_min_isr(&altered.values)?,
             ConfigResource::Group(id) => {

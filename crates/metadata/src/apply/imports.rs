@@ -52,10 +52,7 @@ impl Draft<'_> {
     ) -> Outcome {
         // Run a normal creation on a copy of the image, then amend the new partition records.
         let mut scratch = self.image.clone();
-        let mut plain = Draft {
-            image: &mut scratch,
-            records: Vec::new(),
-        };
+        let mut plain = Draft::new(&mut scratch);
         let outcome = match target {
             ImportTarget::Topic(topic) => plain.create_topics(slice::from_ref(topic), live),
             ImportTarget::Partitions(added) if self.is_imported(&added.name, sources) => {

@@ -135,7 +135,7 @@ impl Draft<'_> {
         // Coordinators hash their keys to partitions, so more partitions would hide stored state.
         self.check_unprotected(&request.name, "adding partitions")
             .map_err(CommandError::InvalidPartitions)?;
-        let topic_id = topic.topic_id;
+        let (topic_id, owner) = (topic.topic_id, topic.owner.clone());
         let present = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let replicas = topic
             .partitions
@@ -170,6 +170,7 @@ impl Draft<'_> {
             let reason = format!("{added} partitions are added, {given} are assigned");
             return Err(CommandError::InvalidReplicaAssignment(reason));
         };
+        self.admit_partitions(&owner, added)?;
         self.emit_new_partitions(topic_id, present, placed, &startable);
         Ok(())
     }

@@ -44,6 +44,7 @@ impl Draft<'_> {
             delay,
             configs: configs.cloned().unwrap_or_default(),
             partitions: topic.partitions.clone(),
+            owner: topic.owner.clone(),
         }));
         while let Some(Deletion { topic_id, .. }) = self.deletion_over_limit(&name) {
             self.emit(Record::RemoveTopic { topic_id });
@@ -123,7 +124,12 @@ impl Draft<'_> {
         };
         let logs: Vec<_> = logs.iter().filter(is_current).collect();
         let resource = ConfigResource::Topic(name.clone());
-        let mut records = vec![Record::Topic { topic_id, name }];
+        let owner = topic.owner.clone();
+        let mut records = vec![Record::Topic {
+            topic_id,
+            name,
+            owner,
+        }];
         for (&partition, before) in &topic.partitions {
             let mut state = before.clone();
             state.isr = before.replicas.clone();

@@ -44,11 +44,7 @@ mod tests {
         let changes = [&initialize, &delete, &initialize, &delete]
             .map(|change| ("admin".to_owned(), change.clone()));
         let (mut image, mut restored) = (Image::default(), Image::default());
-        let outcome = Draft {
-            image: &mut image,
-            records: Vec::new(),
-        }
-        .alter_scram(&changes, &key);
+        let outcome = Draft::new(&mut image).alter_scram(&changes, &key);
         assert_eq!(
             outcome,
             Outcome::AlteredScram(vec![

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerId, TopicId, validate_topic_name};
 
 use super::configs::check_topic_configs;
+use super::partition_limit::cost_of_configs;
 use super::partitions::{Assignments, check_partition_total};
 use super::topic_names::{CLUSTER_METADATA, MetricNames};
 use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
@@ -60,6 +61,7 @@ impl Draft<'_> {
         };
         check_topic_configs(&topic.configs)?;
         let configs = self.new_topic_configs(topic, placed.len())?;
+        self.admit_partitions(&topic.owner, placed.len() + cost_of_configs(&configs))?;
 
         let replication_factor = placed.first().map_or(0, Vec::len);
         let created = CreatedTopic {
@@ -71,6 +73,7 @@ impl Draft<'_> {
         self.emit(Record::Topic {
             topic_id: topic.topic_id,
             name: topic.name.clone(),
+            owner: topic.owner.clone(),
         });
         self.emit_new_partitions(topic.topic_id, 0, placed, &startable);
         for (key, value) in &configs {

@@ -195,3 +195,40 @@ fn x20_group_configs_are_charged_to_the_tenant_that_enlarged_them() {
         "no owner is left"
     );
 }
+
+#[test]
+fn x20_partitions_and_large_configs_are_charged_to_the_creator_of_the_topic() {
+    let mut world = World::with_brokers(1);
+    let limit = [("ottla.partitions.max", AlterConfigOp::Set("40".to_owned()))];
+    world.alter(ConfigResource::ClusterDefault, &limit).unwrap();
+    let topic = |number, owner: &str, partitions| crate::CreateTopic {
+        partitions: Some(partitions),
+        owner: owner.to_owned(),
+        ..new_topic(number)
+    };
+    let topics = vec![
+        topic(1, "a", 30),
+        topic(2, "a", 1),
+        topic(3, "b", 7),
+        topic(4, "", 9),
+    ];
+    let created = Vec::from_iter(world.create(topics).iter().map(Result::is_ok));
+    assert_eq!(created, [true, false, true, true]);
+
+    let mut set = |bytes| {
+        let ops = [("a", AlterConfigOp::Set("1".repeat(bytes)))];
+        world.alter(ConfigResource::Topic("t1".to_owned()), &ops)
+    };
+    assert!(set(100).is_ok() && set(10_000).is_err());
+    let topics = vec![crate::CreatePartitions {
+        name: "t1".to_owned(),
+        count: 31,
+        assignments: Vec::new(),
+        seed: 0,
+    }];
+    let outcome = world.apply(Command::CreatePartitions {
+        topics,
+        validate_only: false,
+    });
+    assert!(matches!(&outcome, Outcome::CreatedPartitions(results) if results[0].is_err()));
+}

@@ -400,5 +400,6 @@ pub(super) fn new_topic(number: u128) -> CreateTopic {
         assignments: BTreeMap::new(),
         configs: BTreeMap::new(),
         seed: 0,
+        owner: String::new(),
     }
 }

@@ -181,7 +181,9 @@ impl NodeState {
             (self.transactions.lock().as_ref()).map(|handle| handle.coordinator().usage()),
             broker.as_ref().map(of_broker),
         ];
-        pairs.into_iter().flatten().flatten().collect()
+        let partitions = broker.map(|broker| broker.image().partition_ledger().usage());
+        let pairs = pairs.into_iter().flatten().flatten();
+        pairs.chain(partitions).collect()
     }
 }
 

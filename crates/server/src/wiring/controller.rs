@@ -8,8 +8,8 @@ use ottla_controller::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 /// Static configs that become cluster-wide defaults when the quorum first forms. Eligible leader
 /// replicas (KIP-966) require all controllers to use the same `min.insync.replicas`.
 const FORMATION_KEYS: [&str; 1] = ["min.insync.replicas"];
-/// Static configs whose value on the active controller applies to leader elections.
-const FILE_KEYS: [&str; 1] = ["unclean.leader.election.enable"];
+/// Static configs whose value on the active controller applies to the whole cluster.
+const FILE_KEYS: [&str; 2] = ["ottla.partitions.max", "unclean.leader.election.enable"];
 
 pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
     let voters = server.quorum.voters().iter().map(|voter| Voter {

@@ -90,6 +90,7 @@ impl Controller {
                 assignments: BTreeMap::from([(0, BROKERS.to_vec())]),
                 configs: BTreeMap::from([(key, unclean)]),
                 seed: 0,
+                owner: String::new(),
             }],
             validate_only: false,
         });

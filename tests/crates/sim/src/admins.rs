@@ -142,6 +142,7 @@ impl Admins<'_> {
                     assignments: BTreeMap::new(),
                     configs: BTreeMap::new(),
                     seed,
+                    owner: String::new(),
                 }],
                 validate_only,
             },

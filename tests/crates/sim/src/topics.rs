@@ -96,6 +96,7 @@ impl World {
                 assignments: BTreeMap::new(),
                 configs,
                 seed: self.params.seed,
+                owner: String::new(),
             }],
             validate_only: false,
         });
@@ -121,6 +122,7 @@ impl World {
                 assignments: BTreeMap::new(),
                 configs: BTreeMap::new(),
                 seed: self.params.seed,
+                owner: String::new(),
             }],
             validate_only: false,
         });

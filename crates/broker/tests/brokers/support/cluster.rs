@@ -187,6 +187,7 @@ impl Cluster {
                 .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
                 .collect(),
             seed: 0,
+            owner: String::new(),
         };
         let command = Command::CreateTopics {
             topics: vec![topic],

@@ -1,0 +1,70 @@
+//! Bounds the partitions of the cluster, and charges each topic to its creator.
+//!
+//! A deleted topic counts until it is purged, so an undelete needs no admission.
+
+use std::collections::BTreeMap;
+
+use ottla_budget::{Ledger, Tenant};
+
+use super::Draft;
+use crate::{CommandError, ConfigResource, Image};
+
+const PARTITIONS_MAX: &str = "ottla.partitions.max";
+const PARTITIONS_MAX_DEFAULT: usize = 200_000;
+/// The memory of an idle replica. Each such amount of a topic's configs counts as one partition.
+const PARTITION_BYTES: usize = 8 << 10;
+
+pub(super) fn cost_of_configs(configs: &BTreeMap<String, String>) -> usize {
+    let sizes = configs.iter().map(|(key, value)| key.len() + value.len());
+    sizes.sum::<usize>() / PARTITION_BYTES
+}
+
+impl Image {
+    /// Returns the partitions of each tenant. Linear in the number of topics.
+    #[must_use]
+    pub fn partition_ledger(&self) -> Ledger {
+        let mut held = BTreeMap::<&str, usize>::new();
+        for topic in self.topics.values() {
+            *held.entry(&topic.owner).or_default() += topic.partitions.len();
+        }
+        for topic in self.retained_topics.values() {
+            let cost = topic.partitions.len() + cost_of_configs(&topic.configs);
+            *held.entry(&topic.owner).or_default() += cost;
+        }
+        for (resource, configs) in &self.configs {
+            if let (ConfigResource::Topic(name), cost @ 1..) = (resource, cost_of_configs(configs))
+                && let Some(topic) = self.topic(name)
+            {
+                *held.entry(&topic.owner).or_default() += cost;
+            }
+        }
+        let capacity = self.cluster_wide(PARTITIONS_MAX);
+        let capacity = capacity.and_then(|text| text.trim().parse().ok());
+        let mut ledger = Ledger::new("partitions", capacity.unwrap_or(PARTITIONS_MAX_DEFAULT));
+        for (owner, count) in held {
+            ledger.charge(&Tenant::named(owner), count);
+        }
+        ledger
+    }
+}
+
+impl Draft<'_> {
+    /// Charges `count` more partitions. Those without an owner, as of internal topics, always fit.
+    pub(super) fn admit_partitions(
+        &mut self,
+        owner: &str,
+        count: usize,
+    ) -> Result<(), CommandError> {
+        if count == 0 {
+            return Ok(());
+        }
+        let ledger = (self.partitions).get_or_insert_with(|| self.image.partition_ledger());
+        let tenant = Tenant::named(owner);
+        if let (false, Err(refusal)) = (owner.is_empty(), ledger.check(&tenant, count)) {
+            let reason = format!("{refusal}; see {PARTITIONS_MAX}");
+            return Err(CommandError::PolicyViolation(reason));
+        }
+        ledger.charge(&tenant, count);
+        Ok(())
+    }
+}
