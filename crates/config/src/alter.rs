@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    dynamic::{CONNECTION_LIMITS, UNCLEAN_ELECTION, Update},
+    dynamic::{UNCLEAN_ELECTION, Update},
     error::ConfigError,
     key::Dynamic,
     server::{ServerConfig, parse_overrides_per_ip},
-    tables::{LISTENER_PREFIX, dynamic_key, nearest, topic_key, topic_keys},
+    tables::{CONNECTION_LIMITS, LISTENER_PREFIX, dynamic_key, nearest, topic_key, topic_keys},
     text::parse_bool,
 };
 

@@ -11,7 +11,7 @@ use crate::{
     key::{ConfigKey, Dynamic, Effect},
     security::PER_LISTENER,
     server::ServerConfig,
-    tables::{LISTENER_PREFIX, dynamic_key},
+    tables::{CONNECTION_LIMITS, LISTENER_PREFIX, dynamic_key},
 };
 
 /// How a running node treats a dynamic broker config.
@@ -133,8 +133,6 @@ impl ServerConfig {
 }
 
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
-/// The keys other than security settings that a listener can override.
-pub(crate) const CONNECTION_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
 fn is_for_listener(name: &str, listener: &str) -> bool {
     name.starts_with(&format!(

@@ -9,6 +9,8 @@ use crate::{
 
 /// The start of the keys that apply to one listener.
 pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
+/// The keys other than security settings that a listener can override.
+pub(crate) const CONNECTION_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
 static BROKER: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/broker.tsv"), false));
@@ -75,7 +77,7 @@ pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
 /// `max.connections` for `listener.name.external.max.connections`.
 pub(crate) fn listener_limit_key(name: &str) -> Option<&'static ConfigKey> {
     let key = dynamic_key(name).filter(|_| name.starts_with(LISTENER_PREFIX))?;
-    (crate::dynamic::CONNECTION_LIMITS.contains(&key.name)).then_some(key)
+    CONNECTION_LIMITS.contains(&key.name).then_some(key)
 }
 
 /// Recognizes valid keys that are not in the table: per-listener keys and those of Kafka plug-ins.
