@@ -4,10 +4,12 @@
 //! rule and no I/O, for state machines and for state that is stored. [`Budget`] adds leases and
 //! waiting, for what a request or connection holds. `docs/reference/limits.md` lists the resources.
 
+mod background;
 mod budget;
 mod ledger;
 mod tenant;
 
+pub use background::background;
 pub use budget::{Budget, Lease};
 pub use ledger::{Exhausted, Ledger, Usage};
 pub use tenant::Tenant;

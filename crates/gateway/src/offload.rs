@@ -7,10 +7,10 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use tokio::sync::Notify;
+use tokio::{runtime::Handle, sync::Notify};
 use tokio_util::task::TaskTracker;
 
-use ottla_budget::{Budget, Tenant};
+use ottla_budget::{Budget, Tenant, background};
 
 use crate::connection::{Admitted, Call, MemoryPermit, Response};
 
@@ -58,13 +58,15 @@ impl Offload {
         loop {
             let slot = self.slots.acquire(&self.tenant, 1).await;
             let waker = Waker::from(Arc::clone(&woken));
-            let step = self.tasks.spawn_blocking(move || {
-                let _slot = slot;
+            let runtime = Handle::current();
+            let step = move || {
+                let (_slot, _entered) = (slot, runtime.enter());
                 match work.as_mut().poll(&mut Context::from_waker(&waker)) {
                     Poll::Ready(output) => Ok(output),
                     Poll::Pending => Err(work),
                 }
-            });
+            };
+            let step = self.tasks.spawn_blocking_on(step, background());
             match step.await.ok()? {
                 Ok(output) => return Some(output),
                 Err(pending) => work = pending,

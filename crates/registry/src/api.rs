@@ -205,7 +205,7 @@ impl Api {
         let (request, snapshot) = (Arc::clone(request), self.registry.cached());
         let abandoned = CancellationToken::new();
         let _waiting = abandoned.clone().drop_guard();
-        let handled = tokio::task::spawn_blocking(move || -> Result<_> {
+        let handled = ottla_budget::background().spawn_blocking(move || -> Result<_> {
             let (_thread, started) = (thread, Instant::now());
             let proceed = || match abandoned.is_cancelled() {
                 true => Err(Code::Timeout.with("The client has left.")),

@@ -95,7 +95,8 @@ async fn validate_and_enqueue(
     let shared = &cx.shared;
     let throttle = cx.throttle.clone();
     let slot = shared.budgets.decompressions.acquire(&cx.peer.tenant, 1);
-    let validated = run_with_permit(slot.await, &shared.tasks, permit, |abandoned| {
+    let pool = tokio::runtime::Handle::current();
+    let validated = run_with_permit(slot.await, &shared.tasks, &pool, permit, |abandoned| {
         let finish = || validation.finish(|| abandoned.is_cancelled());
         match throttle {
             Some(throttle) => throttle.timed(finish),

@@ -54,7 +54,7 @@ impl Reservation {
             budget,
             connection,
         } = self;
-        let rendering = tokio::task::spawn_blocking(move || {
+        let rendering = ottla_budget::background().spawn_blocking(move || {
             let mut text = render(collect())?;
             text.shrink_to_fit();
             lease.resize(text.capacity());

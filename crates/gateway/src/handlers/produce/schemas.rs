@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use ottla_access::{Operation, Resource};
 use ottla_broker::ProduceEntry;
-use ottla_budget::Budget;
+use ottla_budget::{Budget, background};
 use ottla_records::{BATCH_OVERHEAD, BatchError, Codec, RecordIter, decompress};
 use ottla_wire::ErrorCode;
 
@@ -113,7 +113,8 @@ impl ValidatedRequest {
                         None => self.check_pending(&own, &turn),
                     }
                 };
-                (self, permit) = run_with_permit(slot, &cx.shared.tasks, permit, job).await?;
+                (self, permit) =
+                    run_with_permit(slot, &cx.shared.tasks, background(), permit, job).await?;
                 slice = SLICE_MAX.min(2 * slice);
             }
         }

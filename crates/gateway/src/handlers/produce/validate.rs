@@ -24,11 +24,12 @@ use crate::connection::MemoryPermit;
 /// Maximum number of per-record errors in one Produce response, which bounds the response size.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
-/// Runs `job` on a blocking thread. The job holds `slot` and
-/// the request's memory until it returns. Its token is cancelled if the caller stops waiting.
+/// Runs `job` on a blocking thread of `pool`. The job holds `slot` and the request's memory until it
+/// returns. Its token is cancelled if the caller stops waiting.
 pub(super) async fn run_with_permit<T: Send + 'static>(
     slot: impl Send + 'static,
     tasks: &TaskTracker,
+    pool: &tokio::runtime::Handle,
     permit: MemoryPermit,
     job: impl FnOnce(&CancellationToken) -> T + Send + 'static,
 ) -> Result<(T, MemoryPermit), JoinError> {
@@ -39,7 +40,7 @@ pub(super) async fn run_with_permit<T: Send + 'static>(
         drop(slot);
         (done, permit)
     };
-    tasks.spawn_blocking(job).await
+    tasks.spawn_blocking_on(job, pool).await
 }
 
 /// The validation state of one Produce request. Validation starts on the connection's task and
@@ -280,9 +281,11 @@ mod tests {
         let (started, start_signal) = tokio::sync::oneshot::channel();
         let (end, ended) = mpsc::channel();
         let (reported, reports) = mpsc::channel();
+        let pool = ottla_budget::background();
         let job = run_with_permit(
             Arc::clone(&semaphore).acquire_owned().await,
             &tasks,
+            pool,
             MemoryPermit::default(),
             move |abandoned| {
                 started.send(()).unwrap();
