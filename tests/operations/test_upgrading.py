@@ -19,7 +19,7 @@ from harness.ottla import OttlaProcesses
 from harness.waiting import until
 from operations.previous_version import CONFIG, CONFIG_VALUE, GROUP, LIMIT_S, OFFSET, SETTINGS, TOPIC, VALUES, produce
 
-MISMATCH = "does not speak version 4 of the inter-node protocol"
+MISMATCH = "does not speak version 5 of the inter-node protocol"
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _DATA, _HEADERS, _SETTINGS = 0, 1, 4
 _END_STREAM, _END_HEADERS = 1, 4

@@ -427,7 +427,8 @@ async fn serve(
         .initial_connection_window_size(16 << 20)
         .add_service(raft)
         .add_service(RejectOldBrokers::<1, _>(incompatible.clone()))
-        .add_service(RejectOldBrokers::<3, _>(incompatible))
+        .add_service(RejectOldBrokers::<3, _>(incompatible.clone()))
+        .add_service(RejectOldBrokers::<4, _>(incompatible))
         .add_service(brokers);
     let incoming = incoming.map(std::io::Result::Ok);
     let serving = server.serve_with_incoming_shutdown(incoming, shutdown.cancelled());

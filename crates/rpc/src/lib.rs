@@ -41,7 +41,7 @@ pub mod raft {
 )]
 pub mod controller {
     //! The controller service that brokers call.
-    tonic::include_proto!("ottla.controller.v4");
+    tonic::include_proto!("ottla.controller.v5");
 }
 
 #[allow(

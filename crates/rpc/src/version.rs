@@ -14,7 +14,7 @@ use tonic::{Status, body::Body, server::NamedService};
 
 /// The inter-node protocol version. Raise it, and the package of `controller.proto`, with every
 /// incompatible change.
-pub const PROTOCOL_VERSION: u32 = 4;
+pub const PROTOCOL_VERSION: u32 = 5;
 
 /// Returns the error message for a `peer` with a different protocol version.
 #[must_use]
@@ -36,6 +36,10 @@ impl<F> NamedService for RejectOldBrokers<1, F> {
 
 impl<F> NamedService for RejectOldBrokers<3, F> {
     const NAME: &'static str = "ottla.controller.v3.Controller";
+}
+
+impl<F> NamedService for RejectOldBrokers<4, F> {
+    const NAME: &'static str = "ottla.controller.v4.Controller";
 }
 
 impl<const VERSION: u32, F: Fn() -> Status> Service<http::Request<Body>>
