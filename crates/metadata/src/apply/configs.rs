@@ -16,6 +16,8 @@ use crate::settings::{MIN_INSYNC_REPLICAS, parse_min_isr};
 use crate::{AlterConfigOp, CommandError, ConfigAlteration, ConfigResource, Outcome, Record};
 
 const VALUE_BYTES_MAX: usize = 32_767;
+/// Bounds the time for which one command keeps the controllers from everything else.
+const LIST_BYTES_MAX: usize = 1 << 20;
 const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 
@@ -28,12 +30,35 @@ struct Altered {
 impl Draft<'_> {
     pub(super) fn alter_configs(&mut self, alterations: &[ConfigAlteration]) -> Outcome {
         let named = Occurrences::count(alterations.iter().map(|alteration| &alteration.resource));
-        let mut groups = None;
+        let (mut groups, mut list_bytes, first) = (None, 0, self.records.len());
         let alter = |alteration: &ConfigAlteration| {
             named.once(&&alteration.resource, &"a resource")?;
+            list_bytes += self.list_bytes(alteration);
+            if list_bytes > LIST_BYTES_MAX {
+                let reason = "the request changes too many long lists: split it".to_owned();
+                return Err(CommandError::PolicyViolation(reason));
+            }
             self.alter_resource(alteration, &mut groups)
         };
-        Outcome::AlteredConfigs(alterations.iter().map(alter).collect())
+        let results = alterations.iter().map(alter).collect();
+        let is_min_isr =
+            |it: &Record| matches!(it, Record::Config { key, .. } if key == MIN_INSYNC_REPLICAS);
+        if self.records[first..].iter().any(is_min_isr) {
+            self.on_min_isr_changed();
+        }
+        Outcome::AlteredConfigs(results)
+    }
+
+    /// Returns the size of the lists that an alteration has to split into their elements.
+    fn list_bytes(&self, alteration: &ConfigAlteration) -> usize {
+        let stored = self.image.configs_of(&alteration.resource);
+        let sizes = alteration.ops.iter().map(|(key, op)| match op {
+            AlterConfigOp::Append { base, value } | AlterConfigOp::Subtract { base, value } => {
+                value.len() + stored.and_then(|it| it.get(key)).unwrap_or(base).len()
+            }
+            AlterConfigOp::Set(_) | AlterConfigOp::Delete => 0,
+        });
+        sizes.sum()
     }
 
     /// Applies the config changes of one resource atomically. `groups` is built on first use.
@@ -82,16 +107,12 @@ impl Draft<'_> {
             | ConfigResource::BrokerFile(_)
             | ConfigResource::ControllerFile => {}
         }
-        let min_isr_changed = altered.changed.contains_key(MIN_INSYNC_REPLICAS);
         for (key, value) in altered.changed {
             self.emit(Record::Config {
                 resource: resource.clone(),
                 key,
                 value,
             });
-        }
-        if min_isr_changed {
-            self.on_min_isr_changed();
         }
         Ok(())
     }
@@ -145,16 +166,13 @@ impl Altered {
             AlterConfigOp::Delete => None,
             AlterConfigOp::Append { base, value } => {
                 let mut list = elements(before.unwrap_or(base));
-                for element in elements(value) {
-                    if !list.contains(&element) {
-                        list.push(element);
-                    }
-                }
+                let mut known = BTreeSet::from_iter(list.iter().copied());
+                list.extend(elements(value).into_iter().filter(|it| known.insert(it)));
                 Some(list.join(","))
             }
             AlterConfigOp::Subtract { base, value } => {
                 let mut list = elements(before.unwrap_or(base));
-                let removed = elements(value);
+                let removed = BTreeSet::from_iter(elements(value));
                 list.retain(|element| !removed.contains(element));
                 Some(list.join(","))
             }

@@ -232,3 +232,26 @@ fn x20_partitions_and_large_configs_are_charged_to_the_creator_of_the_topic() {
     });
     assert!(matches!(&outcome, Outcome::CreatedPartitions(results) if results[0].is_err()));
 }
+
+#[test]
+fn x20_one_command_changes_a_bounded_amount_of_lists() {
+    let mut world = World::with_brokers(1);
+    world.create((1..=40).map(new_topic).collect());
+    let (base, value) = ("a,".repeat(8_000), "b,".repeat(8_000));
+    let alteration = |number| ConfigAlteration {
+        resource: ConfigResource::Topic(format!("t{number}")),
+        ops: vec![(
+            "list".to_owned(),
+            AlterConfigOp::Subtract {
+                base: base.clone(),
+                value: value.clone(),
+            },
+        )],
+    };
+    let outcome = world.apply(Command::AlterConfigs {
+        alterations: (1..=40).map(alteration).collect(),
+        validate_only: false,
+    });
+    let accepted = |results: &[Result<(), _>]| results.iter().flatten().count();
+    assert!(matches!(&outcome, Outcome::AlteredConfigs(results) if accepted(results) == 32));
+}
