@@ -168,18 +168,6 @@ pub(crate) fn parse_stray_dir(name: &str) -> Option<(&str, PartitionIndex, Uuid)
     Some((topic, partition, unique.parse().ok()?))
 }
 
-/// Returns the [`topic_prefix`] and partition of a deleted, retained or stray directory.
-pub(crate) fn parse_renamed_dir(name: &str) -> Option<(&str, PartitionIndex)> {
-    let mut ends = [DELETED_DIR, RETAINED_DIR, STRAY_DIR].into_iter();
-    let (topic, partition, _) = ends.find_map(|end| parse_former_dir(name, end))?;
-    Some((topic_prefix(topic), partition))
-}
-
-/// Returns a part of the topic name that is short enough to survive every rename.
-pub(crate) fn topic_prefix(topic: &str) -> &str {
-    topic.get(..FILE_NAME_MAX - 64).unwrap_or(topic)
-}
-
 /// Parses the name of a deleted or stray directory. It is strict, so that an operator's
 /// `backup.do-not-delete` is not mistaken for a deleted partition.
 fn parse_former_dir<'a>(name: &'a str, end: &str) -> Option<(&'a str, PartitionIndex, &'a str)> {

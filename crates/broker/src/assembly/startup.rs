@@ -157,7 +157,7 @@ impl Parts {
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
                 // Without that proof, the log may never have been created.
-                let had_records = self.disk.log_dir.has_vanished(topic, id.partition);
+                let had_records = self.disk.log_dir.has_vanished(id);
                 if had_records { &mut lost } else { &mut missing }.push(id);
             }
         }

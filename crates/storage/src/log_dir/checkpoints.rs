@@ -22,6 +22,8 @@ const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 /// Ottla-specific file that lists the logs in flush mode `page`: see [`page_logs`].
 const PAGE_LOGS: &str = "ottla-page-logs";
+/// Ottla-specific file in the same format. It lists the logs that have had records, by topic id.
+const WRITTEN_LOGS: &str = "ottla-written-logs";
 
 /// Maximum size of a checkpoint file. A larger file is ignored.
 const CHECKPOINT_BYTES_MAX: usize = 256 << 20;
@@ -59,9 +61,10 @@ pub(super) struct Checkpoints {
     /// Deleted partitions that the checkpoint files may still list. The files must be rewritten
     /// before a new partition reuses the name.
     pub(super) stale_on_disk: BTreeSet<Key>,
-    /// Partitions that the checkpoint files list with records, but that had no directory at startup,
-    /// not even a renamed one.
-    vanished: BTreeSet<Key>,
+    /// The content of [`WRITTEN_LOGS`].
+    written: BTreeSet<PartitionId>,
+    /// Its content at startup.
+    written_before: BTreeSet<PartitionId>,
 }
 
 impl Checkpoints {
@@ -78,11 +81,14 @@ impl Checkpoints {
                 high_watermarks.keys().cloned().collect()
             }),
         };
+        let written = read_derived(state, WRITTEN_LOGS)?.and_then(|bytes| decode_written(&bytes));
+        let written = written.unwrap_or_default();
         let mut read = Checkpoints {
             owners: BTreeMap::new(),
             opened: BTreeSet::new(),
             stale_on_disk: BTreeSet::new(),
-            vanished: BTreeSet::new(),
+            written_before: written.clone(),
+            written,
             recovery_points: read_checkpoint(state, RECOVERY_POINTS)?,
             log_starts: read_checkpoint(state, LOG_STARTS)?,
             high_watermarks,
@@ -97,10 +103,8 @@ impl Checkpoints {
     /// shutdown.
     fn forget_deleted(&mut self, state: &DirState) -> Result<(), DiskError> {
         let entries = state.check_read("list", &state.path, state.files.list(&state.path))?;
-        let directories = || entries.iter().filter(|entry| entry.is_directory);
-        let renamed = directories().filter_map(|entry| names::parse_renamed_dir(&entry.name));
-        let renamed: BTreeSet<(&str, PartitionIndex)> = renamed.collect();
-        let existing = directories().filter_map(|entry| names::parse_partition_dir(&entry.name));
+        let existing = entries.iter().filter(|entry| entry.is_directory);
+        let existing = existing.filter_map(|entry| names::parse_partition_dir(&entry.name));
         let existing: BTreeSet<(&str, PartitionIndex)> = existing.collect();
         let marks = [
             &self.recovery_points,
@@ -112,15 +116,22 @@ impl Checkpoints {
             marked.filter(|(topic, partition)| !existing.contains(&(topic.as_str(), *partition)));
         let deleted: BTreeSet<Key> = deleted.cloned().collect();
         for key in &deleted {
-            let marks = [&self.recovery_points, &self.high_watermarks];
-            let had_records = marks.iter().any(|it| it.get(key) > Some(&Offset::ZERO));
-            if had_records && !renamed.contains(&(names::topic_prefix(&key.0), key.1)) {
-                self.vanished.insert(key.clone());
-            }
             self.forget(key);
         }
         self.stale_on_disk = deleted;
         Ok(())
+    }
+
+    fn written_logs(&self) -> BTreeSet<PartitionId> {
+        let marks = [&self.recovery_points, &self.high_watermarks];
+        let is_written = |key| marks.iter().any(|it| it.get(key) > Some(&Offset::ZERO));
+        let owners = self.owners.iter().filter(|(key, _)| is_written(*key));
+        owners
+            .map(|(&(_, partition), &topic_id)| PartitionId {
+                topic_id,
+                partition,
+            })
+            .collect()
     }
 
     fn forget(&mut self, key: &Key) {
@@ -152,12 +163,12 @@ impl Checkpoints {
 }
 
 impl LogDir {
-    /// Returns whether a partition had records at the last checkpoint and no directory at this
-    /// startup. A deleted partition leaves the checkpoints before its renamed directory is removed.
+    /// Returns whether a partition had records at the last checkpoint, and was not deleted since.
+    /// Call it at startup, for a partition without a directory.
     #[must_use]
-    pub fn has_vanished(&self, topic: &str, partition: PartitionIndex) -> bool {
-        let key = (topic.to_owned(), partition);
-        self.checkpoints.lock().vanished.contains(&key)
+    pub fn has_vanished(&self, id: PartitionId) -> bool {
+        let was_written = self.checkpoints.lock().written_before.contains(&id);
+        was_written && !self.retained.lock().contains_key(&id)
     }
 
     /// Writes the checkpoint files. Partitions not in `marks` keep their entries. Each recovery
@@ -215,15 +226,6 @@ impl LogDir {
         self.state.sync_dir(self.path())
     }
 
-    /// Rewrites the checkpoint files if they still list a deleted partition.
-    pub(super) fn drop_stale_checkpoints(&self) -> Result<(), DiskError> {
-        let mut checkpoints = self.checkpoints.lock();
-        if checkpoints.stale_on_disk.is_empty() {
-            return Ok(());
-        }
-        self.replace_checkpoints(&mut checkpoints)
-    }
-
     pub(super) fn replace_checkpoints(
         &self,
         checkpoints: &mut Checkpoints,
@@ -237,6 +239,12 @@ impl LogDir {
         ] {
             self.state
                 .replace_file(&self.path().join(name), &checkpoint::encode(offsets))?;
+        }
+        let written = checkpoints.written_logs();
+        if written != checkpoints.written {
+            let path = self.path().join(WRITTEN_LOGS);
+            self.state.replace_file(&path, &encode_written(&written))?;
+            checkpoints.written = written;
         }
         self.state.sync_dir(self.path())?;
         checkpoints.stale_on_disk.clear();
@@ -263,6 +271,22 @@ impl LogDir {
     pub(super) fn forget(&self, key: &Key) {
         self.checkpoints.lock().forget(key);
     }
+}
+
+fn encode_written(logs: &BTreeSet<PartitionId>) -> Vec<u8> {
+    let key = |id: &PartitionId| (id.topic_id.uuid().simple().to_string(), id.partition);
+    page_logs::encode(&logs.iter().map(key).collect())
+}
+
+fn decode_written(bytes: &[u8]) -> Option<BTreeSet<PartitionId>> {
+    let id = |(text, partition): Key| {
+        let topic_id = TopicId::new(text.parse().ok()?)?;
+        Some(PartitionId {
+            topic_id,
+            partition,
+        })
+    };
+    page_logs::decode(bytes)?.into_iter().map(id).collect()
 }
 
 /// Reads an optional checkpoint file. An oversized file counts as missing.

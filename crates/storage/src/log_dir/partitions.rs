@@ -439,11 +439,6 @@ impl LogDir {
                 // its old name.
                 self.state.sync_dir(self.path())?;
                 self.journal.expire_all();
-                match self.drop_stale_checkpoints() {
-                    // Freeing the space comes first. The next checkpoint drops the entries.
-                    Ok(()) | Err(DiskError::NoSpace) => {}
-                    Err(error) => return Err(error.into()),
-                }
             }
             let path = self.path().join(&entry.name);
             let removed = match self.state.files.remove_dir_all(&path) {
