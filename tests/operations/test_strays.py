@@ -24,11 +24,12 @@ class Site(Operator):
         shutil.copytree(self.cluster.data_dir(CONTROLLER), self.cluster.directory / "backup")
         self.cluster.restart(CONTROLLER)
 
-    def restore_controller(self) -> None:
+    def restore_controller(self, starts: bool = True) -> None:
         self.stop_all()
         shutil.rmtree(self.cluster.data_dir(CONTROLLER))
         shutil.copytree(self.cluster.directory / "backup", self.cluster.data_dir(CONTROLLER))
-        self.cluster.start()
+        if starts:
+            self.cluster.start()
 
     def directories(self, broker: int, pattern: str) -> list[str]:
         return sorted(path.name for path in self.cluster.data_dir(broker).glob(pattern))
@@ -91,17 +92,22 @@ def test_deletions_and_moves_free_the_space_of_a_broker_that_was_down(site: Site
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("is_written_again", [True, False])
-def test_a_forgotten_undelete_leaves_a_stray(site: Site, is_written_again: bool) -> None:
+@pytest.mark.parametrize("case", ["written again", "only read", "purged before its broker starts"])
+def test_a_forgotten_undelete_leaves_a_stray(site: Site, case: str) -> None:
     site.run("topic create orders --replicas 1 --config file.delete.delay.ms=3600000")
     written = site.write("orders", "before")
     site.run("topic delete orders")
     site.back_up_controller()
     site.run("topic undelete orders")
     assert site.read("orders") == written
-    if is_written_again:
+    if case == "written again":
         written |= site.write("orders", "after")
-    site.restore_controller()
+    site.restore_controller(starts=not case.startswith("purged"))
+    if case.startswith("purged"):
+        site.cluster.restart(CONTROLLER)
+        site.cluster.restart(2)
+        site.run("topic purge orders")
+        site.cluster.restart(1)
 
     site.wait_for_strays(1)
     site.run("stray import orders --execute")

@@ -195,6 +195,11 @@ impl Partition {
         &self.handle
     }
 
+    /// Returns whether any metadata image has assigned the partition since the broker started.
+    pub(crate) fn has_metadata(&self) -> bool {
+        self.replica.leader_epoch().is_some()
+    }
+
     pub(crate) fn last_subscription(&self) -> u64 {
         self.replica.last_subscription()
     }

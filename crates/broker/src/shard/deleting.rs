@@ -39,11 +39,14 @@ impl Shard {
         };
         self.readded.remove(&id);
         let is_retained = self.image.retained_topics.contains_key(&id.topic_id);
-        let mut outlived_deletion = false;
+        // A purge that this process did not see coming may be that of a forgotten undelete.
+        let mut outlived_deletion = !partition.has_metadata()
+            && self.image.deleted_topics.contains(&id.topic_id)
+            && (self.env.disk.log_dir).was_undeleted(&partition.handle().topic, id.partition);
         let marks = partition.marks().filter(|_| is_retained);
         if let Some(mut log) = partition.end(&self.env, &error) {
             let last_state = self.image.retained_partition(id);
-            outlived_deletion = last_state.is_some_and(|last| {
+            outlived_deletion |= last_state.is_some_and(|last| {
                 let log_dir = &self.env.disk.log_dir;
                 // A deletion counts as a removal in the epoch that an undelete begins.
                 let removal = last.leader_epoch.next();

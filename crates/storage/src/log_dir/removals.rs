@@ -14,6 +14,8 @@ use crate::{meta, names};
 /// Marker file in the directory of a partition that was removed from this broker and came back.
 pub(super) const READDED: &str = "ottla-readded";
 const READDED_MAGIC: &str = "ottla-readded-1";
+/// Follows the leader epoch in the marker of an undeleted log.
+pub(super) const UNDELETED: &str = " undeleted";
 
 /// What happens to the log of a partition that is not assigned to this broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,10 +41,30 @@ impl LogDir {
         partition: PartitionIndex,
         removal: LeaderEpoch,
     ) -> Result<(), DiskError> {
+        self.record_return(topic, partition, removal, "")
+    }
+
+    /// Returns whether the log came back by an undelete. A read error counts as yes.
+    #[must_use]
+    pub fn was_undeleted(&self, topic: &str, partition: PartitionIndex) -> bool {
+        let marker = self.read_partition_file(&self.partition_path(topic, partition).join(READDED));
+        let is_undelete = |bytes: Vec<u8>| {
+            meta::decode_line(READDED_MAGIC, &bytes).is_some_and(|it| it.ends_with(UNDELETED))
+        };
+        !marker.is_ok_and(|bytes| !bytes.is_some_and(is_undelete))
+    }
+
+    pub(super) fn record_return(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+        removal: LeaderEpoch,
+        suffix: &str,
+    ) -> Result<(), DiskError> {
         let dir = self.partition_path(topic, partition);
         let (path, line) = (
             dir.join(READDED),
-            meta::encode_line(READDED_MAGIC, &removal.to_string()),
+            meta::encode_line(READDED_MAGIC, &format!("{removal}{suffix}")),
         );
         let known = self.read_partition_file(&path)?;
         if known.as_deref().and_then(decode) < Some(removal.get()) {
@@ -80,5 +102,6 @@ impl LogDir {
 }
 
 fn decode(bytes: &[u8]) -> Option<i32> {
-    meta::decode_line(READDED_MAGIC, bytes)?.parse().ok()
+    let text = meta::decode_line(READDED_MAGIC, bytes)?;
+    text.trim_end_matches(UNDELETED).parse().ok()
 }

@@ -12,7 +12,7 @@ use std::path::Path;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use parking_lot::Mutex;
 
-use super::{Disposal, LogDir};
+use super::{Disposal, LogDir, removals::UNDELETED};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
@@ -120,7 +120,7 @@ impl LogDir {
             };
             if is_intact && self.adopt_directory(&directory, topic, id)? {
                 self.retained.lock().remove(&id);
-                return Ok(self.record_readded(topic, id.partition, current)?);
+                return Ok(self.record_return(topic, id.partition, current, UNDELETED)?);
             }
             Ok(self.dispose_retained(id, Disposal::KeepAsStray)?)
         })

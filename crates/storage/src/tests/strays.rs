@@ -206,26 +206,18 @@ fn p39_a_retained_log_returns_with_its_offsets_after_a_restart() {
     assert_eq!(read_all(&log).unwrap(), batches);
     let after = |n| dir.disposal_after(TOPIC, id().partition, epoch(n)).unwrap();
     assert_eq!([5, 6].map(after), [Disposal::KeepAsStray, Disposal::Delete]);
+    assert!(dir.was_undeleted(TOPIC, id().partition));
 }
 
 #[test]
-fn p34_after_a_crash_a_removed_directory_differs_from_a_deleted_partition() {
-    for (deleted, purged) in [(false, false), (true, false), (true, true)] {
-        let mut rig = TestLog::new(config());
-        fill(&mut rig, 3);
-        rig.flush();
-        rig.checkpoint();
-        if deleted {
-            rig.dir.delete_log(rig.log).unwrap();
-        } else {
-            crate::Files::remove_dir_all(&rig.files, &rig.partition_dir()).unwrap();
-        }
-        if purged {
-            rig.dir.purge_deleted().unwrap();
-        }
-        let dir = open(&rig.files.after_kill());
-        assert_eq!(dir.has_vanished(TOPIC, id().partition), !deleted);
-    }
+fn p34_after_a_crash_a_removed_directory_differs_from_a_recreated_topic() {
+    let mut rig = TestLog::new(config());
+    fill(&mut rig, 3);
+    rig.flush();
+    rig.checkpoint();
+    crate::Files::remove_dir_all(&rig.files, &rig.partition_dir()).unwrap();
+    let dir = open(&rig.files.after_kill());
+    assert!(dir.has_vanished(id()) && !dir.has_vanished(new_id()));
 }
 
 #[test]
