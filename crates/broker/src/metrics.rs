@@ -75,6 +75,8 @@ counters! {
     BrokerMetrics, CounterValues, "one broker";
     /// Producers that were forgotten because the broker held too many.
     evicted_producers,
+    /// Checks that found a log with more segments than its share.
+    held_rolls,
     /// Bytes appended for producers.
     bytes_in,
     /// Record bytes returned to consumers.

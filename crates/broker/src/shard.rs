@@ -25,9 +25,9 @@ use crate::{
     config::TopicSettings,
     env::Env,
     journal::Commit,
+    log_limits::LogLimits,
     mailbox::{Batch, FrameInput, Input, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
-    producer_limit::producers_max,
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
     view::{PartitionHandle, PartitionRegistry},
 };
@@ -368,19 +368,16 @@ impl Shard {
         self.ticks += 1;
         let all = self.ticks.is_multiple_of(IDLE_TICKS);
         let limits = all.then(|| {
-            let (counts, config) = (self.registry.producer_counts(), &self.env.config);
-            (
-                self.env.link.time(),
-                producers_max(counts, config.producer_bytes_max),
-            )
+            let limits = LogLimits::new(&self.registry, &self.image, &self.env.config);
+            (self.env.link.time(), limits)
         });
         // Finish each partition's round in this loop, to avoid a second map lookup per partition.
         for (id, partition) in &mut self.partitions {
             if partition.is_idle() && !all {
                 continue;
             }
-            if let Some((time, max)) = limits {
-                partition.limit_producers(&self.env, now, time, max);
+            if let Some((time, limits)) = &limits {
+                partition.apply_limit(&self.env, now, *time, limits.of(*id));
             }
             partition.on_tick(&self.env, now);
             if let Some(deadline) = partition.finish_round(&self.env, now) {

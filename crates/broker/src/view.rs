@@ -184,6 +184,8 @@ pub(crate) struct PartitionHandle {
     pub(crate) view: ArcSwap<View>,
     /// The number of producers in the log, which the shard updates about once a second.
     pub(crate) producer_count: AtomicUsize,
+    /// The same for its segments.
+    pub(crate) segment_count: AtomicUsize,
     /// The waiting fetches, each with this partition's index in its request.
     waiters: Mutex<Vec<(Arc<Waiter>, usize)>>,
     has_waiters: AtomicBool,
@@ -208,6 +210,7 @@ impl PartitionHandle {
             topic_metrics,
             view: ArcSwap::default(),
             producer_count: AtomicUsize::new(0),
+            segment_count: AtomicUsize::new(0),
             waiters: Mutex::new(Vec::new()),
             has_waiters: AtomicBool::new(false),
         }

@@ -159,16 +159,20 @@ impl ActiveSegment {
         header: &BatchHeader,
         pending: Pending,
         now: WallClockMs,
+        only_by_size: bool,
     ) -> bool {
         let size_bytes = header.size_bytes() as u64;
         let filled = self.end.position + pending.bytes;
         if filled == 0 {
             return false;
         }
+        let is_due = || {
+            self.indexes_full(config, pending)
+                || (pending.bytes == 0 && self.is_old(config, header.max_timestamp, now))
+        };
         filled + size_bytes > config.segment_bytes_max()
-            || self.indexes_full(config, pending)
             || header.last_offset().since(self.base_offset()) >= i64::from(i32::MAX)
-            || (pending.bytes == 0 && self.is_old(config, header.max_timestamp, now))
+            || (!only_by_size && is_due())
     }
 
     /// Returns whether a batch of this size fits in a segment of the maximum size.

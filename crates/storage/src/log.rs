@@ -66,6 +66,7 @@ pub struct Log {
     /// All segments except the active one, oldest first.
     sealed: Vec<Arc<Segment>>,
     active: ActiveSegment,
+    holds_early_rolls: bool,
     log_start_offset: Offset,
     /// The offset in the name of the log start file, if that exists.
     recorded_start: Option<Offset>,
@@ -175,11 +176,6 @@ impl Log {
             + self.active.end().position
     }
 
-    #[cfg(test)]
-    pub(crate) fn segment_count(&self) -> usize {
-        self.sealed.len() + 1
-    }
-
     /// Returns the leader epoch cache.
     #[must_use]
     pub fn epochs(&self) -> &EpochCache {
@@ -260,6 +256,18 @@ impl Log {
             self.queue_snapshot();
         }
         evicted
+    }
+
+    /// Includes the active segment.
+    #[must_use]
+    pub fn segment_count(&self) -> usize {
+        self.sealed.len() + 1
+    }
+
+    /// While set, an append starts no segment because of `segment.ms` or a full index.
+    /// [`Log::maybe_roll`] still does.
+    pub fn hold_early_rolls(&mut self, is_held: bool) {
+        self.holds_early_rolls = is_held;
     }
 
     /// Returns a handle for reading the log from any thread.

@@ -415,7 +415,7 @@ impl Producers {
             .map(|(id, producer)| (producer.last_offset().unwrap_or(-1), *id))
             .collect();
         order.sort_unstable();
-        let surplus = order.len().saturating_sub(max / 10 * 9);
+        let surplus = order.len().saturating_sub(max - max / 10);
         for (_, id) in order.into_iter().take(surplus) {
             self.producers.remove(&id);
         }

@@ -170,13 +170,13 @@ impl Partition {
         self.expire_by_uptime(env, now, time);
     }
 
-    /// Expires idle producers at `time` if a check is due, and keeps at most `max` of the others.
-    pub(crate) fn limit_producers(
+    /// Expires idle producers at `time` if a check is due, and keeps the log within `limit`.
+    pub(crate) fn apply_limit(
         &mut self,
         env: &Env,
         now: Now,
         time: ClusterTime,
-        max: Option<usize>,
+        limit: crate::log_limits::LogLimit,
     ) {
         let Some(log) = self.log.as_mut() else { return };
         let interval_ms = (log.config().producer_id_expiration_ms / 10)
@@ -189,7 +189,16 @@ impl Partition {
             self.log_start.producers_checked_at = now.at;
             has_snapshot = log.expire_producers(now.at, time.bounds);
         }
-        let evicted = max.map_or(0, |max| log.evict_producers(max));
+        let segments = log.segment_count();
+        self.handle.segment_count.store(segments, Ordering::Relaxed);
+        let is_over = limit.segments.is_some_and(|max| segments > max);
+        log.hold_early_rolls(is_over);
+        env.metrics.held_rolls.add_len(usize::from(is_over));
+        let evicted = limit.producers.map_or(0, |max| log.evict_producers(max));
+        if evicted > 0 && env.metrics.evicted_producers.get() == 0 {
+            tracing::warn!(topic = %self.handle.topic, evicted,
+                "producers are forgotten, and their retries may be stored twice: raise ottla.state.bytes.max");
+        }
         env.metrics.evicted_producers.add_len(evicted);
         let count = log.producer_count();
         self.handle.producer_count.store(count, Ordering::Relaxed);

@@ -172,18 +172,17 @@ impl NodeState {
     /// Returns the usage of the limits on groups, transactions and producers.
     fn state_usage(&self) -> Vec<Usage> {
         let broker = self.broker.lock().clone();
-        let of_broker = |broker: &BrokerHandle| {
-            let group_configs = broker.image().group_config_ledger();
-            [broker.producer_usage(), group_configs.usage()]
+        let of_image = |broker: &BrokerHandle| {
+            let image = broker.image();
+            [image.group_config_ledger(), image.partition_ledger()].map(|it| it.usage())
         };
         let pairs = [
             self.groups.lock().as_ref().map(GroupsHandle::usage),
             (self.transactions.lock().as_ref()).map(|handle| handle.coordinator().usage()),
-            broker.as_ref().map(of_broker),
+            broker.as_ref().map(BrokerHandle::log_usage),
+            broker.as_ref().map(of_image),
         ];
-        let partitions = broker.map(|broker| broker.image().partition_ledger().usage());
-        let pairs = pairs.into_iter().flatten().flatten();
-        pairs.chain(partitions).collect()
+        pairs.into_iter().flatten().flatten().collect()
     }
 }
 

@@ -240,10 +240,13 @@ impl Log {
         // A copy of the producer state for rollback, taken only if the append spans segments.
         let mut before = None;
         for (at, batch) in prepared.iter().enumerate() {
-            if self
-                .active
-                .must_roll(&self.config, &batch.header, pending, now)
-            {
+            if self.active.must_roll(
+                &self.config,
+                &batch.header,
+                pending,
+                now,
+                self.holds_early_rolls,
+            ) {
                 if from < at && before.is_none() {
                     before = Some(self.producers.clone());
                 }

@@ -324,6 +324,7 @@ impl OpenLog {
         );
         let shared = self.shared(&recovered, generation, log_start_offset);
         let mut log = Log {
+            holds_early_rolls: false,
             topic: self.topic,
             id: self.id,
             dir: self.dir,

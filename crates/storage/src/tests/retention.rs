@@ -363,3 +363,18 @@ fn p28_scrub_ignores_only_batches_entirely_below_the_log_start() {
         assert_eq!(found, matters.then(|| offset(start)));
     }
 }
+
+#[test]
+fn x20_a_log_over_its_share_of_segments_rolls_only_by_size() {
+    for (is_held, rolls) in [(false, true), (true, false)] {
+        let mut rig = TestLog::new(crate::LogConfig {
+            segment_index_bytes: 4,
+            index_interval_bytes: 0,
+            ..config()
+        });
+        rig.log.hold_early_rolls(is_held);
+        (0..3).for_each(|_| drop(rig.append("a", 1)));
+        assert_eq!(rig.log.segment_count() > 1, rolls);
+        assert_eq!(rig.restart().contents().len(), 3);
+    }
+}

@@ -1,0 +1,158 @@
+//! Bounds the producers and the segments of all local logs together.
+//!
+//! Batches name no tenant, so a log is charged to the creator of its topic. Above a limit, the
+//! tenants with the most are cut down to an equal share, beginning with their largest logs.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicUsize, Ordering},
+};
+
+use ottla_budget::Usage;
+use ottla_metadata::Image;
+use ottla_storage::PRODUCER_BYTES;
+use ottla_types::PartitionId;
+
+use crate::{
+    BrokerConfig, BrokerHandle,
+    view::{PartitionHandle, PartitionRegistry},
+};
+
+/// Beyond this many segments, an append starts a new one only because of `segment.bytes`.
+const SEGMENTS_MAX: usize = 100_000;
+
+type Count = fn(&PartitionHandle) -> &AtomicUsize;
+const PRODUCERS: Count = |handle| &handle.producer_count;
+const SEGMENTS: Count = |handle| &handle.segment_count;
+
+/// The most that one log may hold. `None` is no limit.
+#[derive(Clone, Copy)]
+pub(crate) struct LogLimit {
+    pub(crate) producers: Option<usize>,
+    pub(crate) segments: Option<usize>,
+}
+
+/// The limits per log of the tenants that are over their share, as of about a second ago.
+pub(crate) struct LogLimits<'a> {
+    image: &'a Image,
+    producers: BTreeMap<&'a str, usize>,
+    segments: BTreeMap<&'a str, usize>,
+}
+
+impl<'a> LogLimits<'a> {
+    pub(crate) fn new(
+        registry: &PartitionRegistry,
+        image: &'a Image,
+        config: &BrokerConfig,
+    ) -> LogLimits<'a> {
+        let limits = |count: Count, capacity| {
+            let all = registry.all();
+            let total = all.values().map(|it| count(it).load(Ordering::Relaxed));
+            match total.sum::<usize>() <= capacity {
+                true => BTreeMap::new(),
+                false => limits_by_owner(counts_by_owner(registry, image, count), capacity),
+            }
+        };
+        LogLimits {
+            producers: limits(PRODUCERS, config.producer_bytes_max / PRODUCER_BYTES),
+            segments: limits(SEGMENTS, SEGMENTS_MAX),
+            image,
+        }
+    }
+
+    pub(crate) fn of(&self, id: PartitionId) -> LogLimit {
+        let of = |limits: &BTreeMap<&str, usize>| match limits.is_empty() {
+            true => None,
+            false => limits.get(owner(self.image, id)).copied(),
+        };
+        LogLimit {
+            producers: of(&self.producers),
+            segments: of(&self.segments),
+        }
+    }
+}
+
+impl BrokerHandle {
+    /// Returns the memory of producer state, whose refusals are evictions, and the segments, whose
+    /// refusals count the checks that found a log over its limit.
+    #[must_use]
+    pub fn log_usage(&self) -> [Usage; 2] {
+        let (image, shared) = (self.image(), &self.shared);
+        let usage = |resource, count, unit, capacity, refusals| {
+            let owners = counts_by_owner(&shared.registry, &image, count);
+            let held = || (owners.values()).map(|counts| unit * counts.iter().sum::<usize>());
+            Usage {
+                resource,
+                capacity,
+                used: held().sum(),
+                largest: held().max().unwrap_or(0),
+                refusals,
+            }
+        };
+        let (bytes_max, metrics) = (shared.config.producer_bytes_max, &shared.metrics);
+        let (evicted, held) = (metrics.evicted_producers.get(), metrics.held_rolls.get());
+        [
+            usage(
+                "producer_bytes",
+                PRODUCERS,
+                PRODUCER_BYTES,
+                bytes_max,
+                evicted,
+            ),
+            usage("segments", SEGMENTS, 1, SEGMENTS_MAX, held),
+        ]
+    }
+}
+
+fn owner(image: &Image, id: PartitionId) -> &str {
+    (image.topics.get(&id.topic_id)).map_or("", |topic| &topic.owner)
+}
+
+fn counts_by_owner<'a>(
+    registry: &PartitionRegistry,
+    image: &'a Image,
+    count: Count,
+) -> BTreeMap<&'a str, Vec<usize>> {
+    let mut owners = BTreeMap::<_, Vec<_>>::new();
+    for (id, handle) in registry.all().iter() {
+        let counts = owners.entry(owner(image, *id)).or_default();
+        counts.push(count(handle).load(Ordering::Relaxed));
+    }
+    owners
+}
+
+fn limits_by_owner(owners: BTreeMap<&str, Vec<usize>>, capacity: usize) -> BTreeMap<&str, usize> {
+    let totals = owners.values().map(|counts| counts.iter().sum());
+    let share = level(totals.collect(), capacity).unwrap_or(usize::MAX);
+    let limit = |(owner, counts)| Some((owner, level(counts, share)?));
+    owners.into_iter().filter_map(limit).collect()
+}
+
+/// Returns the highest cap on each of `counts` with which they fit in `free`; `None` if they fit as
+/// they are. This is max-min fairness.
+fn level(mut counts: Vec<usize>, mut free: usize) -> Option<usize> {
+    counts.sort_unstable();
+    for (at, count) in counts.iter().enumerate() {
+        let share = free / (counts.len() - at);
+        if *count > share {
+            return Some(share);
+        }
+        free -= count;
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn x20_only_the_largest_logs_of_the_largest_tenants_are_limited() {
+        assert_eq!(level(Vec::new(), 1_000), None);
+        assert_eq!(level(vec![900, 100], 1_000), None);
+        assert_eq!(level(vec![5_000, 100, 0, 700], 1_000), Some(450));
+        let owners = [("many logs", vec![12; 300]), ("one log", vec![20])];
+        let limits = limits_by_owner(owners.into(), 2_000);
+        assert_eq!(limits, [("many logs", 6)].into());
+    }
+}
