@@ -22,6 +22,8 @@ _STORES = ("ssl.key.", "ssl.keystore.", "ssl.truststore.")
 _LISTENER_LIMITS = ("max.connections", "max.connection.creation.rate", "num.network.threads")
 #: A change of these needs a restart, so only their current value is accepted.
 _STATIC = ("listeners", "listener.security.protocol.map")
+#: The controllers read these, so they cannot differ between brokers.
+_ONLY_FOR_ALL = {"min.insync.replicas": _INVALID_CONFIG, "ottla.partitions.max": _INVALID_REQUEST}
 _SAMPLES = {"long": "600000", "int": "1"}
 
 
@@ -64,7 +66,7 @@ def test_every_dynamic_key_is_accepted_and_described(requests: ConfigRequests) -
             elif key.startswith(_STORES) or (mode, resource) == ("per-broker", _ALL):
                 code = _INVALID_REQUEST
             else:
-                code = _INVALID_CONFIG if (key, resource) == ("min.insync.replicas", _ONE) else 0
+                code = _ONLY_FOR_ALL.get(key, 0) if resource == _ONE else 0
             change = [(resource, [(prefix + key, SET, value)])]
             if code:
                 assert requests.alter_incrementally(change) == [code], change
