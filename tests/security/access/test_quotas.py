@@ -58,10 +58,12 @@ def test_a_fetch_over_the_quota_has_no_records(node: AuthorizedNode, set_quota: 
     node.ensure_topic("fetched")
     node.admin.succeed("Produce", 9, **requests.produce("fetched", 103_000))
     set_quota({"client-id": "reader"}, "consumer_byte_rate", 10_000)
-    for _ in range(2):  # The first attempt is not charged.
-        client = node.connect("alice", "reader")
+    clients, began = [node.connect("alice", "reader") for _ in range(2)], time.monotonic()
+    for attempt, client in enumerate(clients):  # The first attempt is not charged.
         response = client.succeed("Fetch", 12, **requests.fetch("fetched"))
-        assert response["Responses"] == [] and 300 <= response["ThrottleTimeMs"] <= 330
+        # From the first attempt on, the burst allowance shrinks by the time that passes.
+        shrunk_ms = attempt * 1000 * (time.monotonic() - began)
+        assert response["Responses"] == [] and 300 <= response["ThrottleTimeMs"] <= 330 + shrunk_ms
     if not node.is_kafka:
         response = client.succeed("Fetch", 12, **requests.fetch("fetched"))
         assert len(response["Responses"][0]["Partitions"][0]["Records"]) > 103_000
