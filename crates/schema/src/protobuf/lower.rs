@@ -181,12 +181,12 @@ impl Lowering<'_> {
         let repeated = field.label() == Label::Repeated;
         let packed = flag(&field.options, PACKED).unwrap_or(features.repeated_encoding != EXPANDED);
         field.options = repeated.then(|| only(PACKED, packed));
-        if field.kind() == Type::String {
-            let text = field.default_value.as_deref().map(String::from_utf8_lossy);
-            field.default_value = text.map(|text| text.into_owned().into_bytes());
-            if features.utf8_validation == NOT_VERIFIED {
-                self.unverified.insert(qualify(scope, &field.name));
-            }
+        if matches!(field.kind(), Type::String | Type::Bytes) {
+            // Payloads do not depend on these defaults, and only the declared file is printed.
+            field.default_value.iter_mut().for_each(Vec::clear);
+        }
+        if field.kind() == Type::String && features.utf8_validation == NOT_VERIFIED {
+            self.unverified.insert(qualify(scope, &field.name));
         }
         if self.syntax < Syntax::Edition2023 || in_map {
             return Ok(());
@@ -271,4 +271,20 @@ fn only(number: u32, value: bool) -> Options {
     let mut options = Options::default();
     prost::encoding::bool::encode(number, &value, &mut options.encoded);
     options
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::protobuf::Protobuf;
+
+    #[test]
+    fn string_and_bytes_defaults_are_printed_but_not_lowered() {
+        let text = "message M { optional string s = 1 [default = 'one'];
+            optional bytes b = 2 [default = 'two']; }";
+        let (canonical, schema) = Protobuf::parse(text, &[]).unwrap();
+        assert!(canonical.contains("\"one\"") && canonical.contains("\"two\""));
+        let fields = &schema.file.lowered.file_descriptor_proto().message_type[0].field;
+        let defaults = Vec::from_iter(fields.iter().map(|field| field.default_value()));
+        assert_eq!(defaults, ["", ""]);
+    }
 }
