@@ -204,3 +204,22 @@ def test_the_implicit_controller_of_a_single_node_is_private(binary: Path, crede
         assert not grpc.admits(controller, user="node")
         statuses = [http.get(("127.0.0.1", port + 1), path, 10)[0] for path in ("/metrics", "/scrub")]
         assert statuses == [200, 403], "unconfigured HTTP serves only the public endpoints"
+
+
+@pytest.mark.full
+def test_an_administrator_cannot_lock_the_nodes_out(
+    binary: Path, credentials: Credentials, start_cluster: Start, tmp_path: Path
+) -> None:
+    cluster = start_cluster(settings(credentials), brokers=1)
+    admin, other, both = Cli(binary, cluster.bootstrap, credentials.admin), Pki(tmp_path / "other"), tmp_path / "both"
+    assert "switch all nodes to another user" in admin.run("user delete node", code=1)
+
+    change = "config set broker/1 listener.name.plaintext.ssl.{}.location={}".format
+    successor = other.issue("node").store
+    for wrong in change("truststore", other.ca), change("keystore", successor):
+        assert "could no longer connect" in admin.run(wrong, code=1)
+    both.write_text(credentials.ca.read_text() + other.ca.read_text())
+    admin.run(change("truststore", both))
+    elsewhere = other.issue("elsewhere", hosts="DNS:elsewhere").store
+    assert "not valid for name" in admin.run(change("keystore", elsewhere), code=1)
+    admin.run(change("keystore", successor))

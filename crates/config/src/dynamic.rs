@@ -106,15 +106,29 @@ impl ServerConfig {
             .collect()
     }
 
-    /// Checks that all TLS listeners work with these dynamic configs of the broker. Reads files.
-    pub fn check_tls(&self, dynamic_broker: &BTreeMap<String, String>) -> Result<(), SettingError> {
-        let properties = self.tls_properties(dynamic_broker);
+    /// Checks that all TLS listeners work after the broker's dynamic configs change from `current`
+    /// to `new`, and that the other brokers still reach it. Reads files.
+    pub fn check_tls(
+        &self,
+        current: &BTreeMap<String, String>,
+        new: &BTreeMap<String, String>,
+    ) -> Result<(), SettingError> {
+        let (current, new) = (self.tls_properties(current), self.tls_properties(new));
         let bound = self.listeners.clients.iter();
         bound
             .chain(&self.listeners.controllers)
             .filter(|listener| listener.protocol.uses_tls())
             .try_for_each(|listener| {
-                ListenerSecurity::check_tls(&properties, &listener.name, listener.protocol)
+                let (name, protocol) = (&listener.name, listener.protocol);
+                ListenerSecurity::check_tls(&new, name, protocol)?;
+                match &listener.advertised {
+                    Some((host, _)) if self.listeners.inter_broker.as_ref() == Some(name) => {
+                        ListenerSecurity::check_tls_between_nodes(
+                            &current, &new, name, protocol, host,
+                        )
+                    }
+                    _ => Ok(()),
+                }
             })
     }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_config::ServerConfig;
-use ottla_types::ScramUser;
+use ottla_types::{ScramMechanism, ScramUser};
 
 use crate::{
     loggers::{FixedLoggers, Loggers},
@@ -31,6 +31,8 @@ pub struct GatewayConfig {
     pub schemas: Option<Arc<dyn SchemaSource>>,
     /// SCRAM users that are stored in the metadata before the listeners open.
     pub initial_users: BTreeMap<String, ScramUser>,
+    /// The SCRAM users and mechanisms with which this node logs in to other nodes.
+    pub own_credentials: Vec<(String, ScramMechanism)>,
 }
 
 impl GatewayConfig {
@@ -47,6 +49,7 @@ impl GatewayConfig {
             loggers: Arc::new(FixedLoggers),
             schemas: None,
             initial_users: BTreeMap::new(),
+            own_credentials: Vec::new(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc};
 
+use ottla_types::ScramMechanism;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -9,7 +10,7 @@ use tokio_rustls::TlsConnector;
 use crate::{
     error::SettingError,
     properties::Properties,
-    protocol::SecurityProtocol,
+    protocol::{Mechanism, SecurityProtocol},
     sasl::SaslClient,
     stream::{BufferedSocket, Stream},
     tls::{self, Reloading},
@@ -46,7 +47,7 @@ impl ClientSecurity {
     ) -> Result<ClientSecurity, SettingError> {
         if protocol.uses_sasl() {
             // Report a missing mechanism under its documented key, which has no listener prefix.
-            properties.parse::<crate::protocol::Mechanism>(mechanism_key, "GSSAPI")?;
+            properties.parse::<Mechanism>(mechanism_key, "GSSAPI")?;
         }
         ClientSecurity::new(&properties.for_listener(name), protocol, mechanism_key)
     }
@@ -65,7 +66,7 @@ impl ClientSecurity {
         })
     }
 
-    /// Applies changed TLS settings to later connections, unless they are invalid.
+    /// Applies changed TLS settings to later connections, which fail while the stores do not load.
     pub async fn reconfigure_tls(&self, properties: &Properties) {
         if let Some(tls) = &self.tls {
             tls.reconfigure(properties).await;
@@ -84,6 +85,16 @@ impl ClientSecurity {
         self.sasl.as_deref()
     }
 
+    /// Returns the user and mechanism, if the login is with SCRAM.
+    #[must_use]
+    pub fn scram_credential(&self) -> Option<(String, ScramMechanism)> {
+        let sasl = self.sasl()?;
+        match sasl.mechanism() {
+            Mechanism::Scram(mechanism) => Some((sasl.user()?.to_owned(), mechanism)),
+            Mechanism::Plain | Mechanism::OAuthBearer => None,
+        }
+    }
+
     /// Performs the TLS handshake with `host`, if any. The caller sets the timeout. A rejection by
     /// either side has the kind `InvalidData`.
     pub async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
@@ -94,7 +105,7 @@ impl ClientSecurity {
         let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let handshake =
-            Box::pin(TlsConnector::from(tls.current()).connect(host, BufferedSocket::new(socket)));
+            Box::pin(TlsConnector::from(tls.current()?).connect(host, BufferedSocket::new(socket)));
         Ok(Stream::tls(handshake.await.map_err(tls::explain)?.into()))
     }
 }

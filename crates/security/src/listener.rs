@@ -100,7 +100,8 @@ impl ListenerSecurity {
             properties,
             Box::new(move |properties| tls::server_config(properties, &client_auth)),
         )?;
-        if tls.current().expires_at < x509_parser::time::ASN1Time::now().timestamp() {
+        let now = x509_parser::time::ASN1Time::now().timestamp();
+        if tls.current().is_ok_and(|tls| tls.expires_at < now) {
             self.warnings.push("the certificate has expired".to_owned());
         }
         self.tls = Some((
@@ -125,7 +126,47 @@ impl ListenerSecurity {
         tls::checks_host(&properties).map(drop)
     }
 
-    /// Applies changed TLS settings to later connections, unless they are invalid.
+    /// Checks, as Kafka does for the inter-broker listener, that a node with the `new` settings and
+    /// one with the `current` ones can connect to each other as `host`. Reads files.
+    ///
+    /// Current settings that do not work with themselves can be replaced by any.
+    pub fn check_tls_between_nodes(
+        current: &Properties,
+        new: &Properties,
+        name: &str,
+        protocol: SecurityProtocol,
+        host: &str,
+    ) -> Result<(), SettingError> {
+        let connect = |client: &Properties, server: &Properties| -> io::Result<()> {
+            let mut listener = ListenerSecurity {
+                protocol,
+                ..ListenerSecurity::default()
+            };
+            listener
+                .configure_tls(&server.for_listener(name))
+                .map_err(io::Error::other)?;
+            let client =
+                tls::client_config(&client.for_listener(name)).map_err(io::Error::other)?;
+            listener.tls.map_or(Ok(()), |(server, _)| {
+                tls::handshake(client, Arc::clone(&server.current()?.config), host)
+            })
+        };
+        if connect(current, current).is_err() {
+            return Ok(());
+        }
+        connect(new, current)
+            .and_then(|()| connect(current, new))
+            .map_err(|error| SettingError {
+                key: format!("listener.name.{}.ssl.*", name.to_ascii_lowercase()),
+                reason: format!(
+                    "the other brokers could no longer connect: a handshake between the new and \
+                     the current settings fails with: {}",
+                    tls::explain(error)
+                ),
+            })
+    }
+
+    /// Applies changed TLS settings to later connections, which fail while the stores do not load.
     /// `ssl.client.auth` and the principal mapping keep their values.
     pub async fn reconfigure_tls(&self, properties: &Properties) {
         if let Some((tls, _)) = &self.tls {
@@ -191,7 +232,8 @@ impl ListenerSecurity {
     /// Returns the earliest expiry in the current certificate chain, in Unix seconds.
     #[must_use]
     pub fn certificate_expiry(&self) -> Option<i64> {
-        self.tls.as_ref().map(|(tls, _)| tls.current().expires_at)
+        let (tls, _) = self.tls.as_ref()?;
+        Some(tls.current().ok()?.expires_at)
     }
 
     /// Performs the TLS handshake, if any. The principal comes from the client certificate on an
@@ -200,7 +242,7 @@ impl ListenerSecurity {
         let Some((tls, mapper)) = &self.tls else {
             return Ok((Stream::Plain(socket), Principal::anonymous()));
         };
-        let acceptor = TlsAcceptor::from(Arc::clone(&tls.current().config));
+        let acceptor = TlsAcceptor::from(Arc::clone(&tls.current()?.config));
         let handshake = Box::pin(acceptor.accept(BufferedSocket::new(socket)));
         let stream = tokio::time::timeout(self.login_timeout, handshake)
             .await?

@@ -8,7 +8,7 @@ mod verify;
 mod version1;
 
 pub(crate) use config::{
-    ServerTls, checks_host, client_config, explain, own_certificate, server_config,
+    ServerTls, checks_host, client_config, explain, handshake, own_certificate, server_config,
 };
 pub use mapper::PrincipalMapper;
 pub(crate) use reload::{RELOAD_INTERVAL, Reloading};

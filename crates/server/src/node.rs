@@ -416,6 +416,10 @@ fn start_gateway(
     config
         .initial_users
         .clone_from(&state.security.initial_users);
+    config.own_credentials = [&state.security.controller, &state.security.inter_broker]
+        .into_iter()
+        .filter_map(|client| client.scram_credential())
+        .collect();
     if let Some(registry) = state.registry.lock().clone() {
         config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
     }

@@ -32,12 +32,10 @@ pub(super) async fn handle(
     if let Err(code) = cx.authorize_delegation() {
         return request.deny(cx.version(), code);
     }
-    let deletions = request.deletions.iter().map(|item| {
-        (
-            &item.name,
-            check(&item.name, item.mechanism).map(ScramChange::Delete),
-        )
-    });
+    let deletions = request
+        .deletions
+        .iter()
+        .map(|item| (&item.name, deletion(cx, &item.name, item.mechanism)));
     let upsertions = request
         .upsertions
         .iter()
@@ -106,6 +104,19 @@ fn check(name: &str, mechanism: i8) -> Result<ScramMechanism, Rejection> {
         },
         Ok,
     )
+}
+
+/// Deleting the nodes' credential would end the quorum, which is needed to create it again.
+fn deletion(cx: &RequestContext, name: &str, mechanism: i8) -> Result<ScramChange, Rejection> {
+    let mechanism = check(name, mechanism)?;
+    if (cx.config().own_credentials).contains(&(name.to_owned(), mechanism)) {
+        return reject(
+            ErrorCode::InvalidRequest,
+            "this node logs in to other nodes with this credential: switch all nodes to another \
+             user before you delete it",
+        );
+    }
+    Ok(ScramChange::Delete(mechanism))
 }
 
 fn upsertion(item: &ScramCredentialUpsertion) -> Result<ScramChange, Rejection> {

@@ -186,7 +186,7 @@ pub(super) fn alteration(
     Ok(ConfigAlteration { resource, ops })
 }
 
-/// Authorizes a change of TLS settings, and checks that the listeners' stores load after it.
+/// Authorizes a change of TLS settings, and checks that the listeners still work after it.
 async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result<(), Rejection> {
     let (ConfigAlteration { resource, ops }, server) = (alteration, &cx.config().server);
     let is_tls = |(name, _): &(String, AlterConfigOp)| server.update_of(name) == Update::Tls;
@@ -195,7 +195,8 @@ async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result
     }
     // Whoever chooses a trust store can log in as anyone.
     cx.authorize_delegation().map_err(denial)?;
-    let mut configs = cx.image().configs_of(resource).cloned().unwrap_or_default();
+    let current = cx.image().configs_of(resource).cloned().unwrap_or_default();
+    let mut configs = current.clone();
     for (name, op) in ops.iter().filter(|op| is_tls(op)) {
         match op {
             AlterConfigOp::Set(value) => configs.insert(name.clone(), value.clone()),
@@ -209,7 +210,7 @@ async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result
         };
     }
     let server = Arc::clone(server);
-    match tokio::task::spawn_blocking(move || server.check_tls(&configs)).await {
+    match tokio::task::spawn_blocking(move || server.check_tls(&current, &configs)).await {
         Ok(checked) => checked.map_err(|error| (ErrorCode::InvalidRequest, error.to_string())),
         Err(_) => reject(ErrorCode::InvalidRequest, "the TLS stores cannot be read"),
     }

@@ -3,9 +3,11 @@
 use std::{io, sync::Arc};
 
 use rustls::{
-    CipherSuite, ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
+    CipherSuite, ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection,
+    SupportedCipherSuite, SupportedProtocolVersion,
     client::Resumption,
     crypto::{CryptoProvider, aws_lc_rs},
+    pki_types::ServerName,
     server::NoServerSessionStorage,
     sign::SingleCertAndKey,
     version::{TLS12, TLS13},
@@ -96,6 +98,33 @@ pub(crate) fn client_config(properties: &Properties) -> Result<ClientConfig, Set
     };
     config.resumption = Resumption::disabled();
     Ok(config)
+}
+
+/// Runs a handshake in memory, in which the client expects the server to be `host`.
+pub(crate) fn handshake(
+    client: ClientConfig,
+    server: Arc<ServerConfig>,
+    host: &str,
+) -> io::Result<()> {
+    let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+    let client = ClientConnection::new(Arc::new(client), host.map_err(io::Error::other)?);
+    let mut sender = Connection::from(client.map_err(io::Error::other)?);
+    let mut receiver = Connection::from(ServerConnection::new(server).map_err(io::Error::other)?);
+    while sender.wants_write() {
+        let mut flight = Vec::new();
+        while sender.wants_write() {
+            sender.write_tls(&mut flight)?;
+        }
+        let mut unread = flight.as_slice();
+        while !unread.is_empty() && receiver.read_tls(&mut unread)? > 0 {
+            receiver.process_new_packets().map_err(io::Error::other)?;
+        }
+        std::mem::swap(&mut sender, &mut receiver);
+    }
+    match sender.is_handshaking() || receiver.is_handshaking() {
+        true => Err(io::Error::other("the handshake did not finish")),
+        false => Ok(()),
+    }
 }
 
 /// Returns the DER certificate of the key store, if there is a valid one.

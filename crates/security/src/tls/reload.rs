@@ -5,11 +5,12 @@
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
+    io,
     sync::Arc,
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::ArcSwapOption;
 use tokio::{sync::Mutex, time::Instant};
 
 use super::stores::{CHAIN_SOURCES, KEY_SOURCES, TRUST_SOURCES, read_bytes};
@@ -22,10 +23,11 @@ const RELOAD_WAIT: Duration = Duration::from_millis(100);
 
 type Build<T> = Box<dyn Fn(&Properties) -> Result<T, SettingError> + Send + Sync>;
 
-/// A value built from store files. If a rebuild fails, the previous value stays in use.
+/// A value built from store files. If changed files do not load, the previous value stays in use.
+/// If changed settings do not load there is no value, because they may have revoked the previous one.
 pub(crate) struct Reloading<T> {
     build: Build<T>,
-    current: ArcSwap<T>,
+    current: ArcSwapOption<T>,
     last_check: Arc<Mutex<Check>>,
 }
 
@@ -33,6 +35,8 @@ struct Check {
     properties: Properties,
     time: Instant,
     fingerprint: u64,
+    /// The [`settings_hash`] of the last value that was built.
+    built_from: u64,
 }
 
 impl<T: Send + Sync + 'static> Reloading<T> {
@@ -41,16 +45,22 @@ impl<T: Send + Sync + 'static> Reloading<T> {
             properties: properties.clone(),
             time: Instant::now(),
             fingerprint: fingerprint(properties),
+            built_from: settings_hash(properties),
         };
         Ok(Arc::new(Reloading {
-            current: ArcSwap::from_pointee(build(properties)?),
+            current: ArcSwapOption::new(Some(Arc::new(build(properties)?))),
             build,
             last_check: Arc::new(Mutex::new(check)),
         }))
     }
 
-    pub(crate) fn current(&self) -> Arc<T> {
-        self.current.load_full()
+    pub(crate) fn current(&self) -> io::Result<Arc<T>> {
+        self.current.load_full().ok_or_else(|| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "this node's dynamic TLS stores do not load",
+            )
+        })
     }
 
     /// Checks the files on a blocking thread, unless a check is recent or still running.
@@ -79,10 +89,21 @@ impl<T: Send + Sync + 'static> Reloading<T> {
             return;
         }
         let listener = check.properties.listener();
+        let settings = settings_hash(&check.properties);
         match (self.build)(&check.properties) {
             Ok(value) => {
-                self.current.store(Arc::new(value));
+                self.current.store(Some(Arc::new(value)));
+                check.built_from = settings;
                 tracing::info!(listener, "reloaded tls stores");
+            }
+            Err(error) if settings != check.built_from || self.current.load().is_none() => {
+                self.current.store(None);
+                tracing::error!(
+                    listener,
+                    %error,
+                    "invalid dynamic tls stores; new connections fail until the file is restored \
+                     or the config is deleted through another listener"
+                );
             }
             Err(error) => {
                 tracing::warn!(listener, %error, "invalid tls stores; keeping the previous ones")
@@ -97,11 +118,24 @@ impl<T> std::fmt::Debug for Reloading<T> {
     }
 }
 
+/// Covers the `ssl.*` settings, except those of other listeners.
+fn settings_hash(properties: &Properties) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let own = format!(
+        "listener.name.{}.ssl.",
+        properties.listener().unwrap_or_default()
+    );
+    for (key, value) in properties.iter() {
+        if key.starts_with("ssl.") || key.starts_with(&own) {
+            (key, value).hash(&mut hasher);
+        }
+    }
+    hasher.finish()
+}
+
 fn fingerprint(properties: &Properties) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for setting in properties.iter().filter(|(key, _)| key.contains("ssl.")) {
-        setting.hash(&mut hasher);
-    }
+    settings_hash(properties).hash(&mut hasher);
     for sources in [KEY_SOURCES, CHAIN_SOURCES, TRUST_SOURCES] {
         if let Some((_, path)) = properties
             .first(sources)
