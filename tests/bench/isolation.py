@@ -105,14 +105,14 @@ def _produce(client: Client, seconds: float, beside: Future) -> list[float]:
     return latencies
 
 
-def _budgets(node: AuthorizedNode) -> dict[str, list[int]]:
-    """Returns the capacity, use and refusals of each resource."""
+def _budgets(node: AuthorizedNode) -> dict[str, list[int | str]]:
+    """Returns the capacity, use and refusals of each resource, or `-` where there is no series."""
     with urlopen(Request("http://{}:{}/metrics".format(*node.http), headers=tenant.basic_auth("admin"))) as response:
         text = response.read().decode()
-    found = defaultdict(list)
-    for metric in "capacity", "used", "refusals_total":
+    found = defaultdict(lambda: ["-"] * 3)
+    for column, metric in enumerate(("capacity", "used", "refusals_total")):
         for name, value in re.findall(rf'(?m)^ottla_budget_{metric}{{.*?resource="(\w+)".*}} (\S+)', text):
-            found[name].append(int(float(value)))
+            found[name][column] = int(float(value))
     return found
 
 

@@ -54,27 +54,41 @@ pub(crate) struct Console {
 
 /// The cached clients, oldest first.
 #[derive(Default)]
-struct Admins(Vec<(Tenant, Identity, Admin)>);
+struct Admins {
+    cached: Vec<(Tenant, Identity, Admin)>,
+    evictions: u64,
+}
 
 impl Admins {
+    fn usage(&self) -> Usage {
+        Usage {
+            refusals: self.evictions,
+            ..self.ledger().usage()
+        }
+    }
+
     fn ledger(&self) -> Ledger {
-        let owners = self.0.iter().map(|(tenant, ..)| tenant);
+        let owners = self.cached.iter().map(|(tenant, ..)| tenant);
         Ledger::counting("console_clients", CLIENTS_MAX, owners)
     }
 
     /// At the limit, a new client replaces the oldest of the tenant that has the most.
     fn get(&mut self, tenant: Tenant, identity: &Identity, new: impl FnOnce() -> Admin) -> Admin {
-        if let Some((.., admin)) = self.0.iter().find(|(_, known, _)| known == identity) {
+        if let Some((.., admin)) = self.cached.iter().find(|(_, known, _)| known == identity) {
             return admin.clone();
         }
-        if self.0.len() >= CLIENTS_MAX {
+        if self.cached.len() >= CLIENTS_MAX {
             let ledger = self.ledger();
             let largest = ledger.largest().map(|(tenant, _)| tenant);
-            let oldest = self.0.iter().position(|(owner, ..)| Some(owner) == largest);
-            self.0.remove(oldest.unwrap_or_default());
+            let oldest = self
+                .cached
+                .iter()
+                .position(|(owner, ..)| Some(owner) == largest);
+            self.cached.remove(oldest.unwrap_or_default());
+            self.evictions += 1;
         }
         let admin = new();
-        self.0.push((tenant, identity.clone(), admin.clone()));
+        self.cached.push((tenant, identity.clone(), admin.clone()));
         admin
     }
 }
@@ -95,7 +109,7 @@ impl Console {
                 .run_until_cancelled_owned(async move {
                     loop {
                         tokio::time::sleep(CLIENT_LIFETIME).await;
-                        admins.lock().0.clear();
+                        admins.lock().cached.clear();
                     }
                 }),
         );
@@ -127,7 +141,7 @@ impl Console {
         let budgets = [self.workers.clone(), self.downloads.clone()];
         let admins = Arc::downgrade(&self.admins);
         move || {
-            let clients = admins.upgrade().map(|it| it.lock().ledger().usage());
+            let clients = admins.upgrade().map(|it| it.lock().usage());
             budgets.iter().map(Budget::usage).chain(clients).collect()
         }
     }
@@ -177,5 +191,6 @@ mod tests {
         }
         let held = ["alice", "bob"].map(|name| admins.ledger().held(&Tenant::named(name)));
         assert_eq!(held, [1, CLIENTS_MAX - 1]);
+        assert_eq!(admins.usage().refusals, 101 - CLIENTS_MAX as u64);
     }
 }

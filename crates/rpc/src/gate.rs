@@ -80,7 +80,7 @@ impl Gate {
     /// Returns a function that reads the gate's budgets, and does not keep its `access` alive.
     pub fn usage(&self) -> impl Fn() -> Vec<Usage> + use<> {
         let (slots, pending) = (self.slots.clone(), Arc::clone(&self.pending));
-        move || vec![slots.usage(), pending.lock().ledger().usage()]
+        move || vec![slots.usage(), pending.lock().usage()]
     }
 
     /// Returns the admitted connections of a dedicated listener.

@@ -2,7 +2,12 @@
 //!
 //! Only a keyed hash of each secret is stored, so lookups reveal nothing through their timing.
 
-use std::{cmp::Reverse, collections::HashMap, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use aws_lc_rs::hmac;
 use ottla_budget::{Ledger, Tenant, Usage};
@@ -19,6 +24,7 @@ pub(crate) struct Sessions {
     key: hmac::Key,
     lifetime_max: Duration,
     open: Mutex<HashMap<Vec<u8>, Session>>,
+    evictions: AtomicU64,
 }
 
 struct Session {
@@ -34,6 +40,7 @@ impl Sessions {
             resource,
             key: hmac::Key::new(hmac::HMAC_SHA256, random_text().as_bytes()),
             open: Mutex::default(),
+            evictions: AtomicU64::new(0),
             lifetime_max,
         }
     }
@@ -49,6 +56,7 @@ impl Sessions {
                 (open.iter()).min_by_key(|(_, it)| (Reverse(ledger.held(&it.tenant)), it.expires));
             if let Some(hash) = first.map(|(hash, _)| hash.clone()) {
                 open.remove(&hash);
+                self.evictions.fetch_add(1, Ordering::Relaxed);
             }
         }
         let session = Session {
@@ -77,7 +85,10 @@ impl Sessions {
     }
 
     pub(crate) fn usage(&self) -> Usage {
-        self.ledger(&self.open.lock()).usage()
+        Usage {
+            refusals: self.evictions.load(Ordering::Relaxed),
+            ..self.ledger(&self.open.lock()).usage()
+        }
     }
 
     fn ledger(&self, open: &HashMap<Vec<u8>, Session>) -> Ledger {
@@ -117,6 +128,7 @@ mod tests {
         (0..=SESSIONS_MAX).for_each(|number| open(&number.to_string(), "mallory", None));
         assert_eq!(sessions.get("kept", &users), Some(Principal::user("alice")));
         assert_eq!(sessions.usage().largest, SESSIONS_MAX - 1);
+        assert_eq!(sessions.usage().refusals, 2);
 
         for name in (0..=SESSIONS_MAX).map(|number| format!("user-{number}")) {
             open(&name, &name, None);

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
-use ottla_budget::{Ledger, Tenant};
+use ottla_budget::{Ledger, Tenant, Usage};
 use tokio::sync::oneshot;
 
 /// Maximum number of unfinished handshakes per listener.
@@ -10,27 +10,39 @@ pub(super) const PENDING_MAX: usize = 256;
 
 /// The unfinished handshakes, oldest first. Dropping a sender evicts its handshake.
 #[derive(Debug, Default)]
-pub(super) struct Pending(Vec<(Tenant, oneshot::Sender<()>)>);
+pub(super) struct Pending {
+    handshakes: Vec<(Tenant, oneshot::Sender<()>)>,
+    evictions: u64,
+}
 
 impl Pending {
     /// Registers a handshake until the returned eviction signal is dropped. At the limit, evicts
     /// the oldest handshake of the address that has the most.
     pub(super) fn register(&mut self, address: IpAddr) -> oneshot::Receiver<()> {
-        self.0.retain(|(_, handshake)| !handshake.is_closed());
-        if self.0.len() >= PENDING_MAX {
+        self.handshakes
+            .retain(|(_, handshake)| !handshake.is_closed());
+        if self.handshakes.len() >= PENDING_MAX {
             let ledger = self.ledger();
-            let handshakes = self.0.iter().enumerate();
+            let handshakes = self.handshakes.iter().enumerate();
             let oldest = handshakes.min_by_key(|(_, (tenant, _))| Reverse(ledger.held(tenant)));
             let index = oldest.map_or(0, |(index, _)| index);
-            self.0.remove(index);
+            self.handshakes.remove(index);
+            self.evictions += 1;
         }
         let (handshake, evicted) = oneshot::channel();
-        self.0.push((Tenant::address(address), handshake));
+        self.handshakes.push((Tenant::address(address), handshake));
         evicted
     }
 
-    pub(super) fn ledger(&self) -> Ledger {
-        let open = (self.0.iter()).filter(|(_, handshake)| !handshake.is_closed());
+    pub(super) fn usage(&self) -> Usage {
+        Usage {
+            refusals: self.evictions,
+            ..self.ledger().usage()
+        }
+    }
+
+    fn ledger(&self) -> Ledger {
+        let open = (self.handshakes.iter()).filter(|(_, handshake)| !handshake.is_closed());
         Ledger::counting("peer_logins", PENDING_MAX, open.map(|(tenant, _)| tenant))
     }
 }

@@ -97,4 +97,5 @@ fn x7_a_flood_evicts_only_its_own_handshakes() {
     assert_eq!(node.try_recv(), Err(TryRecvError::Empty));
     assert_eq!(flood[0].try_recv(), Err(TryRecvError::Closed));
     assert_eq!(flood[1].try_recv(), Err(TryRecvError::Empty));
+    assert_eq!(pending.usage().refusals, 1);
 }

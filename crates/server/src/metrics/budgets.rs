@@ -7,6 +7,9 @@ use prometheus_client::encoding::DescriptorEncoder;
 
 use super::encode::{counter_family, gauge_family};
 
+/// The controller refuses these while it applies the metadata, which keeps no count.
+const UNCOUNTED: [&str; 2] = ["partitions", "group_config_bytes"];
+
 pub(super) fn encode(encoder: &mut DescriptorEncoder, budgets: &[Usage]) -> fmt::Result {
     let labelled = || (budgets.iter()).map(|usage| ([("resource", usage.resource)], usage));
     gauge_family(
@@ -31,6 +34,8 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, budgets: &[Usage]) -> fmt:
         encoder,
         "ottla_budget_refusals_total",
         "Requests that were refused or delayed because their tenant had used its share.",
-        labelled().map(|(labels, usage)| (labels, usage.refusals)),
+        labelled()
+            .filter(|(_, usage)| !UNCOUNTED.contains(&usage.resource))
+            .map(|(labels, usage)| (labels, usage.refusals)),
     )
 }
