@@ -154,6 +154,17 @@ groups:
           summary: "{{ $labels.instance }} is running out of file descriptors."
           runbook: docs/operations/runbook.md#ottlafiledescriptorslow
 
+      # A single tenant is refused at 0.75.
+      - alert: OttlaStoredStateFilling
+        expr: >-
+          ottla_budget_used{resource=~"group_bytes|group_config_bytes|transactional_id_bytes|partitions|registry_stored_bytes"}
+          / ottla_budget_capacity > 0.6
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit on {{ $labels.resource }}."
+          runbook: docs/operations/runbook.md#ottlastoredstatefilling
+
       - alert: OttlaMetricsDropped
         expr: ottla_metrics_dropped_series > 0
         for: 15m

@@ -31,6 +31,10 @@ tests:
         values: 60+0x60 91+0x60
       - series: process_max_fds{kafka_cluster="a"}
         values: 100+0x120
+      - series: ottla_budget_used{resource="group_bytes"}
+        values: 60+0x60 61+0x60
+      - series: ottla_budget_capacity{resource="group_bytes"}
+        values: 100+0x120
       - series: ottla_metrics_dropped_series{kafka_cluster="a"}
         values: 0+0x60 1+0x60
       - series: kafka_network_requestmetrics_totaltime_seconds_bucket{request="Produce", le="1"}
@@ -56,4 +60,5 @@ tests:
           - {labels: '{alertname="OttlaCompactionFailing"}', value: 1}
           - {labels: '{alertname="OttlaCertificateExpiring"}', value: 1}
           - {labels: '{alertname="OttlaFileDescriptorsLow"}', value: 1}
+          - {labels: '{alertname="OttlaStoredStateFilling"}', value: 1}
           - {labels: '{alertname="OttlaMetricsDropped"}', value: 1}
