@@ -33,8 +33,8 @@ impl Coordinator {
             return;
         }
         let last = last_entries(&request.topics);
-        let reservation = match self.admit_commit(&request.group_id, &last, kind, topics) {
-            Ok(reservation) => reservation,
+        let (reservation, refusal) = match self.admit_part(&request.group_id, &last, kind, topics) {
+            Ok(admitted) => admitted,
             Err(error) => return self.outbox.reply(token, Reply::Commit(Err(error))),
         };
         let mut records = Vec::new();
@@ -46,7 +46,12 @@ impl Coordinator {
                 last.is_some_and(|last| std::ptr::eq(*last, *partition))
             };
             for partition in topic.partitions.iter().filter(is_last) {
-                let result = self.check_offset(&topic.name, partition, topics);
+                let mut result = self.check_offset(&topic.name, partition, topics);
+                if let (Ok(()), Some(error)) = (&result, &refusal)
+                    && self.grows(&request.group_id, &topic.name, partition)
+                {
+                    result = Err(error.clone());
+                }
                 if result.is_ok() {
                     let value = offset_value(now, request, &topic.name, partition, topics);
                     records.push(OffsetsRecord::Offset {
@@ -80,6 +85,37 @@ impl Coordinator {
         };
         let write = self.outbox.persist(records, purpose);
         self.reserve(&request.group_id, write, reservation);
+    }
+
+    /// Admits all offsets, or else those that do not grow, with the error for the others.
+    fn admit_part(
+        &mut self,
+        group_id: &str,
+        offsets: &BTreeMap<(&str, PartitionIndex), &CommitPartition>,
+        kind: CommitKind,
+        topics: &dyn Topics,
+    ) -> Result<(Cost, Option<GroupError>), GroupError> {
+        let error = match self.admit_commit(group_id, offsets, kind, topics) {
+            Ok(reservation) => return Ok((reservation, None)),
+            Err(error) => error,
+        };
+        let mut rest = offsets.clone();
+        rest.retain(|(topic, _), partition| !self.grows(group_id, topic, partition));
+        if rest.is_empty() || rest.len() == offsets.len() {
+            return Err(error);
+        }
+        Ok((
+            self.admit_commit(group_id, &rest, kind, topics)?,
+            Some(error),
+        ))
+    }
+
+    /// Returns whether the offset is new, or needs more memory than the stored one.
+    fn grows(&self, group_id: &str, topic: &str, partition: &CommitPartition) -> bool {
+        let bytes = |metadata: &str| costs::offset(group_id, topic, metadata).stored;
+        let group = self.committed.group(group_id);
+        let old = group.and_then(|group| group.offset(topic, partition.partition));
+        old.is_none_or(|old| bytes(&partition.metadata) > bytes(&old.metadata))
     }
 
     /// Fails if the valid offsets do not fit. Returns what to reserve while they are written.

@@ -82,6 +82,21 @@ fn x20_a_tenant_that_stored_its_share_keeps_working_and_leaves_room() {
 }
 
 #[test]
+fn x20_a_commit_at_the_limit_loses_only_the_offsets_that_grow() {
+    let mut world = limited();
+    world.commit_to(GROUP, "t").unwrap();
+    world.budget = StateBudget::new(["stored", "active"], 1_000);
+    world.fail_over();
+    world.login("a");
+    let mut request = commit_request(None, "u", 7);
+    request.topics.extend(commit_request(None, "t", 7).topics);
+    let token = world.commit(&request);
+    let topics = world.committed(token).unwrap();
+    assert!(is_over_limit(&topics[0].partitions[0].1));
+    assert_eq!((world.offset("u"), world.offset("t")), (None, Some(7)));
+}
+
+#[test]
 fn x20_state_without_an_owner_loads_beyond_the_limit() {
     let mut world = World::new();
     for number in 0..1_000 {
