@@ -20,6 +20,10 @@ use ottla_config::{ConnectionLimits, ListenerLimits};
 
 /// Maximum number of unfinished logins. Each holds at most a few SASL messages.
 const LOGINS_MAX: usize = 1024;
+/// How long an unfinished login is safe from newer ones of its own address.
+const LOGIN_GRACE: Duration = Duration::from_secs(3);
+/// The minimum time between two warnings about one limit.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Descriptors kept for other nodes, HTTP and the controller's store, or an eighth of all if less.
 const RESERVED_MAX: usize = 1024;
 /// Kafka's default of `max.connections`, which stands for as many as the descriptors allow.
@@ -38,12 +42,27 @@ struct Open {
     logins: Pool,
     clients: Pool,
     by_listener: HashMap<String, Pool>,
+    address_warning: Warning,
 }
 
 /// The connections that count against one limit, by tenant and age.
 struct Pool {
     ledger: Ledger,
-    members: BTreeMap<(Tenant, u64), CancellationToken>,
+    members: BTreeMap<(Tenant, u64), (CancellationToken, Instant)>,
+    warning: Warning,
+}
+
+/// When the operator was last told that a limit closes connections.
+#[derive(Default)]
+struct Warning(Option<Instant>);
+
+impl Warning {
+    fn log(&mut self, setting: &str, limit: usize, address: IpAddr) {
+        if self.0.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            self.0 = Some(Instant::now());
+            tracing::warn!(setting, limit, %address, "closing connections at a limit");
+        }
+    }
 }
 
 /// A guard that counts one connection against the connection limits until it is dropped.
@@ -65,6 +84,12 @@ impl Connections {
         let sockets = descriptors / 2 - (descriptors / 8).min(RESERVED_MAX);
         let logins_max = (sockets / 4).clamp(1, LOGINS_MAX);
         let default_max = sockets.saturating_sub(logins_max);
+        tracing::info!(
+            open_files = descriptors,
+            connections = default_max,
+            unfinished_logins = logins_max,
+            "the limit on open files (ulimit -n) sets the default of max.connections"
+        );
         Connections {
             default_max,
             logins_max,
@@ -74,12 +99,12 @@ impl Connections {
                 logins: Pool::new("logins", logins_max),
                 clients: Pool::new("connections", default_max),
                 by_listener: HashMap::new(),
+                address_warning: Warning::default(),
             }),
         }
     }
 
-    /// Registers a new connection, or returns `None` if a connection limit is reached. One that
-    /// `needs_login` takes the place of the oldest unfinished login of the address with the most.
+    /// Registers a new connection, or returns `None` if a connection limit is reached.
     pub(crate) fn try_register(
         self: &Arc<Self>,
         address: IpAddr,
@@ -98,6 +123,7 @@ impl Connections {
         let mut open = self.open.lock();
         let count = open.by_address.get(&address).copied().unwrap_or(0);
         if count >= address_limit {
+            (open.address_warning).log("max.connections.per.ip", address_limit, address);
             return None;
         }
         open.by_address.insert(address, count + 1);
@@ -112,12 +138,9 @@ impl Connections {
             evicted: CancellationToken::new(),
         };
         if needs_login {
-            if open.logins.members.len() >= self.logins_max {
-                open.logins.ledger.refuse(&slot.key.0, 1);
-                open.logins.evict(Age::Oldest);
-            }
-            open.logins.insert(&slot);
-            return Some(slot);
+            let is_admitted = open.logins.admit_login(&slot, self.logins_max);
+            drop(open);
+            return is_admitted.then_some(slot);
         }
         drop(open);
         slot.log_in(&Tenant::address(address)).then_some(slot)
@@ -139,13 +162,15 @@ impl Pool {
         Pool {
             ledger: Ledger::new(resource, capacity),
             members: BTreeMap::new(),
+            warning: Warning::default(),
         }
     }
 
     /// At the limit, evicts the newest connection of the largest tenant if that evens the shares.
-    fn admit(&mut self, slot: &ConnectionSlot, limit: usize) -> bool {
+    fn admit(&mut self, slot: &ConnectionSlot, limit: usize, setting: &str) -> bool {
         self.ledger.set_capacity(limit);
         if self.members.len() >= limit {
+            self.warning.log(setting, limit, slot.address);
             let wanted = self.ledger.refuse(&slot.key.0, 1).held + 1;
             if self.ledger.largest().is_none_or(|(_, held)| held <= wanted) {
                 return false;
@@ -156,9 +181,39 @@ impl Pool {
         true
     }
 
+    /// At the limit, evicts the oldest login of the largest address if that evens the shares or the
+    /// newcomer has none. Otherwise an address replaces only a login of its own that is overdue: in
+    /// a burst, each login would be evicted just before it finishes.
+    fn admit_login(&mut self, slot: &ConnectionSlot, limit: usize) -> bool {
+        if self.members.len() >= limit {
+            (self.warning).log("unfinished logins, set by ulimit -n", limit, slot.address);
+            let tenant = &slot.key.0;
+            let held = self.ledger.refuse(tenant, 1).held;
+            if held == 0
+                || self
+                    .ledger
+                    .largest()
+                    .is_some_and(|(_, most)| most > held + 1)
+            {
+                self.evict(Age::Oldest);
+            } else if let Some((key, (evicted, since))) =
+                self.members.range((tenant.clone(), 0)..).next()
+                && since.elapsed() >= LOGIN_GRACE
+            {
+                evicted.cancel();
+                self.remove(&key.clone());
+            } else {
+                return false;
+            }
+        }
+        self.insert(slot);
+        true
+    }
+
     fn insert(&mut self, slot: &ConnectionSlot) {
         self.ledger.charge(&slot.key.0, 1);
-        self.members.insert(slot.key.clone(), slot.evicted.clone());
+        let member = (slot.evicted.clone(), Instant::now());
+        self.members.insert(slot.key.clone(), member);
     }
 
     /// Closes a connection of the largest tenant.
@@ -171,7 +226,7 @@ impl Pool {
             Age::Oldest => held.next(),
             Age::Newest => held.next_back(),
         };
-        if let Some((key, evicted)) = chosen {
+        if let Some((key, (evicted, _))) = chosen {
             evicted.cancel();
             self.remove(&key.clone());
         }
@@ -201,8 +256,12 @@ impl ConnectionSlot {
         let listener = open.by_listener.entry(self.listener.clone());
         let listener = listener.or_insert_with(|| Pool::new("connections", 0));
         self.is_logged_in = !self.evicted.is_cancelled()
-            && listener.admit(self, self.limits.1)
-            && open.clients.admit(self, self.limits.0);
+            && listener.admit(self, self.limits.1, "max.connections of the listener")
+            && open.clients.admit(
+                self,
+                self.limits.0,
+                "max.connections, by default set by ulimit -n",
+            );
         if !self.is_logged_in {
             self.evicted.cancel();
         }
@@ -344,6 +403,21 @@ mod tests {
         assert_eq!((alive(&clients), alive(&strangers)), (18, 5));
         assert!(slow.log_in(&Tenant::named("User:bob")));
         assert_eq!(alive(&clients), 17);
+    }
+
+    #[test]
+    fn x20_a_burst_of_logins_evicts_only_those_that_are_overdue() {
+        let broker = Broker::new();
+        let first = broker.fill("10.0.0.1", true);
+        assert_eq!((first.len(), alive(&first)), (6, 6));
+        let second = broker.fill("10.0.0.2", true);
+        assert_eq!((second.len(), alive(&first)), (3, 3));
+        assert!(broker.open("10.0.0.1", true).is_none());
+        for (_, since) in broker.0.open.lock().logins.members.values_mut() {
+            *since -= LOGIN_GRACE;
+        }
+        assert_eq!(broker.fill("10.0.0.1", true).len(), 3);
+        assert_eq!((alive(&first), alive(&second)), (0, 3));
     }
 
     #[test]
