@@ -16,10 +16,12 @@ const MATCH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the items whose whole name matches an RE2 pattern, or INVALID_REGULAR_EXPRESSION if the
 /// pattern is malformed or exceeds a limit.
+///
+/// `items` must yield only what the client may see: the time that a match takes reveals the name.
 pub(crate) async fn matching<T: Send + 'static>(
     cx: &RequestContext,
     pattern: String,
-    items: Vec<T>,
+    items: impl IntoIterator<Item = T> + Send + 'static,
     name: fn(&T) -> &str,
 ) -> Result<Vec<T>, ErrorCode> {
     let permit = cx.shared.budgets.patterns.acquire(&cx.peer.tenant, 1).await;

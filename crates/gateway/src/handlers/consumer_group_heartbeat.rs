@@ -154,17 +154,17 @@ async fn resolve(cx: &RequestContext, regex: String) -> Result<Pattern, Rejectio
     }
     let image = cx.image();
     let topics = Vec::from_iter(image.topics.values().cloned());
-    let topics = pattern::matching(cx, regex.clone(), topics, |topic| &topic.name).await;
+    let client = cx.clone();
+    let visible =
+        (topics.into_iter()).filter(move |topic| client.allows_item(Resource::topic(&topic.name)));
+    let topics = pattern::matching(cx, regex.clone(), visible, |topic| &topic.name).await;
     let topics = topics.map_err(|code| {
         (
             code,
             "the pattern is not valid RE2, or too complex".to_owned(),
         )
     })?;
-    let names = topics
-        .iter()
-        .map(|topic| &topic.name)
-        .filter(|name| cx.allows_item(Resource::topic(name)));
+    let names = topics.iter().map(|topic| &topic.name);
     Ok(Pattern {
         regex,
         matches: Arc::new(names.cloned().collect()),
