@@ -20,6 +20,9 @@ use crate::{
 /// How long a request waits for space in a full inbox before it fails with `NotAvailable`.
 const INBOX_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Maximum number of calls of one [`Handle::call_all`] in flight: a sixteenth of the inbox.
+const CALLS_MAX: usize = 128;
+
 /// What one partition adds to a page of a listing, counting 64 bytes for each row besides its key.
 const PAGE_BYTES: usize = 32 << 10;
 
@@ -86,9 +89,16 @@ impl<S: StateMachine> Handle<S> {
             .await
     }
 
-    /// Runs several calls concurrently and returns their results in order.
+    /// Runs calls in concurrent chunks, so that others are served in between. Returns the results
+    /// in order.
     pub async fn call_all<C: Call<S>>(&self, calls: Vec<C>) -> Vec<Result<C::Response, S::Error>> {
-        join_all(calls.into_iter().map(|call| self.call(call))).await
+        let mut results = Vec::with_capacity(calls.len());
+        let mut calls = calls.into_iter();
+        while calls.len() > 0 {
+            let chunk = join_all(calls.by_ref().take(CALLS_MAX).map(|call| self.call(call)));
+            results.extend(chunk.await);
+        }
+        results
     }
 
     /// Concatenates the results of `read` over all partitions that this broker coordinates.

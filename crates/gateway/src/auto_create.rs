@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_access::QuotaKind;
+use ottla_budget::Tenant;
 use ottla_metadata::{Command, CreateTopic};
 use ottla_types::TopicId;
 use ottla_wire::ErrorCode;
@@ -43,15 +44,14 @@ pub(crate) fn start(cx: &RequestContext, name: &str) {
     let (shared, owner, name) = (Arc::clone(shared), cx.topic_owner(name), name.to_owned());
     let tasks = shared.tasks.clone();
     tasks.spawn(async move {
-        let _slot = slot;
-        create(&shared, &name, owner, deadline).await;
+        create(&shared, slot.tenant(), &name, owner, deadline).await;
         let exists = shared.broker.image().topic(&name).is_some();
         audit.finish((!exists).then_some(ErrorCode::UnknownTopicOrPartition));
         shared.auto_creating.lock().remove(&name);
     });
 }
 
-async fn create(shared: &Shared, name: &str, owner: String, deadline: Instant) {
+async fn create(shared: &Shared, tenant: &Tenant, name: &str, owner: String, deadline: Instant) {
     if name == topic_names::OFFSETS_TOPIC {
         // The group coordinator creates `__consumer_offsets` itself, with the required configs.
         let found = shared.groups.find_coordinator(name, deadline).await;
@@ -87,7 +87,8 @@ async fn create(shared: &Shared, name: &str, owner: String, deadline: Instant) {
         }],
         validate_only: false,
     };
-    match shared.broker.execute(command, deadline).await {
+    let call = shared.broker.execute(command, deadline);
+    match shared.budgets.call_controller(tenant, deadline, call).await {
         Ok((index, outcome)) => {
             tracing::info!(topic = name, ?outcome, "topic created automatically");
             shared.broker.wait_for_image(index, deadline).await;

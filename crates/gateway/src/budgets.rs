@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
-use ottla_budget::{Budget, Usage};
+use tokio::time::{Instant, timeout_at};
+
+use ottla_broker::ControllerError;
+use ottla_budget::{Budget, Tenant, Usage};
 use ottla_config::NetworkConfig;
+use ottla_wire::Api;
 
 use crate::{connection::MemoryBudget, context::Shared};
 
@@ -21,7 +25,13 @@ pub(crate) struct Budgets {
     /// Regular expressions that are evaluated on a blocking thread.
     pub(crate) patterns: Budget,
     /// Listings that are being built. Each can have millions of rows.
-    pub(crate) listings: Budget,
+    listings: Budget,
+    /// OffsetFetch requests that are being answered. Consumers do not wait behind admin clients.
+    offset_fetches: Budget,
+    /// Admin requests for any number of groups, transactions or configs that are being answered.
+    bulk_requests: Budget,
+    /// Calls that the controller has not answered. It accepts 256 from all brokers together.
+    controller_calls: Budget,
     /// Lookups by timestamp that are queued for the broker's I/O threads.
     pub(crate) offset_lookups: Budget,
     /// Produce requests that wait for a metadata update.
@@ -44,11 +54,61 @@ impl Budgets {
             schema_checks: slots("schema_checks", blocking_jobs_max()),
             patterns: slots("patterns", 1),
             listings: slots("listing_slots", 1),
+            offset_fetches: slots("offset_fetches", 3),
+            bulk_requests: slots("bulk_requests", 3),
+            controller_calls: slots("controller_calls", 12),
             offset_lookups: slots("offset_lookups", 24),
             metadata_waits: slots("metadata_waits", 63),
             auto_creations: slots("auto_creations", 99),
         }
     }
+
+    /// Returns the slots of an API whose responses or coordinator calls far exceed its requests.
+    pub(crate) fn response_slots(&self, api: Api) -> Option<&Budget> {
+        match api {
+            Api::OffsetFetch => Some(&self.offset_fetches),
+            Api::ListGroups | Api::ListTransactions | Api::DescribeProducers => {
+                Some(&self.listings)
+            }
+            Api::DeleteGroups => Some(&self.bulk_requests),
+            _ => is_bulk_description(api).then_some(&self.bulk_requests),
+        }
+    }
+
+    /// Runs a call that writes to the metadata log in one of the tenant's slots.
+    pub(crate) async fn call_controller<T>(
+        &self,
+        tenant: &Tenant,
+        deadline: Instant,
+        call: impl Future<Output = Result<T, ControllerError>>,
+    ) -> Result<T, ControllerError> {
+        in_slot(&self.controller_calls, tenant, deadline, call).await
+    }
+}
+
+async fn in_slot<T>(
+    slots: &Budget,
+    tenant: &Tenant,
+    deadline: Instant,
+    call: impl Future<Output = Result<T, ControllerError>>,
+) -> Result<T, ControllerError> {
+    let slot = timeout_at(deadline, slots.acquire(tenant, 1)).await;
+    let _slot = slot.map_err(|_| ControllerError::TimedOut)?;
+    call.await
+}
+
+/// Returns whether the API answers each of any number of names with a long description.
+pub(crate) fn is_bulk_description(api: Api) -> bool {
+    matches!(
+        api,
+        Api::DescribeConfigs
+            | Api::DescribeGroups
+            | Api::ConsumerGroupDescribe
+            | Api::ShareGroupDescribe
+            | Api::StreamsGroupDescribe
+            | Api::DescribeShareGroupOffsets
+            | Api::DescribeTransactions
+    )
 }
 
 /// Returns the smallest budget in which one tenant gets `share` slots.
@@ -73,6 +133,9 @@ pub(crate) fn usage(shared: &Shared) -> Vec<Usage> {
         &budgets.schema_checks,
         &budgets.patterns,
         &budgets.listings,
+        &budgets.offset_fetches,
+        &budgets.bulk_requests,
+        &budgets.controller_calls,
         &budgets.offset_lookups,
         &budgets.metadata_waits,
         &budgets.auto_creations,
@@ -87,9 +150,23 @@ pub(crate) fn usage(shared: &Shared) -> Vec<Usage> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_budget::Tenant;
+    use futures::FutureExt as _;
 
     use super::*;
+
+    #[tokio::test]
+    async fn x20_controller_calls_beyond_the_share_time_out_and_delay_no_other_tenant() {
+        let (budget, now) = (slots("slots", 1), Instant::now());
+        let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
+        let mut stuck = Box::pin(in_slot::<()>(&budget, &greedy, now, std::future::pending()));
+        assert!((&mut stuck).now_or_never().is_none());
+        let call = |tenant| in_slot(&budget, tenant, now, async { Ok(()) });
+        assert!(matches!(
+            call(&greedy).await,
+            Err(ControllerError::TimedOut)
+        ));
+        assert!(call(&modest).await.is_ok());
+    }
 
     #[test]
     fn x20_a_tenant_gets_its_slots_and_leaves_one_for_another() {

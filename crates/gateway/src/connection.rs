@@ -16,6 +16,7 @@ mod memory;
 mod reclaim;
 mod sending;
 mod service;
+mod slot;
 mod timeouts;
 mod timing;
 mod transport;
@@ -45,6 +46,7 @@ use crate::{metrics::GatewayMetrics, outbox::Outbox};
 use frame_clock::FrameClock;
 use memory::{ConnectionMemory, PendingLease};
 use reclaim::Progress;
+use slot::ResponseSlot;
 use timeouts::next_tick;
 use timing::{RequestTimer, ResponseTimers};
 
@@ -103,6 +105,7 @@ struct InFlight<F> {
     timer: RequestTimer,
     /// The request's share of the broker-wide request memory budget.
     permit: MemoryPermit,
+    slot: ResponseSlot,
 }
 
 /// The connection's progress in receiving its next request.
@@ -379,6 +382,7 @@ impl<S: Service> Connection<S> {
             bytes,
             timer,
             permit,
+            slot: ResponseSlot::new(self.service.last_slots()),
         });
     }
 }

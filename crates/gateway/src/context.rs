@@ -8,7 +8,6 @@ use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
 use ottla_broker::BrokerHandle;
-use ottla_budget::Lease;
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
@@ -90,15 +89,6 @@ impl RequestContext {
 
     pub(crate) fn transactions(&self) -> &TransactionsHandle {
         &self.shared.transactions
-    }
-
-    /// Waits for the client's turn to build a listing of groups, transactions or producers.
-    pub(crate) async fn listing_slot(&self) -> Lease {
-        self.shared
-            .budgets
-            .listings
-            .acquire(&self.peer.tenant, 1)
-            .await
     }
 
     pub(crate) fn image(&self) -> Arc<Image> {

@@ -14,12 +14,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use ottla_access::{Operation, Resource, ResourceType};
-use ottla_budget::Tenant;
+use ottla_budget::{Budget, Tenant};
 use ottla_security::ListenerSecurity;
 use ottla_wire::{Api, HeaderError, HeaderSummary, Versions, decoded_bytes_of_frame, take_header};
 
 use crate::{
-    connection::{Call, LARGE_DECODED_BYTES, Response, Service},
+    connection::{Call, Response, Service},
     context::{ItemRule, RequestContext, Shared},
     forwarding,
     limits::ConnectionSlot,
@@ -77,6 +77,7 @@ mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
+mod large;
 mod leave_group;
 mod list_config_resources;
 mod list_groups;
@@ -333,6 +334,10 @@ impl Service for Handlers {
         self.last_api
     }
 
+    fn last_slots(&self) -> Option<&Budget> {
+        self.shared.budgets.response_slots(self.last_api?)
+    }
+
     fn call(&mut self, mut frame: BytesMut, decoded_bytes: usize) -> Call<File> {
         self.last_api = None;
         if self.tenant().is_none() && self.login_bytes_max().is_none() {
@@ -392,7 +397,7 @@ impl Service for Handlers {
             Ok(Some(peer)) => self.peer = peer,
             Err(reason) => return self.reject(Some(&summary()), &reason),
         }
-        if decoded_bytes > LARGE_DECODED_BYTES {
+        if large::is_large(&cx, &frame, decoded_bytes) {
             return self.offload(route, cx, frame);
         }
         timed_call(throttle, || {

@@ -17,14 +17,16 @@ impl<S: Service> Connection<S> {
         let mut progress = false;
         while self.outbox.bytes() < self.settings.unsent_bytes_max {
             // The responses of a client that has left are discarded, so they need no memory.
-            let tenant = self.service.tenant().filter(|_| !self.is_disconnected());
+            let tenant = self.service.tenant();
+            let payer = tenant.filter(|_| !self.is_disconnected());
             let Some(oldest) = self.in_flight.front_mut() else {
                 break;
             };
             let began = Instant::now();
             let bytes = oldest.bytes + oldest.permit.decoded_bytes;
+            let memory = |cx: &mut Context<'_>| self.memory.poll_response_memory(cx, payer, bytes);
             if (progress && began >= self.slice_end)
-                || (self.memory.poll_response_memory(cx, tenant, bytes)).is_pending()
+                || oldest.slot.poll(cx, tenant, memory).is_pending()
             {
                 break;
             }

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use ottla_budget::Tenant;
+use ottla_budget::{Budget, Tenant};
 use ottla_wire::{Api, Chunk};
 
 use super::memory::MemoryPermit;
@@ -46,6 +46,11 @@ pub(crate) trait Service: Send {
 
     /// Returns the API of the last frame, or `None` if it had no valid request header.
     fn last_api(&self) -> Option<Api> {
+        None
+    }
+
+    /// Returns the slots of which the last request needs one until its response exists.
+    fn last_slots(&self) -> Option<&Budget> {
         None
     }
 

@@ -40,7 +40,11 @@ pub(super) async fn handle(
         cx.allows_item(acl_resource(item.resource_type, &item.resource_name))
     };
     let barrier = if resources.iter().any(is_allowed) {
-        cx.broker().barrier(cx.default_deadline()).await
+        let deadline = cx.default_deadline();
+        let call = cx.broker().barrier(deadline);
+        (cx.shared.budgets)
+            .call_controller(&cx.peer.tenant, deadline, call)
+            .await
     } else {
         Ok(())
     };

@@ -92,7 +92,10 @@ async fn submit<T>(
     validate_only: bool,
     extract: impl FnOnce(Outcome) -> Result<T, Outcome>,
 ) -> Result<T, Rejection> {
-    let executed = cx.broker().execute(command, deadline).await;
+    let call = cx.broker().execute(command, deadline);
+    let executed = (cx.shared.budgets)
+        .call_controller(&cx.peer.tenant, deadline, call)
+        .await;
     let (index, outcome) =
         executed.map_err(|error| (error_code::controller(&error), error.to_string()))?;
     match extract(outcome) {

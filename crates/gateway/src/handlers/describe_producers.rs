@@ -26,7 +26,7 @@ pub(super) async fn handle(
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let image = cx.image();
-    let (_slot, mut seen) = (cx.listing_slot().await, BTreeSet::new());
+    let mut seen = BTreeSet::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut rows = Vec::with_capacity(topic.partition_indexes.len());

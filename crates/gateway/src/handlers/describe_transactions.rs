@@ -15,9 +15,6 @@ use ottla_wire::{
 use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
-/// Maximum number of concurrent coordinator calls for one request.
-const CALLS_MAX: usize = 256;
-
 pub(super) async fn handle(
     cx: &RequestContext,
     request: DescribeTransactionsRequest,
@@ -31,22 +28,20 @@ pub(super) async fn handle(
             .with_transactional_id(id)
             .with_error_code(ErrorCode::TransactionalIdAuthorizationFailed.code())
     }));
-    for ids in ids.chunks(CALLS_MAX) {
-        let calls = ids
-            .iter()
-            .map(|id| DescribeTransaction {
-                transactional_id: id.to_string(),
-            })
-            .collect();
-        let results = cx.transactions().coordinator().call_all(calls).await;
-        for (id, result) in ids.iter().zip(results) {
-            let mut row = result.map(row).unwrap_or_else(|error| {
-                TransactionState::default().with_error_code(error_code::transaction(error).code())
-            });
-            row.topics
-                .retain(|topic| cx.allows_item(Resource::topic(&topic.topic)));
-            rows.push(row.with_transactional_id(id.clone()));
-        }
+    let calls = ids
+        .iter()
+        .map(|id| DescribeTransaction {
+            transactional_id: id.to_string(),
+        })
+        .collect();
+    let results = cx.transactions().coordinator().call_all(calls).await;
+    for (id, result) in ids.iter().zip(results) {
+        let mut row = result.map(row).unwrap_or_else(|error| {
+            TransactionState::default().with_error_code(error_code::transaction(error).code())
+        });
+        row.topics
+            .retain(|topic| cx.allows_item(Resource::topic(&topic.topic)));
+        rows.push(row.with_transactional_id(id.clone()));
     }
     DescribeTransactionsResponse::default().with_transaction_states(rows)
 }

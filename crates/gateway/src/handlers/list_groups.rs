@@ -13,7 +13,6 @@ pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> L
     let response = ListGroupsResponse::default();
     let version = cx.version();
     let sees_all = cx.allows_item(Resource::CLUSTER);
-    let _slot = cx.listing_slot().await;
     let listed = cx.groups().list(|group| {
         matches_filter(&request.states_filter, group.state.as_str())
             && matches_filter(&request.types_filter, group.group_type.as_str())

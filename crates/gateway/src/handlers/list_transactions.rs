@@ -46,7 +46,6 @@ async fn list(
     request: &ListTransactionsRequest,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
     let matches = filter(request, cx.broker().time().timestamp);
-    let _slot = cx.listing_slot().await;
     let mut rows = Vec::new();
     let visit = |id: String, txn: Summary| {
         if matches(&txn) && cx.allows_item(Resource::transactional_id(&id)) {

@@ -122,7 +122,7 @@ async fn wait_for_elections(cx: &RequestContext, request: &MetadataRequest) {
     while !cx.broker().image_until(is_settled, next_poll()).await {}
 }
 
-fn is_visible(cx: &RequestContext, topic: &str) -> bool {
+pub(super) fn is_visible(cx: &RequestContext, topic: &str) -> bool {
     cx.allows_item(Resource::topic(topic))
 }
 
@@ -141,6 +141,17 @@ fn leaders(
         let states = topic.partitions.values();
         states.filter_map(|state| state.leader).collect()
     };
+    requested(image, request, version)
+        .flat_map(leaders_of)
+        .collect()
+}
+
+/// Returns the existing topics that the request asks for.
+pub(super) fn requested<'a>(
+    image: &'a Image,
+    request: &'a MetadataRequest,
+    version: i16,
+) -> Box<dyn Iterator<Item = &'a Arc<TopicImage>> + 'a> {
     match &request.topics {
         Some(requested) if version > 0 || !requested.is_empty() => {
             let topics = requested.iter().filter_map(|requested| {
@@ -150,9 +161,9 @@ fn leaders(
                     (None, None) => None,
                 }
             });
-            topics.flat_map(leaders_of).collect()
+            Box::new(topics)
         }
-        Some(_) | None => image.topics.values().flat_map(leaders_of).collect(),
+        Some(_) | None => Box::new(image.topics.values()),
     }
 }
 

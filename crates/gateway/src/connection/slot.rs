@@ -1,0 +1,73 @@
+//! Limits how many requests of a tenant build a response of unknown size at a time.
+//!
+//! Such a request holds copies of stored state, which are charged only once the response exists.
+//! So it takes a slot before it begins, and then runs to its end even if its tenant has no memory
+//! for responses left. A request that waits for that memory neither holds nor awaits a slot.
+
+use std::task::{Context, Poll, ready};
+
+use ottla_budget::{Budget, Lease, Tenant};
+
+use super::memory::PendingLease;
+
+pub(super) enum ResponseSlot {
+    Unneeded,
+    Wanted(Budget, Option<PendingLease>),
+    Held { _lease: Lease },
+}
+
+impl ResponseSlot {
+    pub(super) fn new(slots: Option<&Budget>) -> ResponseSlot {
+        slots.map_or(Self::Unneeded, |slots| Self::Wanted(slots.clone(), None))
+    }
+
+    /// Waits until the request may be polled. `poll_memory` waits for memory for its response.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        tenant: Option<&Tenant>,
+        poll_memory: impl FnOnce(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<()> {
+        let (slots, queued, tenant) = match (&mut *self, tenant) {
+            (Self::Held { .. }, _) => return Poll::Ready(()),
+            (Self::Unneeded, _) | (_, None) => return poll_memory(cx),
+            (Self::Wanted(slots, queued), Some(tenant)) => (slots, queued, tenant),
+        };
+        if poll_memory(cx).is_pending() {
+            *queued = None;
+            return Poll::Pending;
+        }
+        let queued = queued.get_or_insert_with(|| {
+            let (slots, tenant) = (slots.clone(), tenant.clone());
+            Box::pin(async move { slots.acquire(&tenant, 1).await })
+        });
+        let lease = ready!(queued.as_mut().poll(cx));
+        *self = Self::Held { _lease: lease };
+        Poll::Ready(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    #[test]
+    fn x20_a_request_with_a_slot_finishes_and_one_without_memory_gets_none() {
+        let (slots, tenant) = (Budget::new("slots", 1), Tenant::named("a"));
+        let runs = |slot: &mut ResponseSlot, memory: Poll<()>| {
+            let cx = &mut Context::from_waker(Waker::noop());
+            slot.poll(cx, Some(&tenant), |_| memory).is_ready()
+        };
+        let [mut first, mut second] = [(); 2].map(|()| ResponseSlot::new(Some(&slots)));
+        assert!(runs(&mut first, Poll::Ready(())));
+        assert!(!runs(&mut second, Poll::Ready(())));
+        assert!(runs(&mut first, Poll::Pending));
+        drop(first);
+        assert!(!runs(&mut second, Poll::Pending));
+        assert_eq!(slots.usage().used, 0);
+        assert!(runs(&mut second, Poll::Ready(())));
+        assert!(!runs(&mut ResponseSlot::new(None), Poll::Pending));
+    }
+}
