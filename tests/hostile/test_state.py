@@ -97,7 +97,8 @@ def test_a_tenant_gets_its_share_once_even_across_a_restart(start_cluster: Start
         assert set(greedy.create(kind, names)) == {wire.NONE, POLICY_VIOLATION}
         assert greedy.create(kind, names[:1]) == [wire.NONE]
     greedy.close()
-    cluster.restart(node := cluster.node_ids[0])
+    cluster.stop(node := cluster.node_ids[0])
+    cluster.restart(node)
     with Client(cluster) as greedy, Client(cluster, "127.0.0.2") as other:
         for kind in ("groups", "ids"):
             until("all partitions are loaded", LIMIT_S, lambda kind=kind: names[0].encode() in greedy.listing(kind))
