@@ -9,9 +9,8 @@ use ottla_security::{ListenerSecurity, Properties, SecurityProtocol, SettingErro
 
 use crate::{
     key::{ConfigKey, Dynamic, Effect},
-    security::PER_LISTENER,
     server::ServerConfig,
-    tables::{CONNECTION_LIMITS, LISTENER_PREFIX, dynamic_key},
+    tables::{CONNECTION_LIMITS, LISTENER_PREFIX, PER_LISTENER, dynamic_key},
 };
 
 /// How a running node treats a dynamic broker config.

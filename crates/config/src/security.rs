@@ -9,7 +9,7 @@ use crate::{
     key::Effect,
     server::ServerConfig,
     statics::{Origin, Setting, StaticConfig},
-    tables::broker_key,
+    tables::{PER_LISTENER, broker_key},
     text::split_list,
     unknown,
 };
@@ -17,15 +17,6 @@ use crate::{
 const JAAS_FILE: &str = "java.security.auth.login.config";
 /// The directory in which the Apache and Confluent images expect stores and password files.
 const IMAGE_SECRETS: &str = "/etc/kafka/secrets";
-/// The key prefixes that a listener can override.
-pub(crate) const PER_LISTENER: [&str; 6] = [
-    "ssl.",
-    "sasl.",
-    "principal.",
-    "connections.max.reauth.",
-    "connection.failed.",
-    "ottla.login.",
-];
 
 impl ServerConfig {
     /// Returns the static settings as input for `ottla-security`.

@@ -9,6 +9,15 @@ use crate::{
 
 /// The start of the keys that apply to one listener.
 pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
+/// The key prefixes that a listener can override.
+pub(crate) const PER_LISTENER: [&str; 6] = [
+    "ssl.",
+    "sasl.",
+    "principal.",
+    "connections.max.reauth.",
+    "connection.failed.",
+    "ottla.login.",
+];
 /// The keys other than security settings that a listener can override.
 pub(crate) const CONNECTION_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
