@@ -96,6 +96,7 @@ def test_deletions_and_moves_free_the_space_of_a_broker_that_was_down(site: Site
 def test_a_forgotten_undelete_leaves_a_stray(site: Site, case: str) -> None:
     site.run("topic create orders --replicas 1 --config file.delete.delay.ms=3600000")
     written = site.write("orders", "before")
+    assert site.read("orders") == written  # Creates the offsets topic before the backup.
     site.run("topic delete orders")
     site.back_up_controller()
     site.run("topic undelete orders")

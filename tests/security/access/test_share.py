@@ -9,6 +9,7 @@ from security.access.protocol import errors
 from security.access.requests import DENIED, Kind, Op, acl
 
 pytestmark = pytest.mark.full
+_ONE_RECORD = dict(MaxRecords=1, MaxBytes=1 << 20)
 _TOPIC_DENIED = {DENIED[Kind.TOPIC]}
 
 
@@ -38,7 +39,7 @@ def test_dead_letters_wait_while_their_owner_lacks_write(node: AuthorizedNode) -
     node.set_acls(*kept)
     node.admin.succeed("Produce", 12, **requests.produce("failing"))
     node.retry("AlterShareGroupOffsets", 0, dict(GroupId="owned", Topics=[dict(TopicName="failing", Partitions=[{}])]))
-    client.succeed("ShareFetch", 2, **member, MaxRecords=1, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
+    client.succeed("ShareFetch", 2, **member, **_ONE_RECORD, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
     reject = [dict(TopicId=topic_id, Partitions=[dict(AcknowledgementBatches=[dict(AcknowledgeTypes=[3])])])]
     client.succeed("ShareAcknowledge", 2, **member, ShareSessionEpoch=1, Topics=reject)
     until("a decision", 20, lambda: copies() or "lacks READ on the source or WRITE" in node.log_path(1).read_text())
@@ -54,7 +55,7 @@ def test_a_session_is_throttled_and_loses_a_revoked_topic(node: AuthorizedNode) 
     node.admin.succeed("AlterClientQuotas", 1, **requests.set_quota({"client-id": "q"}, "consumer_byte_rate", 10_000))
     node.set_acls(group, acl("allow", Op.READ, Kind.TOPIC, "queued"))
     client, member = node.connect("allow", "q"), dict(GroupId="queue", MemberId="m")
-    fetched = client.succeed("ShareFetch", 2, **member, MaxRecords=1, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
+    fetched = client.succeed("ShareFetch", 2, **member, **_ONE_RECORD, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
     node.admin.succeed("AlterClientQuotas", 1, **requests.set_quota({"client-id": "q"}, "consumer_byte_rate", None))
     assert fetched["ThrottleTimeMs"] > 0
     assert fetched["Responses"][0]["Partitions"][0]["AcquiredRecords"]
