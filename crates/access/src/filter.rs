@@ -7,7 +7,6 @@ use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 /// A selection of ACLs. A field that is `None` matches every value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclFilter {
-    /// The ACL's resource type.
     pub resource_type: Option<ResourceType>,
     /// A resource name, compared as `pattern` specifies.
     pub resource_name: Option<String>,
@@ -19,7 +18,6 @@ pub struct AclFilter {
     pub host: Option<String>,
     /// The ACL's operation. [`Operation::All`] selects only ACLs that name it.
     pub operation: Option<Operation>,
-    /// The ACL's permission.
     pub permission: Option<Permission>,
 }
 

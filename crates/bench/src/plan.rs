@@ -25,13 +25,10 @@ pub struct Plan {
     pub workload: Workload,
     /// Name of the topic, which must already exist.
     pub topic: Arc<str>,
-    /// Number of partitions of the topic.
     pub partitions: i32,
     /// Number of producers, consumers or producer-consumer pairs, each with its own connections.
     pub clients: u32,
-    /// Producer configuration.
     pub producer: ProducerConfig,
-    /// Consumer configuration.
     pub consumer: ConsumerConfig,
     /// Transaction settings. Each client appends `-` and its index to the transactional id.
     pub transaction: TransactionConfig,

@@ -14,7 +14,6 @@ use crate::{
     run::Run,
 };
 
-/// Timeout of one consumer poll.
 pub(crate) const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(crate) struct Reader {

@@ -103,7 +103,6 @@ pub enum NotServed {
     /// This broker is not the leader, or could not confirm that it still is.
     #[error("this broker is not the leader of the partition")]
     NotLeader(LeaderHint),
-    /// The partition is not in this broker's metadata.
     #[error("unknown partition")]
     UnknownPartition,
     /// The request's leader epoch is older than the broker's (KIP-320).
@@ -223,14 +222,12 @@ pub enum Reader {
     LocalReplica,
 }
 
-/// One partition of a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
     /// The partition being fetched.
     pub id: PartitionId,
     /// The first offset to read.
     pub offset: Offset,
-    /// Maximum number of bytes to return for this partition.
     pub max_bytes: usize,
     /// The leader epoch in the client's metadata, used for fencing (KIP-320).
     pub current_leader_epoch: Option<LeaderEpoch>,
@@ -286,7 +283,6 @@ impl FetchedRecords {
     }
 }
 
-/// The records and offsets fetched from one partition.
 #[derive(Clone, Debug)]
 pub struct FetchedPartition {
     /// First offset not known to be committed.
@@ -295,7 +291,6 @@ pub struct FetchedPartition {
     pub last_stable_offset: Offset,
     /// The first offset that is still readable.
     pub log_start_offset: Offset,
-    /// The fetched record batches.
     pub records: FetchedRecords,
     /// Set if the client's position diverges from the log: the largest common epoch and its end
     /// offset.
@@ -304,7 +299,6 @@ pub struct FetchedPartition {
     pub aborted: Vec<AbortedTransaction>,
 }
 
-/// The fetch result for one partition.
 #[derive(Clone, Debug)]
 pub struct FetchResult {
     /// The partition being fetched.
@@ -333,7 +327,6 @@ pub enum FetchError {
     /// The requested records are corrupt, and no other replica is known to have them.
     #[error("the records are damaged")]
     Lost,
-    /// The broker is shutting down.
     #[error("the broker is shutting down")]
     ShuttingDown,
 }
@@ -408,12 +401,9 @@ pub enum DescribeProducersError {
     Storage,
 }
 
-/// A replica's role in its partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaRole {
-    /// The replica is the partition's leader.
     Leader,
-    /// The replica is a follower.
     Follower,
     /// The replica's log has failed, or the replica has not received metadata yet.
     #[default]
@@ -423,9 +413,7 @@ pub enum ReplicaRole {
 /// A snapshot of a local replica's role and offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// The replica's current role.
     pub role: ReplicaRole,
-    /// The replica's current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The first offset of the current leader epoch. Set only on the leader.
     pub epoch_start_offset: Option<Offset>,
@@ -448,7 +436,6 @@ pub struct ReplicaStatus {
 /// The state of this broker's log directory, for DescribeLogDirs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirInfo {
-    /// The path of the log directory.
     pub path: std::path::PathBuf,
     /// Whether the log directory is offline after an I/O error.
     pub failed: bool,

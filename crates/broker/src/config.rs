@@ -62,14 +62,12 @@ impl Default for CleanerSettings {
 /// Resolves the cleaner's settings from the image's dynamic configs.
 pub type CleanerSettingsOf = Arc<dyn Fn(&Image) -> CleanerSettings + Send + Sync>;
 
-/// A broker's settings.
 #[derive(Clone)]
 pub struct BrokerConfig {
     /// `node.id`.
     pub broker_id: BrokerId,
     /// `cluster.id`, if configured; learned from the quorum otherwise.
     pub cluster_id: Option<String>,
-    /// The log directory.
     pub log_dir: PathBuf,
     /// The file system of the log directory. Tests use an in-memory one.
     pub files: Arc<dyn Files>,

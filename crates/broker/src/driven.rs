@@ -128,7 +128,6 @@ impl DrivenBroker {
             .retain_mut(|(_, task)| task.now_or_never().is_none());
     }
 
-    /// Returns the number of shards.
     #[must_use]
     pub fn shard_count(&self) -> usize {
         self.shards.len()

@@ -99,7 +99,6 @@ impl BrokerHandle {
         self.shared.link.broker_epoch()
     }
 
-    /// Returns this broker's current metadata image.
     #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.shared.image.load_full()
@@ -139,7 +138,7 @@ impl BrokerHandle {
     }
 
     /// Returns whether the broker is running, unfenced, in recent contact with the controller, and
-    /// has a healthy log directory (M-21).
+    /// has a healthy log directory.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.state() == BrokerState::Running
@@ -203,7 +202,6 @@ impl BrokerHandle {
         Ok(view)
     }
 
-    /// Returns whether this broker is the partition's leader.
     #[must_use]
     pub fn leads(&self, id: PartitionId) -> bool {
         self.replica_status(id)
@@ -429,7 +427,6 @@ impl BrokerHandle {
             .dir(&self.shared.config.log_dir)
     }
 
-    /// Returns the broker's counters.
     #[must_use]
     pub fn metrics(&self) -> Arc<BrokerMetrics> {
         Arc::clone(&self.shared.metrics)

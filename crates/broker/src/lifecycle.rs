@@ -101,7 +101,6 @@ impl Broker {
         self.parts.handle()
     }
 
-    /// Returns the id of the log directory.
     #[must_use]
     pub fn directory_id(&self) -> Uuid {
         self.parts.opened.directory_id

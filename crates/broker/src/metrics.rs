@@ -159,11 +159,11 @@ pub struct MetricsSnapshot {
     pub counters: CounterValues,
     /// The counters of the controller link.
     pub link: ottla_link::LinkStats,
-    /// Partitions led by this broker whose ISR is smaller than the replica set (M-1).
+    /// Partitions led by this broker whose ISR is smaller than the replica set.
     pub under_replicated_partitions: usize,
     /// Partitions led by this broker that are being reassigned.
     pub reassigning_partitions: usize,
-    /// Partitions led by this broker whose ISR is below `min.insync.replicas` (M-4).
+    /// Partitions led by this broker whose ISR is below `min.insync.replicas`.
     pub under_min_isr_partitions: usize,
     /// Partitions led by this broker whose ISR size equals `min.insync.replicas`.
     pub at_min_isr_partitions: usize,
@@ -175,7 +175,7 @@ pub struct MetricsSnapshot {
     pub leader_count: usize,
     /// Replicas hosted on this broker.
     pub partition_count: usize,
-    /// Partitions of the cluster without a leader, in this broker's image (M-2).
+    /// Partitions of the cluster without a leader, in this broker's image.
     pub offline_partitions: usize,
     /// The largest distance from last stable offset to high watermark among the led partitions.
     pub last_stable_offset_lag: u64,
@@ -190,7 +190,7 @@ pub struct MetricsSnapshot {
     pub metadata_lag: u64,
     /// Whether the broker is fenced or unregistered.
     pub fenced: bool,
-    /// Failed log directories (M-10).
+    /// Failed log directories.
     pub offline_log_directories: usize,
     /// Local partition directories that the metadata does not account for (S-20).
     pub stray_partitions: usize,

@@ -93,7 +93,6 @@ pub(crate) fn recover(
     Ok(recovered)
 }
 
-/// A topic name, a partition, and the result of opening its log.
 type OpenedLog = (Arc<str>, PartitionId, Result<(Log, Recovery), LogError>);
 
 /// Corrects the checkpoints of the opened logs and posts each log to its shard.

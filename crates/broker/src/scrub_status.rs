@@ -11,9 +11,7 @@ use crate::view::PartitionHandle;
 /// A local replica whose log is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedReplica {
-    /// The topic name.
     pub topic: String,
-    /// The partition index.
     pub partition: PartitionIndex,
     /// The first offset known to be unreadable on this replica.
     pub offset: Offset,

@@ -12,9 +12,7 @@ use crate::{
 /// The offsets and size of a local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaGauges {
-    /// The partition.
     pub id: PartitionId,
-    /// The topic name.
     pub topic: Arc<str>,
     /// Whether this replica is the leader and its log has not failed.
     pub is_leader: bool,

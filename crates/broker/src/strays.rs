@@ -14,7 +14,6 @@ pub enum StrayError {
     /// The stray log is being imported into a partition. Nothing was purged.
     #[error("stray {} is being imported", .0.simple())]
     Importing(Uuid),
-    /// The broker is shutting down.
     #[error("the broker is shutting down")]
     ShuttingDown,
 }

@@ -30,7 +30,6 @@ const BURST: Burst = Burst {
 /// A throttled read is sized so that this many fit into one second of the rate.
 const READS_PER_SECOND: usize = 10;
 
-/// A follower's replica of a partition.
 type FollowerReplica = (PartitionId, BrokerId);
 
 /// The replication throttles of the partitions that this broker leads, shared by all shards.

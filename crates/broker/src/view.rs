@@ -154,7 +154,6 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    /// Creates a waiter for the given number of partitions.
     pub(crate) fn new(partitions: usize) -> Waiter {
         Waiter {
             notify: Notify::new(),

@@ -23,6 +23,8 @@
 //! * Retriable errors are retried with fresh metadata until the caller's deadline.
 //! * Record memory, in-flight requests and waits are all bounded.
 
+#![warn(missing_docs)]
+
 mod admin;
 mod backoff;
 mod clock;

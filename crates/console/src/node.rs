@@ -38,7 +38,6 @@ impl HttpClient {
 pub enum Credentials {
     /// A SCRAM or PLAIN user.
     Password {
-        /// The user name.
         user: String,
         /// The password in clear text.
         password: String,

@@ -188,7 +188,7 @@ async fn a_quorum_with_slow_syncs_keeps_deciding_and_fails_over() {
     net.stop_all().await;
 }
 
-/// A leader that loses its majority must stop being the active controller (B-10, P-17).
+/// A leader that loses its majority must stop being the active controller (P-17).
 #[tokio::test]
 async fn without_a_majority_nobody_is_active() {
     let mut net = TestQuorum::new(3);

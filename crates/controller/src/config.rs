@@ -26,7 +26,6 @@ impl Voter {
     }
 }
 
-/// The configuration of one controller.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
     /// This controller's `node.id`, which must be among `voters`.

@@ -445,7 +445,7 @@ async fn serve(
     }
 }
 
-/// Periodically measures how long the applied state has lagged behind the raft log (M-9).
+/// Periodically measures how long the applied state has lagged behind the raft log.
 async fn measure_lag(quorum: Arc<Quorum>, report: watch::Sender<u64>, shutdown: CancellationToken) {
     let mut ticks = tokio::time::interval(Duration::from_millis(250));
     let mut level_at = Instant::now();

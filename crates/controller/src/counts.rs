@@ -142,7 +142,7 @@ impl PartitionCounts {
         self.partitions.len()
     }
 
-    /// Returns the number of partitions without a leader (M-2).
+    /// Returns the number of partitions without a leader.
     pub(crate) fn offline(&self) -> usize {
         self.offline
     }
@@ -158,7 +158,7 @@ impl PartitionCounts {
         self.imbalanced
     }
 
-    /// Returns the number of leader elections since the process started (M-7).
+    /// Returns the number of leader elections since the process started.
     pub(crate) fn elections(&self) -> u64 {
         self.elections
     }
@@ -169,7 +169,7 @@ impl PartitionCounts {
         self.possible_losses
     }
 
-    /// Returns the number of unclean leader elections since the process started (M-6).
+    /// Returns the number of unclean leader elections since the process started.
     pub(crate) fn unclean_elections(&self) -> u64 {
         self.unclean_elections
     }

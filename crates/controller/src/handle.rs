@@ -40,7 +40,7 @@ pub struct ControllerHandle {
 /// The controller's gauges and counters, with Kafka's metric names where they exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMetrics {
-    /// `ActiveControllerCount`: whether this is the active controller (M-3).
+    /// `ActiveControllerCount`: whether this is the active controller.
     pub active: bool,
     /// The raft term.
     pub term: u64,
@@ -62,7 +62,7 @@ pub struct ControllerMetrics {
     pub snapshot_index: u64,
     /// The index of the last entry purged from the raft log.
     pub purged_index: u64,
-    /// `LastAppliedRecordLagMs`: how long the applied state has been behind the log (M-9).
+    /// `LastAppliedRecordLagMs`: how long the applied state has been behind the log.
     pub last_applied_lag_ms: u64,
     /// The number of voters in the quorum.
     pub voters: usize,
@@ -70,36 +70,34 @@ pub struct ControllerMetrics {
     pub stale_store: bool,
     /// Responses that showed a follower to have lost entries that it had acknowledged (C-15).
     pub log_reversions: u64,
-    /// The number of unfenced brokers (`ActiveBrokerCount`, M-8).
+    /// The number of unfenced brokers (`ActiveBrokerCount`).
     pub active_brokers: usize,
-    /// The number of fenced brokers (`FencedBrokerCount`, M-8).
+    /// The number of fenced brokers (`FencedBrokerCount`).
     pub fenced_brokers: usize,
     /// The number of topics (`GlobalTopicCount`).
     pub topics: usize,
     /// The number of partitions (`GlobalPartitionCount`).
     pub partitions: usize,
-    /// The number of partitions without a leader (`OfflinePartitionsCount`, M-2).
+    /// The number of partitions without a leader (`OfflinePartitionsCount`).
     pub offline_partitions: usize,
     /// The number of partitions not led by their preferred replica
     /// (`PreferredReplicaImbalanceCount`).
     pub preferred_replica_imbalance: usize,
-    /// The number of partition leader elections that this process has applied (M-7).
+    /// The number of partition leader elections that this process has applied.
     pub leader_elections: u64,
-    /// The number of unclean leader elections, from outside the ISR and ELR (M-6).
+    /// The number of unclean leader elections, from outside the ISR and ELR.
     pub unclean_leader_elections: u64,
     /// The number of elections of the longest log after all candidates may have lost data (P-13,
     ///
     pub possible_loss_elections: u64,
     /// How often this controller became active.
     pub activations: u64,
-    /// Brokers fenced by this controller.
     pub broker_fencings: u64,
     /// The number of requests rejected for a wrong cluster id or quorum formation id.
     pub refused_requests: u64,
 }
 
 impl ControllerHandle {
-    /// Returns whether this is the active controller.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.active.borrow().is_some()
@@ -111,7 +109,6 @@ impl ControllerHandle {
         self.quorum.state().leader.map(|leader| leader.node_id)
     }
 
-    /// Returns the id of this controller's metadata directory.
     #[must_use]
     pub fn directory_id(&self) -> Uuid {
         self.quorum.me().directory_id

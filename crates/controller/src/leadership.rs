@@ -2,10 +2,10 @@
 //!
 //! # Invariants
 //! * The active controller is the raft leader, has recently been acknowledged by a majority, and
-//!   has applied all entries of earlier leaders (B-17). Its decisions still take effect only when
+//!   has applied all entries of earlier leaders. Its decisions still take effect only when
 //!   committed (C-12).
 //! * When a controller stops being active it closes all broker streams, so that brokers look for
-//!   the new one (B-10).
+//!   the new one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

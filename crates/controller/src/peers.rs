@@ -131,7 +131,6 @@ impl Peers {
         self.me
     }
 
-    /// Returns the configured voters.
     pub(crate) fn voters(&self) -> &BTreeMap<BrokerId, Voter> {
         &self.voters
     }

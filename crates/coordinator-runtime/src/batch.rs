@@ -18,9 +18,7 @@ const NO_SEQUENCE: i32 = -1;
 /// The transaction in which a call's records are appended.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteTransaction {
-    /// The id of the transactional producer.
     pub producer_id: ProducerId,
-    /// The producer's current epoch.
     pub producer_epoch: ProducerEpoch,
     /// The result of verifying the partition with the transaction coordinator.
     pub check: TxnCheck,

@@ -20,7 +20,6 @@ pub trait BrokerAccess: Send + Sync + 'static {
     /// Returns the time according to the cluster's clock (P-35).
     fn time(&self) -> ClusterTime;
 
-    /// Returns the broker's current metadata image.
     fn image(&self) -> Arc<Image>;
 
     /// Returns a channel that receives the index of each new metadata image.

@@ -1,6 +1,5 @@
 //! The settings that the runtime needs for any kind of coordinator.
 
-/// Settings of one coordinator runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuntimeConfig {
     /// The internal topic that stores the coordinator's state.
@@ -24,9 +23,7 @@ pub struct RuntimeConfig {
 /// The name of an internal topic and the settings with which it is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSpec {
-    /// The topic name.
     pub name: String,
-    /// The number of partitions.
     pub partitions: i32,
     /// The replication factor; `None` means min(3, registered brokers).
     pub replication_factor: Option<i16>,

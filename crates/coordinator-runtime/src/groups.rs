@@ -35,7 +35,6 @@ pub use ottla_coordinator::{
 /// The running group coordinator of one broker.
 pub type Groups = Service<Coordinator>;
 
-/// A handle to the group coordinator of one broker.
 pub type GroupsHandle = Handle<Coordinator>;
 
 impl GroupsHandle {

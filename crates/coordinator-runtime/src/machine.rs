@@ -17,7 +17,6 @@ use crate::config::RuntimeConfig;
 pub struct Context<'a> {
     /// The time at which the runtime's current step started.
     pub now: Now,
-    /// The broker's current metadata image.
     pub image: &'a Image,
 }
 

@@ -53,7 +53,6 @@ const PARKED_MAX: usize = 1_024;
 /// A partition of the internal topic for which this broker is the active coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActivePartition {
-    /// The partition's topic id and index.
     pub id: PartitionId,
     /// The leader epoch in which the coordinator was activated.
     pub leader_epoch: LeaderEpoch,
@@ -163,7 +162,6 @@ impl<S: StateMachine> Runtime<S> {
         self.partitions.get(&self.led_partition(key)?)?.active()
     }
 
-    /// Returns the partitions for which this broker is the active coordinator.
     pub fn active_partitions(&self) -> impl Iterator<Item = ActivePartition> {
         self.partitions
             .values()

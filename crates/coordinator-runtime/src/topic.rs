@@ -62,7 +62,6 @@ impl TopicSpec {
             .find_map(|(resource, key)| image.configs_of(resource)?.get(*key)?.trim().parse().ok())
     }
 
-    /// Returns the topic's partitions that have a replica on the given broker.
     pub(crate) fn replicas_on(&self, image: &Image, broker_id: BrokerId) -> Vec<PartitionId> {
         let Some(topic) = image.topic(&self.name) else {
             return Vec::new();

@@ -24,7 +24,6 @@ pub struct Ticket {
 
 /// An input to the coordinator runtime.
 pub enum Event<S: StateMachine> {
-    /// The broker has a new metadata image.
     Image(Arc<Image>),
     /// The result of a [`Work::Append`].
     Appended(Ticket, Result<Produced, ProduceError>),

@@ -21,7 +21,6 @@ use crate::{
     share::{ShareRecord, ShareState},
 };
 
-/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The offset of the next record to read.
@@ -76,16 +75,13 @@ impl CommittedOffset {
     }
 }
 
-/// The committed metadata and offsets of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedGroup {
     /// The latest group metadata record and the time at which this process applied it.
     pub metadata: Option<(MonotonicMs, GroupMetadataValue)>,
     /// The encoded records of a consumer, share or streams group, which override `metadata`.
     pub membership: BTreeMap<MembershipKey, Bytes>,
-    /// The share partitions of a share group.
     pub shares: BTreeMap<PartitionId, ShareState>,
-    /// The committed offsets by topic name and partition.
     pub offsets: BTreeMap<String, BTreeMap<PartitionIndex, CommittedOffset>>,
     /// Who is charged for the group; `None` for a group that an older version wrote.
     pub owner: Option<GroupOwner>,
@@ -96,7 +92,6 @@ pub struct CommittedGroup {
 }
 
 impl CommittedGroup {
-    /// Returns the group's committed offset for a partition.
     #[must_use]
     pub fn offset(&self, topic: &str, partition: PartitionIndex) -> Option<&CommittedOffset> {
         self.offsets.get(topic)?.get(&partition)
@@ -217,7 +212,6 @@ impl CommittedState {
         !self.pending.is_empty()
     }
 
-    /// Returns the committed metadata and offsets of one group.
     #[must_use]
     pub fn group(&self, group_id: &str) -> Option<&CommittedGroup> {
         self.groups.get(group_id)

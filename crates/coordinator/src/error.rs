@@ -49,10 +49,7 @@ pub enum GroupError {
     OverLimit(#[from] Exhausted),
     /// The client must rejoin with the assigned member id (KIP-394).
     #[error("join again as member {member_id:?}")]
-    MemberIdRequired {
-        /// The member id that the coordinator assigned.
-        member_id: String,
-    },
+    MemberIdRequired { member_id: String },
     /// A heartbeat has an epoch other than the member's. The member must drop its units and rejoin.
     #[error("the member epoch is fenced")]
     FencedMemberEpoch,

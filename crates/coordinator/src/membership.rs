@@ -45,7 +45,6 @@ use self::{
 
 /// The member epoch of a request to join or rejoin.
 pub const JOIN_EPOCH: i32 = 0;
-/// The member epoch of a request to leave.
 pub const LEAVE_EPOCH: i32 = -1;
 /// The member epoch of a static member that has left and will come back.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
@@ -81,7 +80,6 @@ impl GroupType {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Header {
-    /// The group's protocol.
     pub group_type: GroupType,
     /// Incremented by every change that needs a new target assignment.
     pub epoch: i32,
@@ -151,7 +149,6 @@ impl Membership {
         &self.header
     }
 
-    /// Returns the members by member id.
     #[must_use]
     pub fn members(&self) -> &BTreeMap<String, Member> {
         &self.members

@@ -18,25 +18,18 @@ pub type DeletedOffset = (String, ottla_types::PartitionIndex, Result<(), GroupE
 /// A deferred response to a group request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// The response to JoinGroup.
     Join(Result<Joined, GroupError>),
-    /// The response to SyncGroup.
     Sync(Result<Synced, GroupError>),
     /// The response to ConsumerGroupHeartbeat or ShareGroupHeartbeat.
     Assigned(Result<Assigned, GroupError>),
     /// The response to StreamsGroupHeartbeat.
     Streams(Result<StreamsAssigned, GroupError>),
-    /// The response to OffsetCommit.
     Commit(Result<Vec<CommittedTopic>, GroupError>),
-    /// The response for one group of DeleteGroups.
     DeleteGroup(Result<(), GroupError>),
-    /// The response to a partition leader's sync of share partitions.
     SyncShares(Result<Vec<SyncResult>, GroupError>),
-    /// The response to AlterShareGroupOffsets.
     AlterShares(Result<(), GroupError>),
     /// The response to DeleteShareGroupOffsets: the topics that had offsets.
     DeleteShares(Result<BTreeSet<TopicId>, GroupError>),
-    /// The response to OffsetDelete.
     DeleteOffsets(Result<Vec<DeletedOffset>, GroupError>),
 }
 
@@ -85,7 +78,6 @@ pub(crate) enum Purpose {
     },
     /// A group's owner. No request waits for this write.
     Owner { group_id: String },
-    /// An offset commit.
     Commit {
         group_id: String,
         token: ReplyToken,

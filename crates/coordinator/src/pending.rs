@@ -39,7 +39,6 @@ impl PendingOffsets {
         self.bytes_by_group.get(group_id).copied().unwrap_or(0)
     }
 
-    /// Returns the groups for which a producer has pending offsets.
     pub(crate) fn groups_of(&self, producer_id: ProducerId) -> Vec<String> {
         let keys = self.by_producer.get(&producer_id).into_iter().flatten();
         let ids = BTreeSet::from_iter(keys.map(|((group_id, ..), _)| group_id));
@@ -120,7 +119,6 @@ impl PendingOffsets {
                 .contains_key(&(group_id.to_owned(), topic.to_owned(), partition))
     }
 
-    /// Returns the partitions for which a group has a pending offset.
     pub(crate) fn partitions_of(
         &self,
         group_id: &str,
@@ -132,7 +130,6 @@ impl PendingOffsets {
             .map(|((_, topic, partition), _)| (topic.clone(), *partition))
     }
 
-    /// Returns the group id of each pending offset.
     pub(crate) fn group_ids(&self) -> impl Iterator<Item = &String> {
         self.by_key.keys().map(|(group_id, ..)| group_id)
     }

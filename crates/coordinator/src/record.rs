@@ -45,7 +45,6 @@ pub enum DecodeError {
     /// The value's schema version is not supported.
     #[error("version {version} of {value} is newer than {newest}")]
     UnsupportedVersion {
-        /// The name of the value schema.
         value: &'static str,
         /// The schema version found in the record.
         version: i16,
@@ -87,18 +86,14 @@ impl MembershipKey {
 pub enum OffsetsRecord {
     /// An offset commit for one partition, or its tombstone.
     Offset {
-        /// The group id.
         group_id: String,
-        /// The topic name.
         topic: String,
-        /// The partition index.
         partition: PartitionIndex,
         /// The committed offset; `None` for a tombstone.
         value: Option<OffsetCommitValue>,
     },
     /// A part of a consumer, share or streams group, or its tombstone.
     Membership {
-        /// The group id.
         group_id: String,
         /// Which part of the group the value describes.
         key: MembershipKey,
@@ -109,14 +104,12 @@ pub enum OffsetsRecord {
     Share(ShareRecord),
     /// The owner of a group of any type, or its tombstone.
     Owner {
-        /// The group id.
         group_id: String,
         /// Who is charged for the group; `None` for a tombstone.
         value: Option<GroupOwner>,
     },
     /// A classic group's metadata, or its tombstone.
     Group {
-        /// The group id.
         group_id: String,
         /// The group's generation and members; `None` for a tombstone.
         value: Option<GroupMetadataValue>,

@@ -17,10 +17,8 @@ pub struct Protocol {
     pub metadata: Bytes,
 }
 
-/// A JoinGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
-    /// The group id.
     pub group_id: String,
     /// The member id that the coordinator assigned; `None` on the first join.
     pub member_id: Option<String>,
@@ -49,7 +47,6 @@ pub struct JoinRequest {
 /// A member listed in the group leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// The member id.
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
@@ -60,15 +57,12 @@ pub struct JoinedMember {
 /// A successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// The generation that the member joined.
     pub generation: GenerationId,
-    /// The group's protocol type.
     pub protocol_type: String,
     /// The selected protocol (assignment strategy).
     pub protocol: String,
     /// The member id of the group leader, which computes the assignment.
     pub leader: String,
-    /// The id of the member that joined.
     pub member_id: String,
     /// Whether the group leader must keep the existing assignment (KIP-814).
     pub skip_assignment: bool,
@@ -76,10 +70,8 @@ pub struct Joined {
     pub members: Vec<JoinedMember>,
 }
 
-/// A SyncGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncRequest {
-    /// The group id.
     pub group_id: String,
     /// The generation id from the member's JoinGroup response.
     pub generation: Option<GenerationId>,
@@ -98,7 +90,6 @@ pub struct SyncRequest {
 /// A successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
-    /// The group's protocol type.
     pub protocol_type: Option<String>,
     /// The selected protocol (assignment strategy).
     pub protocol: Option<String>,
@@ -106,10 +97,8 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
-/// A Heartbeat request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatRequest {
-    /// The group id.
     pub group_id: String,
     /// The generation that the member last joined.
     pub generation: Option<GenerationId>,
@@ -119,7 +108,6 @@ pub struct HeartbeatRequest {
     pub group_instance_id: Option<String>,
 }
 
-/// A member named in a LeaveGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
     /// The member id; `None` if an admin client removes a static member by instance id.
@@ -128,19 +116,15 @@ pub struct LeavingMember {
     pub group_instance_id: Option<String>,
 }
 
-/// A LeaveGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveRequest {
-    /// The group id.
     pub group_id: String,
     /// The members to remove from the group.
     pub members: Vec<LeavingMember>,
 }
 
-/// One partition of an offset commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitPartition {
-    /// The partition index.
     pub partition: PartitionIndex,
     /// The offset of the next record to read, stored as the client sent it.
     pub offset: i64,
@@ -150,12 +134,9 @@ pub struct CommitPartition {
     pub metadata: String,
 }
 
-/// One topic of an offset commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitTopic {
-    /// The topic name.
     pub name: String,
-    /// The offsets of the topic's partitions.
     pub partitions: Vec<CommitPartition>,
 }
 
@@ -171,7 +152,6 @@ pub enum CommitKind {
 /// An OffsetCommit request, or the group's part of a TxnOffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitRequest {
-    /// The group id.
     pub group_id: String,
     /// The generation that the member last joined; `None` for a commit from outside the group.
     pub generation: Option<GenerationId>,
@@ -183,23 +163,19 @@ pub struct CommitRequest {
     pub member_epoch_supported: bool,
     /// A retention period for these offsets, which OffsetCommit supports before version 5.
     pub retention_ms: Option<i64>,
-    /// The offsets to commit, by topic.
     pub topics: Vec<CommitTopic>,
 }
 
 /// The results for one topic of an OffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedTopic {
-    /// The topic name.
     pub name: String,
     /// The result for each partition, in request order.
     pub partitions: Vec<(PartitionIndex, Result<(), GroupError>)>,
 }
 
-/// An OffsetFetch request for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchOffsetsRequest {
-    /// The group id.
     pub group_id: String,
     /// Member id and epoch of a KIP-848 member; classic groups do not check them.
     pub member: Option<(String, i32)>,
@@ -209,10 +185,8 @@ pub struct FetchOffsetsRequest {
     pub require_stable: bool,
 }
 
-/// One partition of an OffsetFetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedOffset {
-    /// The partition index.
     pub partition: PartitionIndex,
     /// The committed offset, if there is one.
     pub committed: Option<CommittedOffset>,
@@ -221,34 +195,25 @@ pub struct FetchedOffset {
     pub unstable: bool,
 }
 
-/// One topic of an OffsetFetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedTopic {
-    /// The topic name.
     pub name: String,
-    /// The offsets of the topic's partitions.
     pub partitions: Vec<FetchedOffset>,
 }
 
-/// One group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
-    /// The group id.
     pub group_id: String,
     /// The protocol type; empty for a group that only stores offsets.
     pub protocol_type: String,
     /// The name of the group's state; the names depend on the type.
     pub state: String,
-    /// The group's protocol.
     pub group_type: GroupType,
-    /// The number of members.
     pub members: usize,
 }
 
-/// One member in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// The member id.
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
@@ -265,14 +230,11 @@ pub struct DescribedMember {
 /// One group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// The group id.
     pub group_id: String,
-    /// The group's current state.
     pub state: GroupState,
     /// The protocol type; empty for a group that only stores offsets.
     pub protocol_type: String,
     /// The chosen protocol; empty unless the group is stable.
     pub protocol: String,
-    /// The group's current members.
     pub members: Vec<DescribedMember>,
 }

@@ -14,7 +14,6 @@ use crate::{
 /// The protocol type of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
 
-/// Partition indexes by topic name.
 pub(crate) type Partitions = Vec<(String, Vec<i32>)>;
 
 /// A classic consumer's subscription, versions 0 to 3.

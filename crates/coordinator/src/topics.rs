@@ -4,7 +4,6 @@ use ottla_types::{PartitionIndex, TopicId};
 
 /// The topic metadata that the group coordinator needs.
 pub trait Topics {
-    /// Returns the id of the topic with this name.
     fn topic_id(&self, name: &str) -> Option<TopicId>;
     /// Returns whether the topic exists and has this partition.
     fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool {
@@ -12,7 +11,6 @@ pub trait Topics {
     }
     /// Returns the number of partitions; 0 if the topic does not exist.
     fn partition_count(&self, name: &str) -> i32;
-    /// Returns the name of the topic with this id.
     fn topic_name(&self, topic_id: TopicId) -> Option<&str>;
     /// Returns whether the topic with this name and id is known to be deleted. The default treats
     /// any missing topic as deleted, which is safe only if metadata cannot be lost (S-20).

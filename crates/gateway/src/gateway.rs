@@ -138,7 +138,6 @@ impl Gateway {
         Gateway { shared, shutdown }
     }
 
-    /// Returns the gateway's request and connection metrics.
     #[must_use]
     pub fn metrics(&self) -> Arc<GatewayMetrics> {
         Arc::clone(&self.shared.metrics)

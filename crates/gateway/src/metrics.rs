@@ -140,9 +140,7 @@ pub struct GatewaySnapshot {
     pub throttles: Vec<ThrottleSnapshot>,
     /// The usage of the quotas that clients have recently used.
     pub clients: BTreeMap<QuotaClient, QuotaUsage>,
-    /// Bytes read from clients.
     pub bytes_read: u64,
-    /// Bytes written to clients.
     pub bytes_written: u64,
 }
 
@@ -174,7 +172,6 @@ impl GatewayMetrics {
         }
     }
 
-    /// Returns the current values of all gateway metrics.
     #[must_use]
     pub fn snapshot(&self) -> GatewaySnapshot {
         let api = |(api, metrics): &(Api, ApiMetrics)| metrics.snapshot(*api);

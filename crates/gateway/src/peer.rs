@@ -11,7 +11,6 @@ pub(crate) struct Peer {
     /// Name of the listener that the client connected to. Responses advertise addresses on this
     /// listener.
     pub(crate) listener: String,
-    /// The client's IP address.
     pub(crate) address: IpAddr,
     /// The identity from the client certificate or the SASL login; otherwise anonymous.
     pub(crate) principal: Principal,

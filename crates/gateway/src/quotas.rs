@@ -30,7 +30,6 @@ pub(crate) struct QuotaManager {
     metrics: Arc<GatewayMetrics>,
 }
 
-/// The throttling state of one connection.
 #[derive(Default)]
 pub(crate) struct ConnectionThrottle {
     /// A mute that the connection has not applied yet.

@@ -25,7 +25,6 @@ pub trait SchemaSource: fmt::Debug + Send + Sync {
 /// What a check needs to know about its batch and producer.
 #[derive(Clone, Copy)]
 pub struct BatchScope<'a> {
-    /// The batch's topic.
     pub topic: &'a str,
     /// Whether the producer has DESCRIBE on a topic, and so may see the schemas of its subjects.
     pub may_describe: &'a dyn Fn(&str) -> bool,
@@ -39,8 +38,6 @@ pub type RecordCheck<'a> = Box<dyn FnMut(&Record<'_>) -> Result<(), String> + 'a
 /// The part of a record to validate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordPart {
-    /// The record key.
     Key,
-    /// The record value.
     Value,
 }

@@ -6,7 +6,6 @@ use ottla_records::{BatchError, BatchHeader, batches};
 /// the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchFacts {
-    /// The batch's base offset.
     pub base: i64,
     /// The offset after the batch's last record.
     pub next: i64,
@@ -16,7 +15,6 @@ pub struct BatchFacts {
     pub crc: u32,
     /// The producer id; negative for a non-idempotent producer.
     pub producer_id: i64,
-    /// The producer epoch.
     pub producer_epoch: i16,
     /// The base sequence number; negative if there is none.
     pub sequence: i32,

@@ -18,7 +18,6 @@ const BATCH_BYTES_MAX: usize = 256 << 20;
 /// A record in a log. The hashes are comparable within one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFacts {
-    /// The record's offset.
     pub offset: i64,
     /// Hash of the record key; `None` for a null key.
     pub key: Option<u64>,

@@ -79,14 +79,11 @@ pub struct MemberTimeouts {
     pub rebalance_ms: u64,
 }
 
-/// A member's assignment.
 #[derive(Clone, Copy, Debug)]
 pub struct Assignment<'a> {
     /// The member that received the assignment.
     pub member: &'a str,
-    /// The group generation of the assignment.
     pub generation: i32,
-    /// The assigned partitions.
     pub partitions: &'a [i32],
     /// Send time of the SyncGroup request.
     pub requested_ms: u64,

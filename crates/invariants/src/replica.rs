@@ -12,7 +12,6 @@ use crate::{BatchFacts, Violation};
 pub struct ReplicaFacts<'a> {
     /// The broker that hosts the replica.
     pub broker: BrokerId,
-    /// The replica's partition.
     pub partition: PartitionId,
     /// Whether the replica is the leader.
     pub leads: bool,

@@ -31,7 +31,6 @@ pub struct LinkConfig {
 pub struct Connectors {
     /// The connector for the first listener in `controller.listener.names`.
     pub controller: Connector,
-    /// The connector for this broker's inter-broker listener.
     pub inter_broker: Connector,
     /// The connectors for this broker's other listeners, by name. They are needed during a rolling
     /// change of `inter.broker.listener.name`.
@@ -111,9 +110,7 @@ pub enum ControllerError {
 /// A voter or observer of the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
-    /// The member's node id.
     pub node_id: BrokerId,
-    /// The id of the member's metadata directory.
     pub directory_id: uuid::Uuid,
     /// The end of the member's raft log; `None` if the leader does not know it.
     pub log_end_index: Option<u64>,

@@ -123,7 +123,6 @@ impl Link {
         self.inner.controllers.active().borrow().as_ref()?.0
     }
 
-    /// Returns the link's counters.
     #[must_use]
     pub fn stats(&self) -> LinkStats {
         *self.inner.stats.lock()

@@ -219,7 +219,7 @@ pub(crate) fn leave(
     }
 }
 
-/// Removes a replica that may have lost data from the leadership, the ISR and the ELR (R-14, B-4).
+/// Removes a replica that may have lost data from the leadership, the ISR and the ELR.
 /// It may enter the last known ELR, in case the other replicas lost data too.
 pub(crate) fn leave_unclean(
     record: &mut PartitionRecord,

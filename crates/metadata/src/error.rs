@@ -41,7 +41,6 @@ pub enum CommandError {
     /// The SCRAM credential to delete does not exist.
     #[error("the user has no credential for this mechanism")]
     UnknownCredential,
-    /// The broker is not registered.
     #[error("broker {0} is not registered")]
     BrokerNotRegistered(BrokerId),
     /// A process with other log directories or another address is registered under this broker id
@@ -64,10 +63,7 @@ pub enum CommandError {
     /// The registration does not name the current broker epoch as the one it replaces. A live
     /// sender retries with that epoch (C-8).
     #[error("the present registration is {present}")]
-    RegisteredSince {
-        /// The broker's current epoch.
-        present: BrokerEpoch,
-    },
+    RegisteredSince { present: BrokerEpoch },
     /// The sender belongs to a different cluster.
     #[error(
         "the cluster id is {expected:?}, but this node's cluster.id or data directory names another"
@@ -100,7 +96,6 @@ pub enum CommandError {
     /// The controller to add does not respond.
     #[error("{0}")]
     VoterUnreachable(String),
-    /// A topic of this name exists.
     #[error("topic {0:?} already exists")]
     TopicAlreadyExists(String),
     /// The topic name is invalid, or collides with another in metric names.

@@ -13,14 +13,10 @@ use crate::{
     RetainedTopic, Tombstones,
 };
 
-/// The metadata of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicImage {
-    /// The topic id.
     pub topic_id: TopicId,
-    /// The topic name.
     pub name: String,
-    /// The state of each partition.
     pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
     /// See [`crate::CreateTopic::owner`].
     #[serde(default)]
@@ -47,9 +43,7 @@ pub struct Image {
     /// The voters and recoveries of the controller quorum.
     #[serde(default, skip_serializing_if = "QuorumRecord::is_empty")]
     pub quorum: QuorumRecord,
-    /// All topics by id.
     pub topics: BTreeMap<TopicId, Arc<TopicImage>>,
-    /// Topic ids by name.
     pub topic_ids: BTreeMap<String, TopicId>,
     /// Purged topics: brokers delete their logs (S-20), and a retried creation must not bring one
     /// back (C-6).
@@ -63,10 +57,8 @@ pub struct Image {
     pub internal_topics: Arc<BTreeMap<String, InternalTopic>>,
     /// All registered brokers by node id.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
-    /// All ACLs.
     #[serde(default, skip_serializing_if = "Acls::is_empty")]
     pub acls: Acls,
-    /// All client quotas.
     #[serde(default, skip_serializing_if = "Quotas::is_empty")]
     pub quotas: Quotas,
     /// The dynamic configs of each resource.

@@ -23,7 +23,6 @@ pub(crate) type Configs = BTreeMap<String, String>;
 /// One broker's static configuration of an internal topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InternalTopicSpec {
-    /// The topic name.
     pub name: String,
     /// Whether the topic's reader needs exactly one partition.
     pub single_partition: bool,
@@ -36,7 +35,6 @@ pub struct InternalTopicSpec {
 pub struct InternalTopic {
     /// Whether the topic's reader needs exactly one partition.
     pub single_partition: bool,
-    /// The replication factor of each broker that configures one.
     pub replication_factors: BTreeMap<BrokerId, i16>,
 }
 

@@ -166,7 +166,7 @@ impl Image {
             .filter(move |(_, record)| record.replicas.contains(&broker_id))
     }
 
-    /// Counts the partitions without a leader (M-2).
+    /// Counts the partitions without a leader.
     #[must_use]
     pub fn offline_partitions(&self) -> usize {
         self.partitions()
@@ -174,8 +174,7 @@ impl Image {
             .count()
     }
 
-    /// Counts the under-replicated partitions, ignoring replicas that a reassignment is adding
-    /// (M-1).
+    /// Counts the under-replicated partitions, ignoring replicas that a reassignment is adding.
     #[must_use]
     pub fn under_replicated_partitions(&self) -> usize {
         self.partitions()
@@ -191,7 +190,7 @@ impl Image {
             .count()
     }
 
-    /// Counts the partitions whose ISR is smaller than `min.insync.replicas` (M-4).
+    /// Counts the partitions whose ISR is smaller than `min.insync.replicas`.
     #[must_use]
     pub fn under_min_isr_partitions(&self) -> usize {
         let under = self.topics.values().map(|topic| {
@@ -204,7 +203,7 @@ impl Image {
         under.sum()
     }
 
-    /// Iterates over the fenced brokers (M-8).
+    /// Iterates over the fenced brokers.
     pub fn fenced_brokers(&self) -> impl Iterator<Item = &BrokerRecord> {
         self.brokers
             .values()

@@ -17,7 +17,6 @@ use crate::Image;
 /// The number of low bits of a log index that count within its era.
 const ERA_BITS: u32 = 40;
 
-/// The address of a controller's listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControllerAddress {
     /// Host name or IP address.

@@ -30,9 +30,7 @@ pub enum Record {
     Quorum(crate::QuorumRecord),
     /// A topic was created.
     Topic {
-        /// The topic id.
         topic_id: TopicId,
-        /// The topic name.
         name: String,
         /// See [`crate::CreateTopic::owner`].
         #[serde(default)]
@@ -40,14 +38,12 @@ pub enum Record {
     },
     /// A broker declared an internal topic, or changed its declaration.
     InternalTopic {
-        /// The topic name.
         name: String,
         /// The declarations of all brokers.
         topic: InternalTopic,
     },
     /// A topic was deleted, but brokers keep its logs. [`Record::Topic`] undeletes it.
     RetainTopic(RetainedTopic),
-    /// The new state of a partition of a retained topic.
     RetainedPartition {
         /// The partition that changed.
         id: PartitionId,
@@ -61,7 +57,6 @@ pub enum Record {
         /// The id of the deleted topic.
         topic_id: TopicId,
     },
-    /// A partition's new state.
     Partition {
         /// The partition that changed.
         id: PartitionId,
@@ -83,9 +78,7 @@ pub enum Record {
     },
     /// A dynamic config was set, or removed with `None`.
     Config {
-        /// The resource that the config belongs to.
         resource: ConfigResource,
-        /// The config key.
         key: String,
         /// The new config value; `None` removes the key.
         value: Option<String>,
@@ -204,7 +197,6 @@ pub struct ReportedLog {
     pub broker_epoch: BrokerEpoch,
     /// The leader epoch of the log's last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
-    /// The replica's log end offset.
     pub log_end_offset: Offset,
     /// The reported ends of the other logs that are a prefix of this one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -237,7 +229,6 @@ pub struct AbsentLog {
     pub is_recovered: bool,
 }
 
-/// The security protocol of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecurityProtocol {
     /// Neither encrypted nor authenticated.
@@ -259,7 +250,6 @@ pub struct Endpoint {
     pub host: String,
     /// Port to connect to.
     pub port: u16,
-    /// The listener's security protocol.
     pub security: SecurityProtocol,
 }
 
@@ -328,9 +318,7 @@ impl BrokerRecord {
 /// The resource that a dynamic config applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigResource {
-    /// A topic, by name.
     Topic(String),
-    /// One broker, by node id.
     Broker(BrokerId),
     /// The cluster-wide default for all brokers.
     ClusterDefault,
@@ -338,7 +326,6 @@ pub enum ConfigResource {
     ControllerFile,
     /// The defaults in one broker's static configuration that delete records (P-35).
     BrokerFile(BrokerId),
-    /// A group, by id.
     Group(String),
 }
 

@@ -42,7 +42,6 @@ impl DeleteDelay {
 /// One deletion of a topic, which may be undeleted and deleted again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Deletion {
-    /// The metadata log index of the deletion.
     pub index: u64,
     /// The id of the deleted topic.
     pub topic_id: TopicId,
@@ -51,13 +50,11 @@ pub struct Deletion {
 /// A deleted topic that has not been purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedTopic {
-    /// The topic id and the index of its deletion.
     pub deletion: Deletion,
     /// The topic's name, which a new topic may have taken.
     pub name: String,
     /// How long the logs are kept.
     pub delay: DeleteDelay,
-    /// The topic's configs.
     pub configs: BTreeMap<String, String>,
     /// Each partition's last state. A replica that loses data later leaves its ISR and ELR.
     pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
@@ -69,7 +66,6 @@ pub struct RetainedTopic {
 /// The logs of a retained topic that one broker has checked and found unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IntactLogs {
-    /// The broker's node id.
     pub broker_id: BrokerId,
     /// The broker epoch of the check. The result is ignored in any other epoch.
     pub broker_epoch: BrokerEpoch,

@@ -30,7 +30,6 @@ const RETRY: Duration = Duration::from_millis(300);
 /// A broker state change that the controller must propose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Fence the broker for the given reason.
     Fence(FenceReason),
     /// Unfence a ready broker, or rerun the leader elections that a reconnected broker could win.
     Unfence,
@@ -45,7 +44,6 @@ pub enum Action {
     },
 }
 
-/// The reason for fencing a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceReason {
     /// The heartbeat stream broke and was not reopened within the grace period.
@@ -61,7 +59,6 @@ pub enum FenceReason {
 /// A state change that is due for one broker registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// The broker's node id.
     pub broker_id: BrokerId,
     /// The broker epoch that the change applies to. A later registration is unaffected.
     pub broker_epoch: BrokerEpoch,

@@ -16,7 +16,6 @@ use crate::protocol::{Backlog, Position};
 /// The number of samples kept per group.
 const HISTORY_MAX: usize = 90;
 
-/// Groups by id.
 pub(crate) type Groups = BTreeMap<String, GroupLag>;
 
 /// Reads the committed offsets of the local groups in `ids`, or of all. Their lag is still unknown.

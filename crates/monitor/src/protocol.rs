@@ -95,6 +95,5 @@ pub(crate) struct Backlog {
 pub struct Offsets {
     /// The log start offset and the high watermark on each partition's leader.
     pub watermarks: BTreeMap<PartitionId, (Offset, Offset)>,
-    /// The groups by id.
     pub groups: BTreeMap<String, GroupLag>,
 }

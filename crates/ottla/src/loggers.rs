@@ -48,7 +48,6 @@ const LOGGERS: [&str; 28] = [
 /// Callback that installs a new string of log filter directives.
 type Apply = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
-/// The loggers of this process.
 pub(crate) struct ProcessLoggers {
     /// Log filter directives given at startup.
     initial_directives: String,

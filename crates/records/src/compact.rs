@@ -27,7 +27,6 @@ pub struct OpenBatch<'a> {
 /// The fields of a record that compaction uses.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyedRecord<'a> {
-    /// Offset in the log.
     pub offset: i64,
     /// The key; an empty key is an ordinary key.
     pub key: Option<&'a [u8]>,

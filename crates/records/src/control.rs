@@ -11,7 +11,6 @@ use crate::header::{BatchError, BatchHeader};
 /// Size limit for decoding a control batch. A real control record takes only a few bytes.
 const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
-/// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {
     /// The producer's transaction was aborted.
@@ -85,7 +84,6 @@ pub fn end_transaction(batch: &[u8]) -> Result<Option<EndTransaction>, BatchErro
     }))
 }
 
-/// Builds the marker that ends a transaction.
 #[must_use]
 pub fn end_transaction_marker(
     timestamp: i64,

@@ -7,7 +7,6 @@ use crate::compression::decompress;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader};
 use crate::record::RecordIter;
 
-/// An owned record header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedHeader {
     /// The header key, UTF-8 by convention.
@@ -19,7 +18,6 @@ pub struct OwnedHeader {
 /// One record, sharing the memory of the decompressed batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedRecord {
-    /// The record's offset in the log.
     pub offset: i64,
     /// The record's timestamp in milliseconds since the Unix epoch.
     pub timestamp: i64,

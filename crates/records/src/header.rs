@@ -41,9 +41,7 @@ pub enum BatchError {
     /// The batch's offsets are negative, overflow, or are out of order in the log.
     #[error("invalid base offset {base_offset} or last offset delta {last_offset_delta}")]
     Offsets {
-        /// The batch's base offset.
         base_offset: i64,
-        /// The batch's last offset delta.
         last_offset_delta: i32,
     },
     /// The stored CRC does not match the batch contents.
@@ -69,7 +67,6 @@ pub enum BatchError {
     /// A record is malformed.
     #[error("record {index}: {reason}")]
     Record {
-        /// The record's index in the batch.
         index: usize,
         /// Description of the malformed field.
         reason: &'static str,
@@ -81,7 +78,6 @@ pub enum BatchError {
 pub enum Codec {
     /// No compression.
     None,
-    /// gzip.
     Gzip,
     /// Snappy, as a raw block or in the Java library's framing.
     Snappy,
@@ -161,7 +157,6 @@ impl Attributes {
         }
     }
 
-    /// Returns the timestamp type.
     #[must_use]
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::LOG_APPEND_TIME == 0 {
@@ -327,13 +322,11 @@ impl BatchHeader {
         usize::try_from(self.batch_length).unwrap_or(0) + LENGTH_PREFIX
     }
 
-    /// Returns the offset of the first record.
     #[must_use]
     pub const fn first_offset(&self) -> Offset {
         Offset::saturating(self.base_offset)
     }
 
-    /// Returns the offset of the last record.
     #[must_use]
     pub const fn last_offset(&self) -> Offset {
         Offset::saturating(

@@ -121,7 +121,6 @@ pub fn first_record_since(
 
 /// An error that stops the streaming of records.
 enum StreamError {
-    /// A record is malformed.
     Malformed(&'static str),
     /// The decompressed size limit was exceeded.
     TooLarge,

@@ -6,7 +6,6 @@
 use crate::header::{BatchError, BatchHeader, TimestampType};
 use crate::varint::{read_i32, read_i64};
 
-/// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
     /// The header key, UTF-8 by convention.
@@ -18,7 +17,6 @@ pub struct Header<'a> {
 /// A record that borrows from its batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// The record's offset in the log.
     pub offset: i64,
     /// The create time or log append time in milliseconds, depending on the batch's timestamp type.
     pub timestamp: i64,

@@ -49,7 +49,6 @@ pub struct ProduceRules {
 /// The validation error for one record of a batch (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// The record's index in the batch.
     pub batch_index: i32,
     /// The reason the record was rejected.
     pub message: &'static str,
@@ -67,7 +66,6 @@ pub enum InvalidBatch {
     /// The batch exceeds the topic's `max.message.bytes`.
     #[error("batch of {size_bytes} bytes exceeds the limit of {max_bytes} bytes")]
     TooLarge {
-        /// The size of the batch.
         size_bytes: usize,
         /// `max.message.bytes`.
         max_bytes: usize,

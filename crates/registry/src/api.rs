@@ -51,7 +51,6 @@ const WRITES_PER_TURN: u64 = 64;
 
 struct Api {
     registry: Registry,
-    /// The number of this node's writes.
     writes: AtomicU64,
 }
 

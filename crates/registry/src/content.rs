@@ -17,7 +17,6 @@ pub(crate) type Object = Map<String, Value>;
 /// Maximum size of a schema's metadata and rules, and of a change to a config, as JSON.
 pub(crate) const SETTINGS_BYTES_MAX: usize = 64 << 10;
 
-/// One version of a subject.
 #[derive(Clone, Debug)]
 pub struct Version {
     /// The subject, with its context prefix unless it is in the default context.
@@ -58,7 +57,6 @@ pub struct SchemaReference {
     pub name: String,
     /// The subject, relative to the context of the referring schema.
     pub subject: String,
-    /// The version of that subject.
     pub version: i32,
 }
 

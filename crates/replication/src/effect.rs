@@ -23,7 +23,6 @@ pub enum Effect {
     /// This replica became the leader. Before any append, record in the leader epoch cache that
     /// `leader_epoch` begins at `start`.
     BecameLeader {
-        /// The new leader epoch.
         leader_epoch: LeaderEpoch,
         /// The first offset of the new epoch, which is the current log end offset.
         start: Offset,
@@ -32,7 +31,6 @@ pub enum Effect {
     /// epoch as for [`Effect::BecameLeader`] and drop the follower subscriptions. Pending produce
     /// requests keep waiting.
     LeadershipContinues {
-        /// The new leader epoch.
         leader_epoch: LeaderEpoch,
         /// The first offset of the new epoch, which is the current log end offset.
         start: Offset,
@@ -45,7 +43,6 @@ pub enum Effect {
     BecameFollower {
         /// The new leader, or `None` if the partition has no leader.
         leader: Option<BrokerId>,
-        /// The new leader epoch.
         leader_epoch: LeaderEpoch,
     },
     /// The high watermark advanced to this offset.

@@ -27,13 +27,11 @@ pub struct Registered {
 /// A partition's committed metadata, with the broker registrations of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Assignment {
-    /// The assigned replicas.
     pub replicas: Vec<BrokerId>,
     /// Committed in-sync replicas.
     pub isr: Vec<BrokerId>,
     /// The partition's leader, if it has one.
     pub leader: Option<BrokerId>,
-    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch, which increases with every change to the partition's metadata.
     pub partition_epoch: PartitionEpoch,
@@ -49,13 +47,10 @@ pub struct Assignment {
 /// offsets refer to the leader's own records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FollowerReport {
-    /// The follower's broker id.
     pub broker_id: BrokerId,
     /// The follower's broker epoch at the time it opened the replica stream.
     pub incarnation: BrokerEpoch,
-    /// The follower's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The follower's log end offset.
     pub log_end_offset: Offset,
     /// The follower has fsynced all records below this offset.
     pub flushed_offset: Offset,
@@ -79,7 +74,6 @@ pub enum ReportRejected {
     /// The sender is not an assigned follower of the partition.
     #[error("not a replica")]
     NotAReplica,
-    /// The reported log end offset is beyond the leader's.
     #[error("beyond the log end")]
     BeyondLogEnd,
 }
@@ -134,11 +128,8 @@ pub enum FrameKind {
 pub struct FrameHeader {
     /// The sender's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The id of the subscription that the frame belongs to.
     pub subscription: u64,
-    /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// The leader's log start offset.
     pub log_start_offset: Offset,
     /// The type of the frame's content.
     pub kind: FrameKind,

@@ -5,7 +5,7 @@
 //! * [`Isr::maximal`] contains every member that a pending proposal could commit. An addition
 //!   counts immediately, a removal only once committed.
 //! * A retried proposal keeps the broker epochs at which its members were in sync, because a
-//!   restarted broker may have lost its log (R-13, B-67).
+//!   restarted broker may have lost its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

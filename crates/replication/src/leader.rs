@@ -103,7 +103,6 @@ impl Leader {
         leader
     }
 
-    /// Returns this leader's epoch.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
@@ -133,7 +132,6 @@ impl Leader {
         self.isr.maximal().collect()
     }
 
-    /// Returns the assigned replicas.
     #[must_use]
     pub fn replicas(&self) -> &[BrokerId] {
         &self.replicas
@@ -239,8 +237,7 @@ impl Leader {
             }
             Some(known) if report.incarnation == known => {}
             Some(_) | None => {
-                // The follower restarted and may have lost data, so discard its earlier progress
-                // (B-3).
+                // The follower restarted and may have lost data, so discard its earlier progress.
                 follower.incarnation = Some(report.incarnation);
                 let keep = active(Mutant::IncarnationNotChecked);
                 follower.stored = follower.stored.filter(|_| keep);

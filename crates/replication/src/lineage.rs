@@ -1,6 +1,6 @@
 //! Finds where two logs diverge, using their leader epoch histories (KIP-101, KIP-279).
 //!
-//! Truncation offsets always come from here, never from a high watermark (R-8, B-1). A history is a
+//! Truncation offsets always come from here, never from a high watermark. A history is a
 //! list of (epoch, start offset), strictly ascending in both. The last epoch has no records if its
 //! leader has not appended yet.
 
@@ -52,7 +52,7 @@ pub fn end_offset_for_epoch(
 }
 
 /// Returns the epoch of the last record below `log_end`, or `None` for an empty log. Skips a
-/// trailing epoch without records (B-8).
+/// trailing epoch without records.
 #[must_use]
 pub fn last_record_epoch(
     epochs: &[EpochStart],
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn fast_double_failover_converges() {
-        // B-2: the follower knows epochs 3 and 4 that the leader never had.
+        // The follower knows epochs 3 and 4 that the leader never had.
         let leader = [(e(1), o(0)), (e(2), o(10)), (e(5), o(15))];
         let follower = [(e(1), o(0)), (e(3), o(8)), (e(4), o(12))];
         let Position::Diverges { epoch, end } = compare(&leader, o(0), o(20), Some(e(4)), o(14))
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn a_leader_that_has_written_nothing_still_gives_a_truncation_point() {
         // Epoch 6 starts at the leader's log end offset, and the follower has extra records of
-        // epoch 5 (B-8).
+        // epoch 5.
         let leader = [(e(5), o(0)), (e(6), o(10))];
         let at = compare(&leader, o(0), o(10), Some(e(5)), o(13));
         assert_eq!(

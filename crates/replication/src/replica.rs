@@ -18,13 +18,10 @@ use crate::{
 pub enum Role {
     /// The replica has no metadata yet, is no longer assigned, or its log has failed.
     Offline,
-    /// The replica is the partition's leader.
     Leader(Box<Leader>),
-    /// The replica is a follower.
     Follower(Follower),
 }
 
-/// One replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica {
     local: BrokerId,
@@ -74,7 +71,6 @@ impl Replica {
         self.subscription
     }
 
-    /// Returns the replica's current role.
     #[must_use]
     pub fn role(&self) -> &Role {
         &self.role

@@ -19,7 +19,6 @@ pub use login::receive_login;
 pub use version::{PROTOCOL_VERSION, RejectOldBrokers, version_mismatch};
 
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::unwrap_used,
@@ -32,7 +31,6 @@ pub mod raft {
 }
 
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::unwrap_used,
@@ -45,7 +43,6 @@ pub mod controller {
 }
 
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::unwrap_used,
@@ -58,7 +55,6 @@ pub mod monitor {
 }
 
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::unwrap_used,
@@ -71,7 +67,6 @@ pub mod replication {
 }
 
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::unwrap_used,

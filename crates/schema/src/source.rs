@@ -27,7 +27,6 @@ pub enum Format {
 pub struct Reference<'a> {
     /// The Avro full name, Protobuf import path or JSON Schema `$ref` URL.
     pub name: &'a str,
-    /// The text of the referenced schema.
     pub text: &'a str,
 }
 

@@ -73,7 +73,6 @@ impl ClientSecurity {
         }
     }
 
-    /// Returns the security protocol.
     #[must_use]
     pub fn protocol(&self) -> SecurityProtocol {
         self.protocol

@@ -174,13 +174,11 @@ impl ListenerSecurity {
         }
     }
 
-    /// Returns the listener name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns the security protocol.
     #[must_use]
     pub fn protocol(&self) -> SecurityProtocol {
         self.protocol

@@ -24,7 +24,6 @@ pub type TlsStream = tokio_rustls::TlsStream<BufferedSocket>;
 pub enum Stream {
     /// An unencrypted connection.
     Plain(TcpStream),
-    /// A TLS connection.
     Tls(Box<TlsStream>),
 }
 

@@ -7,7 +7,7 @@
 //! * All listeners are bound before any role starts, so a port conflict fails startup before
 //!   anything is registered or written.
 //! * Graceful shutdown runs in this order: transfer leadership while still serving, stop accepting,
-//!   drain, flush, write the clean-shutdown marker, exit 0 (M-22). A second signal or the shutdown
+//!   drain, flush, write the clean-shutdown marker, exit 0. A second signal or the shutdown
 //!   timeout exits immediately.
 
 mod access;

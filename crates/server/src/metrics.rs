@@ -1,4 +1,4 @@
-//! The `/metrics` page in Prometheus text format (M-1 to M-13).
+//! The `/metrics` page in Prometheus text format.
 //!
 //! Metrics that Kafka also has are named after its MBeans, as the JMX exporter does: lower case,
 //! underscores, and `…PerSec` as a counter ending in `_total`. Ottla's own start with `ottla_`.

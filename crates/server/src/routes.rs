@@ -1,4 +1,4 @@
-//! The HTTP endpoints `/metrics`, `/metrics/cluster`, `/healthz`, `/readyz` (M-21) and `/scrub`.
+//! The HTTP endpoints `/metrics`, `/metrics/cluster`, `/healthz`, `/readyz` and `/scrub`.
 //!
 //! No endpoint modifies data. `POST /scrub` only triggers the rate-limited read of all logs that
 //! the broker also runs periodically.

@@ -75,7 +75,6 @@ impl NodeSecurity {
         Ok(node)
     }
 
-    /// Returns the security of one of the node's configured listeners.
     pub(crate) fn listener(&self, name: &str) -> Arc<ListenerSecurity> {
         Arc::clone(&self.listeners[name])
     }

@@ -34,11 +34,8 @@ pub struct LagSample {
 /// A group's position in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PartitionLag {
-    /// The topic name.
     pub topic: Arc<str>,
-    /// The partition index.
     pub partition: i32,
-    /// The committed offset.
     pub committed: i64,
     /// The high watermark, or `None` if no leader responded.
     pub high_watermark: Option<i64>,
@@ -46,14 +43,12 @@ pub struct PartitionLag {
     pub lag: Option<Lag>,
 }
 
-/// The state and lag of one group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupLag {
     /// The type as in ListGroups, such as `classic`.
     pub kind: String,
     /// The state as in ListGroups, such as `Stable`.
     pub state: String,
-    /// The number of members.
     pub members: usize,
     /// The sorted names of the topics with committed offsets.
     pub topics: Vec<Arc<str>>,

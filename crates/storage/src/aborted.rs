@@ -19,7 +19,6 @@ use ottla_types::{Offset, ProducerId};
 pub struct AbortedTransaction {
     /// The producer that wrote the transaction.
     pub producer_id: ProducerId,
-    /// Offset of the transaction's first record.
     pub first_offset: Offset,
     /// Offset of the abort marker.
     pub last_offset: Offset,

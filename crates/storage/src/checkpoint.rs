@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 
 use ottla_types::{Offset, PartitionIndex};
 
-/// Offsets by topic name and partition.
 pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
 
 /// Encodes a checkpoint: a version line, an entry count, then one `topic partition offset` line per

@@ -83,7 +83,6 @@ pub struct CleanStats {
     pub read_bytes: u64,
     /// Bytes written to new segments.
     pub written_bytes: u64,
-    /// Records removed.
     pub removed_records: u64,
 }
 

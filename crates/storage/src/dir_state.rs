@@ -153,7 +153,7 @@ impl DirState {
     }
 
     /// Classifies the result of an fsync. Any error, even a full disk, takes the log directory
-    /// offline, because dirty pages may be lost (S-6, B-18). The exception is a lack of file
+    /// offline, because dirty pages may be lost (S-6). The exception is a lack of file
     /// descriptors, where the fsync never ran.
     pub(crate) fn check_sync(
         &self,

@@ -10,7 +10,6 @@ use ottla_types::{LeaderEpoch, Offset};
 /// The first offset of an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// Offset of the first record written in the epoch.
     pub start_offset: Offset,
@@ -29,7 +28,6 @@ impl EpochCache {
         &self.entries
     }
 
-    /// Returns the latest leader epoch.
     #[must_use]
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
@@ -67,7 +65,7 @@ impl EpochCache {
     /// OffsetForLeaderEpoch.
     ///
     /// The latest epoch ends at `log_end_offset`. An epoch older than all entries ends where the
-    /// first entry starts (B-8). An epoch newer than all entries returns `None`.
+    /// first entry starts. An epoch newer than all entries returns `None`.
     #[must_use]
     pub fn end_offset(
         &self,
@@ -209,7 +207,7 @@ mod tests {
         assert_eq!(end(6), Some((4, 30)));
         assert_eq!(end(7), Some((7, 99)));
         assert_eq!(end(8), None);
-        // An epoch older than all entries ends where the first entry starts (B-8).
+        // An epoch older than all entries ends where the first entry starts.
         assert_eq!(end(1), Some((1, 10)));
         assert_eq!(EpochCache::default().end_offset(epoch(0), offset(5)), None);
     }

@@ -62,7 +62,6 @@ pub enum AppendError {
     /// A batch is larger than `segment.bytes`.
     #[error("batch of {size_bytes} bytes exceeds segment.bytes ({segment_bytes})")]
     BatchTooLarge {
-        /// The batch's size.
         size_bytes: usize,
         /// `segment.bytes`.
         segment_bytes: u64,
@@ -80,7 +79,6 @@ pub enum AppendError {
     EpochRegressed {
         /// The newest epoch of the log.
         latest: LeaderEpoch,
-        /// The batch's epoch.
         found: LeaderEpoch,
     },
     /// The batch's offsets would overflow an `i64`.
@@ -118,9 +116,7 @@ pub enum LogError {
     /// The offset is beyond the log end offset.
     #[error("offset {offset} is outside the log, which ends at {log_end_offset}")]
     OffsetOutOfRange {
-        /// The requested offset.
         offset: Offset,
-        /// The log end offset.
         log_end_offset: Offset,
     },
     /// Stored data is corrupt (P-28).
@@ -151,7 +147,6 @@ pub enum ReadError {
     /// The offset is not in the log.
     #[error("offset {offset} is outside {log_start_offset}..{log_end_offset}")]
     OutOfRange {
-        /// The requested offset.
         offset: Offset,
         /// The first readable offset.
         log_start_offset: Offset,
@@ -244,9 +239,7 @@ pub enum LogDirError {
     /// A log was not closed, so the shutdown cannot be marked clean (S-5).
     #[error("the log of {topic}-{partition} was not closed")]
     NotClosed {
-        /// The topic's name.
         topic: String,
-        /// The partition index.
         partition: PartitionIndex,
     },
 }

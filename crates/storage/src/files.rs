@@ -167,7 +167,7 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Makes the file's data and size durable, like `fdatasync`.
     ///
     /// # Errors
-    /// After an error, any unsynced write may have been lost (B-18).
+    /// After an error, any unsynced write may have been lost.
     fn sync(&self) -> io::Result<()>;
     /// Starts writing the file's dirty pages to the disk, so that the next sync has less to do. This
     /// makes nothing durable, and leaves write errors for that sync to report.

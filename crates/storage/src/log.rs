@@ -110,13 +110,11 @@ pub struct Log {
 }
 
 impl Log {
-    /// Returns the topic name.
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// Returns the topic id and partition index.
     #[must_use]
     pub fn id(&self) -> PartitionId {
         self.id
@@ -128,7 +126,6 @@ impl Log {
         &self.dir
     }
 
-    /// Returns the current configuration.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
@@ -176,13 +173,11 @@ impl Log {
             + self.active.end().position
     }
 
-    /// Returns the leader epoch cache.
     #[must_use]
     pub fn epochs(&self) -> &EpochCache {
         &self.epochs
     }
 
-    /// Returns the latest leader epoch.
     #[must_use]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest()

@@ -147,7 +147,6 @@ impl LogDir {
         Ok((dir, opened))
     }
 
-    /// Returns the path of the log directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.state.path

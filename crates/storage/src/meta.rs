@@ -146,7 +146,6 @@ pub(crate) fn decode_line<'a>(magic: &str, bytes: &'a [u8]) -> Option<&'a str> {
     (encode_line(magic, text) == bytes).then_some(text)
 }
 
-/// Encodes the boot id file.
 pub(crate) fn encode_boot(boot_id: &str) -> Vec<u8> {
     encode_line(BOOT_MAGIC, boot_id)
 }

@@ -188,7 +188,6 @@ pub(crate) fn journal_file(id: u64, number: usize) -> String {
     format!("{JOURNAL_PREFIX}{id:016x}.{number}")
 }
 
-/// Returns the journal id in the name of a journal file.
 pub(crate) fn parse_journal_file(name: &str) -> Option<u64> {
     parse_journal_id_and_number(name.strip_prefix(JOURNAL_PREFIX)?).map(|(id, _)| id)
 }

@@ -56,7 +56,6 @@ impl WrittenBatch {
     }
 }
 
-/// The state of one producer in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(crate) epoch: i16,
@@ -205,10 +204,7 @@ pub enum SequenceVerdict {
         expected: i32,
     },
     /// The producer has been fenced by a newer producer epoch.
-    FencedEpoch {
-        /// The producer's current epoch in this partition.
-        current: ProducerEpoch,
-    },
+    FencedEpoch { current: ProducerEpoch },
     /// The batch is non-transactional, but the producer has an open transaction in this partition.
     TransactionOpen,
 }
@@ -216,11 +212,8 @@ pub enum SequenceVerdict {
 /// The state of one producer, as returned by DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// The producer id.
     pub producer_id: ProducerId,
-    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Sequence number of the producer's last record in this partition.
     pub last_sequence: Option<i32>,
     /// Timestamp of the producer's last batch, in milliseconds.
     pub last_timestamp: i64,
@@ -232,7 +225,6 @@ pub struct ActiveProducer {
     pub transaction_start_offset: Option<Offset>,
 }
 
-/// All producers of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     producers: HashMap<i64, Producer>,

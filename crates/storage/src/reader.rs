@@ -106,7 +106,6 @@ pub struct LogSlice {
     pub position: u64,
     /// Total size of the batches in bytes.
     pub len: usize,
-    /// Offset of the first record.
     pub first_offset: Offset,
     /// Offset after the last record: where the next read begins.
     pub next_offset: Offset,

@@ -4,6 +4,8 @@
 //! compile. Widths match the wire and disk formats. Sentinels such as `-1` become an `Option` when
 //! they are decoded.
 
+#![warn(missing_docs)]
+
 mod epoch;
 mod flush;
 mod id;

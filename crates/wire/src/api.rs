@@ -11,7 +11,6 @@ use crate::{
 
 /// The request of a client API.
 pub trait Request: Message {
-    /// The API that the request belongs to.
     const API: Api;
     /// The message that the broker responds with.
     type Response: Message;

@@ -28,16 +28,13 @@ pub struct FetchResponse<F> {
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// One topic of a Fetch response.
 #[derive(Debug)]
 pub struct FetchTopicResponse<F> {
     /// The topic name (up to version 12) or topic id (version 13+).
     pub topic: TopicKey,
-    /// Fetch results for the topic's partitions.
     pub partitions: Vec<FetchPartitionResponse<F>>,
 }
 
-/// One partition of a Fetch response.
 #[derive(Debug)]
 pub struct FetchPartitionResponse<F> {
     /// The partition's index within its topic.
@@ -60,11 +57,9 @@ pub struct FetchPartitionResponse<F> {
     /// The broker that the consumer should fetch from next, or -1 for this one (version 11+,
     /// KIP-392).
     pub preferred_read_replica: i32,
-    /// The fetched record batches.
     pub records: Records<F>,
 }
 
-/// A leader epoch and its end offset in the leader's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The last leader epoch that the fetcher and the leader have in common.
@@ -78,14 +73,12 @@ pub struct EpochEnd {
 pub struct CurrentLeader {
     /// The leader's broker id, or -1 if the partition has no leader.
     pub leader_id: i32,
-    /// The partition's current leader epoch.
     pub leader_epoch: i32,
 }
 
 /// A broker's advertised address on the listener that received the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEndpoint {
-    /// The broker's node id.
     pub node_id: i32,
     /// The broker's advertised host name.
     pub host: StrBytes,

@@ -13,7 +13,6 @@ const CLIENT_ID_BYTES_MAX: usize = 256;
 /// A decoded request header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The API that the request belongs to.
     pub api: Api,
     /// The API version of the request and its response.
     pub version: i16,
@@ -31,17 +30,11 @@ pub enum HeaderError {
     Malformed,
     /// The API key or version is unsupported, so the connection must be closed.
     #[error("api key {api_key} version {api_version} is not served")]
-    Unsupported {
-        /// The API key in the request header.
-        api_key: i16,
-        /// The API version in the request header.
-        api_version: i16,
-    },
+    Unsupported { api_key: i16, api_version: i16 },
     /// An ApiVersions request has an unsupported version. The broker must respond in version 0 with
     /// its supported range (KIP-511).
     #[error("ApiVersions {api_version} is not served")]
     UnsupportedApiVersions {
-        /// The API version in the request header.
         api_version: i16,
         /// The correlation id to echo in the response.
         correlation_id: i32,

@@ -3,7 +3,7 @@
 //! Each message has a module with its nested structs. Names and defaults are those of
 //! [Kafka's protocol](https://kafka.apache.org/protocol), and every field has a `with_` method.
 
-#![allow(missing_docs, clippy::all, reason = "generated code")]
+#![allow(clippy::all, reason = "generated code")]
 
 use std::{fmt, ops::Deref};
 

@@ -32,7 +32,6 @@ pub struct ProduceRequest {
     pub expected_offset: Option<i64>,
 }
 
-/// One topic of a Produce request.
 #[derive(Debug)]
 pub struct ProduceTopic {
     /// The topic name (up to version 12) or topic id (version 13+).
@@ -59,7 +58,6 @@ impl TopicKey {
     }
 }
 
-/// One partition of a Produce request.
 #[derive(Debug)]
 pub struct ProducePartition {
     /// The partition's index within its topic.

@@ -18,11 +18,9 @@ pub struct ProduceRequestData {
     pub acks: i16,
     /// Maximum time in milliseconds that the leader waits for replication.
     pub timeout_ms: i32,
-    /// The topics to produce to.
     pub topics: Vec<ProduceTopicData>,
 }
 
-/// One topic of a Produce request.
 #[derive(Clone, Debug)]
 pub struct ProduceTopicData {
     /// The topic name (up to version 12) or topic id (version 13+).

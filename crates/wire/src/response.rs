@@ -17,7 +17,6 @@ pub enum EncodeError {
     /// The response sets a field that does not exist in the requested version.
     #[error("{} {version}: {reason}", .api.name())]
     Invalid {
-        /// The API that the response belongs to.
         api: Api,
         /// The API version that the client requested.
         version: i16,

@@ -33,7 +33,6 @@ pub struct ShareFetchResponse<F> {
 pub struct SharePartitionResponse<F> {
     /// The partition's index within its topic.
     pub partition_index: i32,
-    /// The error of the fetch.
     pub fetch_error: ShareFailure,
     /// The error of the acknowledgements.
     pub acknowledge_error: ShareFailure,

@@ -24,11 +24,9 @@ pub struct StrayPartition {
     pub id: Uuid,
     /// Name of the stray directory on disk.
     pub directory: String,
-    /// Name of the topic that the stray log belonged to.
     pub topic: String,
     /// The original topic id in Kafka's base64 notation, if known.
     pub topic_id: Option<String>,
-    /// Index of the partition that the stray log belonged to.
     pub partition: i32,
     /// Total size of the stray log's segments in bytes.
     pub size_bytes: u64,

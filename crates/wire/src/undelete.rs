@@ -28,12 +28,9 @@ pub enum Request {
 /// A result, or a Kafka error code with a message.
 pub type Response<T> = Result<T, (i16, String)>;
 
-/// One deletion of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletionId {
-    /// The topic id.
     pub topic_id: Uuid,
-    /// The metadata log index of the deletion.
     pub index: u64,
 }
 
@@ -42,9 +39,7 @@ pub struct DeletionId {
 pub struct DeletedTopic {
     /// Identifies the deletion in other requests.
     pub id: DeletionId,
-    /// The topic's name.
     pub name: String,
-    /// The number of partitions.
     pub partitions: usize,
     /// The time of the deletion, in milliseconds since the Unix epoch.
     pub deleted_at_ms: i64,
@@ -55,11 +50,9 @@ pub struct DeletedTopic {
 /// The partitions of a deleted topic whose logs one broker has intact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedLogs {
-    /// The broker's node id.
     pub broker: i32,
     /// The broker's epoch during the check.
     pub broker_epoch: i64,
-    /// The partition indexes.
     pub partitions: Vec<i32>,
 }
 

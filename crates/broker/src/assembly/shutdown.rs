@@ -1,4 +1,4 @@
-//! The steps of a graceful shutdown (M-22): hand over leaderships while still serving, close the
+//! The steps of a graceful shutdown: hand over leaderships while still serving, close the
 //! logs, stop the background work, and write the clean-shutdown marker.
 
 use std::time::Duration;

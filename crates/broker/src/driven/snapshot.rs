@@ -20,7 +20,6 @@ use crate::{
 
 /// The published state of one replica.
 pub struct ReplicaSnapshot {
-    /// The topic id and partition index.
     pub id: PartitionId,
     /// Identifies the replica instance. It changes if the replica is deleted and created again.
     pub identity: Weak<dyn Any + Send + Sync>,
@@ -40,7 +39,6 @@ pub struct ReplicaSnapshot {
     pub log_end_offset: Offset,
     /// The offset below which all records are flushed to disk.
     pub flushed_offset: Offset,
-    /// Each leader epoch in the log with its start offset.
     pub epochs: Arc<[EpochStart]>,
     /// The committed ISR, if this replica is the leader.
     pub isr: Arc<[BrokerId]>,

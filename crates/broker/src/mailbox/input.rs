@@ -97,7 +97,6 @@ pub(crate) struct ChunkRead {
     pub(crate) result: Result<(Bytes, Offset), ReadError>,
 }
 
-/// A DeleteRecords request for one partition.
 pub(crate) struct DeleteRecordsInput {
     pub(crate) id: PartitionId,
     /// Records below this offset are deleted. `None` means the high watermark.
@@ -141,7 +140,10 @@ pub(crate) enum Input {
     /// Take ownership of logs that were recovered at startup.
     Adopt(Vec<RecoveredLog>),
     /// A log was found at startup but could not be opened.
-    Unopened { id: PartitionId, topic: Arc<str> },
+    Unopened {
+        id: PartitionId,
+        topic: Arc<str>,
+    },
     /// The cluster metadata changed.
     Image {
         image: Arc<Image>,
@@ -158,15 +160,25 @@ pub(crate) enum Input {
         subscription: u64,
     },
     /// A follower's live replica stream closed.
-    StreamClosed { follower: BrokerId, lane: u64 },
+    StreamClosed {
+        follower: BrokerId,
+        lane: u64,
+    },
     /// A follower returned flow-control credit, so this blocked partition may send again.
-    Credit { id: PartitionId, follower: BrokerId },
+    Credit {
+        id: PartitionId,
+        follower: BrokerId,
+    },
     /// A catch-up read for a follower completed.
     ChunkRead(ChunkRead),
     /// The replica stream to a leader connected.
-    LinkUp { leader: BrokerId },
+    LinkUp {
+        leader: BrokerId,
+    },
     /// The replica stream to a leader closed.
-    LinkDown { leader: BrokerId },
+    LinkDown {
+        leader: BrokerId,
+    },
     /// A log flush completed.
     Flushed {
         id: PartitionId,
@@ -190,11 +202,9 @@ pub(crate) enum Input {
         leader_epoch: LeaderEpoch,
         reply: oneshot::Sender<Confirmation>,
     },
-    /// A DeleteRecords request for one partition.
     DeleteRecords(DeleteRecordsInput),
     /// A write of the log start offset checkpoint succeeded or failed.
     LogStartsPersisted(Vec<LogStartPersisted>),
-    /// A DescribeProducers request for one partition.
     DescribeProducers {
         id: PartitionId,
         reply: oneshot::Sender<Option<Vec<ActiveProducer>>>,

@@ -40,7 +40,6 @@ impl Confirmations {
         self.round
     }
 
-    /// Records that a follower has echoed a confirmation round.
     pub(super) fn record_echo(&mut self, follower: BrokerId, round: u64) {
         let echoed = self.echoed.entry(follower).or_default();
         *echoed = round.max(*echoed);

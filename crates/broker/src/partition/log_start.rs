@@ -39,7 +39,6 @@ struct Held {
 
 /// The checkpoint state of the log start offset, and the DeleteRecords requests that wait for it.
 pub(super) struct LogStart {
-    /// The persisted log start offset.
     persisted: Offset,
     /// The log start offset whose checkpoint write is in flight.
     in_flight: Option<Offset>,
@@ -119,7 +118,6 @@ impl Partition {
         }
     }
 
-    /// Returns the DeleteRecords error for a replica that is not the leader.
     fn not_leader_error(&self) -> DeleteRecordsError {
         match (&self.log, self.metadata.leader) {
             (None, None) => DeleteRecordsError::Storage,
@@ -264,7 +262,6 @@ impl Partition {
         }
     }
 
-    /// Returns the persisted log start offset.
     pub(super) fn persisted_log_start(&self) -> Offset {
         self.log_start.persisted
     }

@@ -15,7 +15,6 @@ use crate::{
 
 const STATE_TOPIC: &str = "__transaction_state";
 
-/// A transaction that is open in one partition.
 pub(super) struct OpenTransaction {
     pub(super) partition: TopicPartition,
     pub(super) start_offset: i64,

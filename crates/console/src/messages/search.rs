@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::resend;
 use crate::{context::Context, error::PageError, format::parse_time, state::Console};
 
-/// The order of the results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Order {

@@ -30,7 +30,6 @@ struct List<'a> {
 struct Row {
     id: String,
     listing: TransactionListing,
-    /// The details of an open transaction.
     open: Option<TransactionDescription>,
     may_abort: bool,
 }

@@ -31,7 +31,6 @@ impl Quorum {
         .await
     }
 
-    /// Removes a learner from the quorum.
     pub(crate) async fn remove_learner(&self, key: ReplicaKey) -> Result<(), ProposeError> {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([key])), true)
             .await

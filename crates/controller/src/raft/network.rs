@@ -205,7 +205,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             .map(|body| self.peers.envelope(self.target, body))
             .collect();
         let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
-        let limit = option.hard_ttl().saturating_mul(count); // The timeout is per chunk (B-14).
+        let limit = option.hard_ttl().saturating_mul(count); // The timeout is per chunk.
         let mut client = self.client()?;
         let call = client.install_snapshot(futures::stream::iter(messages));
         let response: SnapshotResponse<TypeConfig> = tokio::select! {

@@ -427,7 +427,7 @@ fn raft_config(config: &ControllerConfig) -> openraft::Config {
         election_timeout_max: millis(lease),
         // Deadline of an append call; heartbeats are triggered by `crate::election`.
         heartbeat_interval: millis(append_timeout),
-        install_snapshot_timeout: millis(snapshot_timeout), // Per chunk (B-14).
+        install_snapshot_timeout: millis(snapshot_timeout), // Per chunk.
         max_payload_entries: 1_000,
         replication_lag_threshold: config.snapshots.every_entries.saturating_mul(2),
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshots.every_entries),
@@ -436,9 +436,9 @@ fn raft_config(config: &ControllerConfig) -> openraft::Config {
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,
-        // A leader restarted from an older copy would reuse log ids of its own term (B-17, C-15).
+        // A leader restarted from an older copy would reuse log ids of its own term (C-15).
         enable_leader_restore: Some(false),
-        allow_log_reversion: Some(false), // A follower must not lose acknowledged entries (B-16).
+        allow_log_reversion: Some(false), // A follower must not lose acknowledged entries.
         ..openraft::Config::default()
     }
 }

@@ -60,7 +60,6 @@ pub(crate) enum StoreError {
     /// An earlier write failed.
     #[error("the controller's store has failed: {0}")]
     Failed(String),
-    /// The store is closed.
     #[error("the controller's store is closed")]
     Closed,
 }
@@ -445,7 +444,7 @@ fn database_options() -> Options {
     // Stop recovery at the first corrupt WAL record instead of skipping it (S-11).
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
-    options.set_recycle_log_file_num(0); // Never reuse WAL files (B-19).
+    options.set_recycle_log_file_num(0); // Never reuse WAL files.
     options.set_max_total_wal_size(32 << 20);
     options.set_max_open_files(64);
     options.set_max_background_jobs(2);

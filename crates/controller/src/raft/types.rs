@@ -47,8 +47,7 @@ impl fmt::Display for ReplicaKey {
 )]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Proposal {
-    /// A no-op written by a new leader. Once it is applied, so are all entries of earlier leaders
-    /// (B-17).
+    /// A no-op written by a new leader. Once it is applied, so are all entries of earlier leaders.
     Activate,
     /// A metadata command, with the brokers that had a live heartbeat stream when it was proposed.
     Apply {

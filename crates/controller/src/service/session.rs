@@ -30,7 +30,6 @@ const RESPONSES_MAX: usize = 16;
 
 type Sender = mpsc::Sender<Result<HeartbeatReply, Status>>;
 
-/// One registration of a broker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Registration {
     id: BrokerId,

@@ -22,7 +22,6 @@ pub(super) type Outcome<C> = Served<Coordinator, <C as Call<Coordinator>>::Respo
 
 /// Joins a group. The response arrives when the join phase ends and the generation is committed.
 pub struct JoinGroup {
-    /// The member's JoinGroup request.
     pub request: JoinRequest,
     /// The unique suffix of the member id, if the coordinator has to generate one.
     pub id_suffix: String,
@@ -207,7 +206,6 @@ impl Call<Coordinator> for TopicHeartbeat {
     }
 }
 
-/// A StreamsGroupHeartbeat request.
 pub struct StreamsHeartbeat {
     /// The fields that all group types have, without the owned units.
     pub member: MemberHeartbeat,
@@ -237,7 +235,6 @@ impl Call<Coordinator> for StreamsHeartbeat {
 
 /// Returns a copy of a consumer, share or streams group, or fails with `GroupIdNotFound`.
 pub struct DescribeMembership {
-    /// The group id.
     pub group_id: String,
     /// The type that the group must have.
     pub group_type: GroupType,
@@ -291,7 +288,6 @@ impl Call<Coordinator> for DeleteGroup {
 
 /// Deletes a group's committed offsets for topics that no member subscribes to (KIP-496).
 pub struct DeleteOffsets {
-    /// The group id.
     pub group_id: String,
     /// The topic names and partitions whose offsets are deleted.
     pub topics: Vec<(String, Vec<PartitionIndex>)>,

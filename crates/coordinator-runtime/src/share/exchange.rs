@@ -31,7 +31,6 @@ pub struct ShareRequest {
 /// The limits of a fetch, for all of its partitions together.
 #[derive(Clone, Copy)]
 pub struct FetchLimits {
-    /// The number of records to acquire.
     pub acquire: AcquireLimit,
     /// The size of the records. The last batch may exceed it.
     pub bytes: usize,
@@ -39,7 +38,6 @@ pub struct FetchLimits {
     pub deadline: Instant,
 }
 
-/// The result of a request for one partition.
 #[derive(Debug, Default)]
 pub struct PartitionOutcome {
     /// The result of the acknowledgements, if there were any.

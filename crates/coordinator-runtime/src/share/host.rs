@@ -55,7 +55,6 @@ impl ShareConfig {
     }
 }
 
-/// Returns the configs of the group with the given id.
 pub type ShareConfigOf = Box<dyn Fn(&Image, &str) -> ShareConfig + Send + Sync>;
 
 /// The executor and the network: tokio and gRPC in production.

@@ -13,16 +13,12 @@ pub struct ShareCounters {
     pub dead_letters: u64,
 }
 
-/// The share metrics of one broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShareMetrics {
     /// The totals.
     pub counters: ShareCounters,
-    /// Number of share sessions.
     pub sessions: usize,
-    /// Number of partitions in all sessions.
     pub session_partitions: usize,
-    /// Number of locked offsets.
     pub locked: i64,
     /// Number of offsets that wait to be copied to a dead-letter topic.
     pub dead_letters_pending: i64,

@@ -16,7 +16,6 @@ use crate::{
 
 /// Returns the state of a transactional id, or fails with `NotFound`.
 pub struct DescribeTransaction {
-    /// The transactional id to describe.
     pub transactional_id: String,
 }
 

@@ -33,7 +33,6 @@ impl TransactionsHandle {
         Arc::clone(&self.peers)
     }
 
-    /// Returns this broker's transaction coordinator.
     #[must_use]
     pub fn coordinator(&self) -> &Handle<TxnCoordinator> {
         &self.coordinator

@@ -43,7 +43,6 @@ impl InDoubtCommits {
         self.0.contains_key(group_id)
     }
 
-    /// Returns the partitions for which the group has an in-doubt offset commit.
     pub(super) fn partitions_of(
         &self,
         group_id: &str,

@@ -115,7 +115,6 @@ impl Coordinator {
         });
     }
 
-    /// Deletes the share partitions of deleted topics in all groups.
     pub(super) fn delete_orphaned_shares(&mut self, topics: &dyn Topics) {
         let is_orphan = |id: PartitionId| {
             topics.is_deleted(

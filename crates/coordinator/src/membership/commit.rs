@@ -62,7 +62,6 @@ impl Membership {
         topics.topic_id(topic).map(|id| id.uuid().as_u128())
     }
 
-    /// Checks the member id and epoch of an OffsetFetch request.
     pub(crate) fn check_fetch(&self, member_id: &str, epoch: i32) -> Result<(), GroupError> {
         self.check_has_offsets()?;
         match self.member(member_id, None)? {

@@ -20,7 +20,6 @@ pub struct MemberSettings {
 /// The part of a heartbeat that all group types have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberHeartbeat {
-    /// The group id.
     pub group_id: String,
     /// The type of group that the API serves.
     pub group_type: GroupType,

@@ -139,7 +139,6 @@ impl Member {
         member
     }
 
-    /// Returns the member epoch.
     #[must_use]
     pub fn epoch(&self) -> i32 {
         self.holding.epoch

@@ -90,7 +90,6 @@ impl Membership {
         std::mem::take(&mut self.changes)
     }
 
-    /// Returns the keys of all records of the group.
     pub(crate) fn keys(&self) -> impl Iterator<Item = MembershipKey> {
         let members = self
             .members

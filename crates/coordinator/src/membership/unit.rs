@@ -24,12 +24,10 @@ pub struct Unit {
     pub role: Role,
     /// The topic id, or the index of the subtopology.
     pub source: u128,
-    /// The partition index.
     pub partition: i32,
 }
 
 impl Unit {
-    /// Creates the unit of a topic's partition.
     #[must_use]
     pub fn of_topic(role: Role, topic_id: TopicId, partition: i32) -> Unit {
         Unit {

@@ -22,11 +22,9 @@ const WRITTEN: i16 = 3;
 pub struct GroupMetadataValue {
     /// The group's protocol type, for example `consumer`.
     pub protocol_type: String,
-    /// The group's generation id.
     pub generation: GenerationId,
     /// The selected protocol (assignment strategy).
     pub protocol: Option<String>,
-    /// The member id of the group leader.
     pub leader: Option<String>,
     /// When the group entered its current state; absent before schema version 2.
     pub current_state_timestamp: Option<WallClockMs>,
@@ -34,10 +32,8 @@ pub struct GroupMetadataValue {
     pub members: Vec<MemberMetadata>,
 }
 
-/// One member in a group metadata record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberMetadata {
-    /// The member id.
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,

@@ -13,7 +13,6 @@ use super::{
 const NEWEST: i16 = 4;
 const TAG_TOPIC_ID: u32 = 0;
 
-/// The value of an offset commit record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitValue {
     /// The offset of the next record to read.

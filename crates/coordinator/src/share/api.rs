@@ -71,7 +71,6 @@ pub struct Acquired {
 /// The reason why a record goes to the dead-letter topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeadLetterCause {
-    /// A consumer rejected the record.
     Rejected,
     /// The record's last permitted delivery ended without an acceptance.
     DeliveryLimit,
@@ -82,7 +81,6 @@ pub enum DeadLetterCause {
 pub struct DeadLetters {
     /// The offsets in the source partition.
     pub offsets: Range<Offset>,
-    /// The number of deliveries.
     pub delivery_count: u8,
     /// Why the records failed.
     pub cause: DeadLetterCause,

@@ -47,7 +47,6 @@ struct Entry {
     used_at: MonotonicMs,
 }
 
-/// One broker's share partitions of one group.
 #[derive(Debug, Default)]
 pub struct ShareLeader {
     entries: BTreeMap<PartitionId, Entry>,

@@ -226,7 +226,6 @@ impl SharePartition {
         });
     }
 
-    /// Returns the number of locked offsets.
     #[must_use]
     pub fn locked(&self) -> i64 {
         self.window

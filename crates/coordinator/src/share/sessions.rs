@@ -20,10 +20,8 @@ const PARTITION_BYTES: usize = 48;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionId(pub u64);
 
-/// The member that a session belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionKey {
-    /// The member id.
     pub member_id: String,
     /// The share group.
     pub group_id: String,
@@ -36,7 +34,6 @@ pub struct SessionUpdate {
     pub key: SessionKey,
     /// Who is charged for the session from now on.
     pub tenant: Tenant,
-    /// The request's connection.
     pub connection: ConnectionId,
     /// 0 opens the session, -1 closes it, and other requests count up from 1.
     pub epoch: i32,
@@ -53,7 +50,6 @@ pub struct SessionView {
     pub id: SessionId,
     /// The partitions to fetch. Each fetch begins with another one, so that none starves.
     pub partitions: Vec<PartitionId>,
-    /// The partitions that are new in the session.
     pub added: BTreeSet<PartitionId>,
     /// Whether the session has ended, so that its locks must be released.
     pub is_closed: bool,
@@ -69,7 +65,6 @@ struct Session {
     partitions: BTreeSet<PartitionId>,
 }
 
-/// The share sessions of one broker.
 #[derive(Debug)]
 pub struct ShareSessions {
     sessions: BTreeMap<SessionKey, Session>,

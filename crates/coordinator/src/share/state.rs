@@ -54,7 +54,6 @@ impl ShareState {
 /// A partition leader's call to the group coordinator. Repeating it is safe.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SyncShareState {
-    /// The share group.
     pub group_id: String,
     /// The partitions to load or store. The response has one [`SyncResult`] for each, in order.
     pub items: Vec<(PartitionId, SyncItem)>,
@@ -84,7 +83,6 @@ pub enum SyncResult {
 /// The record that stores a [`ShareState`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareRecord {
-    /// The share group.
     pub group_id: String,
     /// The consumed partition.
     pub partition: PartitionId,

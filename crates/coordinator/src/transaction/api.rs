@@ -64,7 +64,6 @@ pub struct EndTxn {
     pub bump_epoch: bool,
 }
 
-/// A request to the transaction coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnRequest {
     /// Responds with [`TxnReply::Producer`].
@@ -199,11 +198,9 @@ pub enum TxnCompletion {
 /// The destination of a partition's markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// The partition's topic id and index.
     pub partition: PartitionId,
     /// The partition's leader, or `None` while it is offline.
     pub leader: Option<BrokerId>,
-    /// The partition's leader epoch.
     pub leader_epoch: LeaderEpoch,
 }
 

@@ -83,7 +83,6 @@ impl TxnCoordinator {
         range.map(|(id, txn)| (id.as_str(), txn))
     }
 
-    /// Returns the number of transactional ids.
     #[must_use]
     pub fn id_count(&self) -> usize {
         self.committed.len()

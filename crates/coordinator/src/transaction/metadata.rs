@@ -10,9 +10,7 @@ use crate::memory::{Cost, entry, heap};
 /// A producer id together with one of its epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Producer {
-    /// The producer id.
     pub id: ProducerId,
-    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
@@ -66,7 +64,6 @@ pub enum TxnState {
 }
 
 impl TxnState {
-    /// All transaction states.
     pub const ALL: [TxnState; 6] = [
         TxnState::Empty,
         TxnState::Ongoing,

@@ -38,7 +38,6 @@ const UNLIMITED_BYTES: usize = usize::MAX >> 4;
 /// 500 ms it never does.
 const LONG_POLL_CHECK: Duration = Duration::from_millis(600);
 
-/// The memory budgets of all connections.
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
     frames: Pool,

@@ -1,4 +1,4 @@
-//! Divides the latency of a connection's requests into Kafka's stages (M-12).
+//! Divides the latency of a connection's requests into Kafka's stages.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -23,7 +23,6 @@ use super::{
 };
 use crate::context::RequestContext;
 
-/// The topic name, partition index and election result of one partition.
 type ElectionResult = (String, i32, Result<(), Rejection>);
 
 pub(super) async fn handle(

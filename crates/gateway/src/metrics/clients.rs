@@ -38,7 +38,6 @@ pub struct QuotaUsage {
     pub limit: Option<f64>,
     /// The usage in the unit of the limit, times seconds.
     pub used: f64,
-    /// Number of throttled requests.
     pub throttles: u64,
     /// Sum of the throttle times.
     pub throttle_time: Duration,

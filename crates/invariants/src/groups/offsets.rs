@@ -6,7 +6,6 @@ use crate::Violation;
 
 use super::{GroupPosition, Groups};
 
-/// The stored offset of one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stored {
     offset: i64,

@@ -77,7 +77,7 @@ impl Draft<'_> {
     }
 
     /// Checks that each proposed ISR member is in service, in the broker epoch in which the leader
-    /// saw it (R-13, B-3).
+    /// saw it.
     fn check_members(
         &self,
         proposal: &AlterPartition,

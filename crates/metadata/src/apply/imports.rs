@@ -22,7 +22,6 @@ pub(super) const LAST_EPOCH_MAX: i32 = i32::MAX / 2;
 /// The topic or partitions that an import of stray directories creates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImportTarget {
-    /// A new topic.
     Topic(CreateTopic),
     /// More partitions of an existing topic.
     Partitions(CreatePartitions),

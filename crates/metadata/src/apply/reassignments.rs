@@ -10,7 +10,6 @@ use crate::elections::{Electable, bump_epochs, electable};
 use crate::reassignment::{CancelError, begin, cancel, complete};
 use crate::{CommandError, Outcome, PartitionRecord, Reassignment, Record};
 
-/// The maximum number of reassignments in one request.
 const REASSIGNMENTS_MAX: usize = 10_000;
 
 impl Draft<'_> {

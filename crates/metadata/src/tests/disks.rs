@@ -62,7 +62,7 @@ fn the_last_member_leads_again_only_once_its_directory_is_healthy() {
 
 #[test]
 fn a_failed_directory_costs_a_page_topic_its_unflushed_tail() {
-    // After a failed fsync, unflushed records may be lost from the page cache too (B-18).
+    // After a failed fsync, unflushed records may be lost from the page cache too.
     let mut world = World::with_brokers(1);
     let id = world.create_on(1, &[1]);
     world.set_topic_config("t1", "flush.messages", "10000");

@@ -1,4 +1,4 @@
-//! Tests of one partition's ISR, ELR and elections (R-12 to R-15, B-3, B-4).
+//! Tests of one partition's ISR, ELR and elections.
 
 use ottla_types::{BrokerId, FlushMode, PartitionEpoch};
 use uuid::Uuid;
@@ -8,7 +8,7 @@ use crate::{AlterPartitionError, CommandError, ElectionKind, PartitionRecord, Re
 
 #[test]
 fn the_last_isr_member_is_not_elected_after_losing_unflushed_records() {
-    // B-4: the ISR shrinks to one, which then loses its unflushed tail in a power cut.
+    // The ISR shrinks to one, which then loses its unflushed tail in a power cut.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.set_topic_config("t1", "flush.messages", "10000");
@@ -135,7 +135,7 @@ fn the_only_in_sync_replica_is_kept_and_leads_again_in_a_new_epoch() {
 
 #[test]
 fn a_join_that_raced_with_a_wipe_is_rejected() {
-    // The leader saw broker 3 catch up; then broker 3 lost its disk and registered again (B-3).
+    // The leader saw broker 3 catch up; then broker 3 lost its disk and registered again.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(3);

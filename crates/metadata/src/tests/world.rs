@@ -241,7 +241,6 @@ impl World {
         assert_eq!(outcome, Outcome::Done);
     }
 
-    /// Reports a broker's replica as damaged and returns the new partition state.
     pub(super) fn report_damage(&mut self, id: i32, partition: PartitionId) -> PartitionRecord {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
         let outcome = self.apply(Command::ReportDamage {

@@ -369,7 +369,7 @@ fn a_follower_joins_only_under_its_registered_broker_epoch() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
-    // Broker 3 reports under a newer broker epoch than the one in the committed metadata (B-3).
+    // Broker 3 reports under a newer broker epoch than the one in the committed metadata.
     let newer = FollowerReport {
         incarnation: BrokerEpoch::saturating(9),
         ..report(B3, 10, 10)

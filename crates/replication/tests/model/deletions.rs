@@ -24,7 +24,6 @@ impl Cluster {
         self.perform(id, effects);
     }
 
-    /// Persists the node's log start offset.
     pub(super) fn persist_log_start(&mut self, id: BrokerId) {
         let node = self.nodes.get_mut(&id).unwrap();
         if node.up && node.persisted_start != node.log_start {

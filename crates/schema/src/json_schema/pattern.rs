@@ -25,7 +25,6 @@ pub(super) const MATCH_STEPS_MAX: usize = 1 << 26;
 /// Case folding is slow, so each class that needs it counts this much towards the total.
 const FOLDED_CLASS_BYTES: usize = 64 << 10;
 
-/// The patterns of one schema.
 #[derive(Default)]
 pub(super) struct Patterns {
     compiled: BTreeMap<String, Pattern>,

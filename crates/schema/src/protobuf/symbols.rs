@@ -23,7 +23,6 @@ pub(super) enum Symbol {
 #[derive(Default)]
 pub(super) struct Symbols {
     declared: BTreeMap<String, Declaration>,
-    /// The package of each file.
     packages: Vec<String>,
 }
 

@@ -79,7 +79,6 @@ impl SaslClient {
         })
     }
 
-    /// Returns the configured mechanism.
     #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism

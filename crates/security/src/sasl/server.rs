@@ -207,7 +207,6 @@ enum State {
 }
 
 impl ServerExchange {
-    /// Returns the mechanism of the exchange.
     #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism

@@ -23,7 +23,6 @@ const CIPHER_SUITES: &str = "ssl.cipher.suites";
 const KEY_STORE: &str = "ssl.keystore.location";
 const TRUST_STORE: &str = "ssl.truststore.location";
 
-/// The TLS configuration of a listener.
 pub(crate) struct ServerTls {
     pub(crate) config: Arc<ServerConfig>,
     /// The earliest expiry in the certificate chain, in Unix seconds.

@@ -16,7 +16,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -
     gauge_family(
         encoder,
         "kafka_server_delayedoperationpurgatory_purgatorysize",
-        "Requests waiting for data, by operation (M-12).",
+        "Requests waiting for data, by operation.",
         [([("delayedoperation", "Fetch")], stats.fetch_purgatory_size)],
     )
 }
@@ -50,12 +50,12 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
     metrics! { encoder;
         gauge "kafka_server_replicamanager_underreplicatedpartitions"
             = stats.under_replicated_partitions,
-            "Partitions led by this broker whose ISR is smaller than the replica set (M-1).";
+            "Partitions led by this broker whose ISR is smaller than the replica set.";
         gauge "kafka_server_replicamanager_reassigningpartitions" = stats.reassigning_partitions,
             "Partitions led by this broker that are being reassigned.";
         gauge "kafka_server_replicamanager_underminisrpartitioncount"
             = stats.under_min_isr_partitions,
-            "Partitions led by this broker whose ISR is smaller than min.insync.replicas (M-4).";
+            "Partitions led by this broker whose ISR is smaller than min.insync.replicas.";
         gauge "kafka_server_replicamanager_atminisrpartitioncount" = stats.at_min_isr_partitions,
             "Partitions led by this broker whose ISR size equals min.insync.replicas.";
         gauge "kafka_server_replicamanager_offlinereplicacount" = stats.offline_replicas,
@@ -69,27 +69,27 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
         gauge "kafka_server_replicamanager_partitioncount" = stats.partition_count,
             "Replicas hosted on this broker.";
         counter "kafka_server_replicamanager_isrshrinks_total" = counters.isr_shrinks,
-            "Replicas removed from the ISR of partitions led by this broker (M-5).";
+            "Replicas removed from the ISR of partitions led by this broker.";
         counter "kafka_server_replicamanager_isrexpands_total" = counters.isr_expands,
-            "Replicas added to the ISR of partitions led by this broker (M-5).";
+            "Replicas added to the ISR of partitions led by this broker.";
         counter "kafka_server_replicamanager_failedisrupdates_total" = counters.failed_isr_updates,
-            "ISR changes that the controller rejected or did not respond to (M-5).";
+            "ISR changes that the controller rejected or did not respond to.";
         gauge "kafka_server_brokermetadatametrics_lastappliedrecordoffset" = stats.metadata_index,
             "Index of the last metadata log entry applied by this broker.";
         gauge "ottla_broker_metadata_lag_entries" = stats.metadata_lag,
-            "Metadata log entries applied by the controller but not yet by this broker (M-9).";
+            "Metadata log entries applied by the controller but not yet by this broker.";
         counter "kafka_server_brokermetadatametrics_metadataloaderror_total"
             = stats.link.metadata_errors,
-            "Failures of the metadata stream from the controller (M-9).";
+            "Failures of the metadata stream from the controller.";
         gauge "ottla_broker_fenced" = u64::from(stats.fenced),
             "1 while this broker is fenced or not registered.";
         counter "ottla_broker_became_leader_total" = counters.became_leader,
             "Times this broker became the leader of a partition.";
         counter "ottla_broker_truncations_total" = counters.truncations,
-            "Truncations as a follower (M-14).";
+            "Truncations as a follower.";
         counter "ottla_broker_truncations_below_high_watermark_total"
             = counters.truncations_below_high_watermark,
-            "Truncations below the replica's own high watermark (M-14).";
+            "Truncations below the replica's own high watermark.";
         counter "ottla_broker_truncations_refused_total" = counters.truncations_refused,
             "Truncations rejected because the leader lacked committed records (R-23).";
         counter "ottla_broker_stale_directories_total" = counters.stale_directories,
@@ -147,12 +147,12 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
         gauge "kafka_log_logmanager_size_bytes" = stats.log_bytes,
             "Total size of the logs on this broker.";
         gauge "kafka_log_logmanager_offlinelogdirectorycount" = stats.offline_log_directories,
-            "Log directories that failed (M-10).";
+            "Log directories that failed.";
         counter "kafka_log_logflushstats_logflush_total" = counters.log_flushes,
-            "Flushes to disk (M-13).";
+            "Flushes to disk.";
         counter "kafka_log_logflushstats_logflushtime_seconds_total"
             = seconds(counters.log_flush_micros),
-            "Time spent in flushes (M-13).";
+            "Time spent in flushes.";
         gauge "ottla_journal_size_bytes" = stats.journal.size_bytes,
             "Disk space of the write-ahead journal.";
         counter "ottla_journal_writes_total" = stats.journal.writes,
@@ -162,7 +162,7 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
         counter "ottla_journal_overflows_total" = stats.journal.overflows,
             "Commits that found the journal full and synced their segments instead.";
         counter "ottla_broker_corrupt_batches_total" = counters.corrupt_batches,
-            "Corrupt batches detected in transit or on disk (M-14).";
+            "Corrupt batches detected in transit or on disk.";
         gauge "ottla_broker_last_stable_offset_lag_max" = stats.last_stable_offset_lag,
             "Most offsets that open transactions hold back in a partition led by this broker.";
         gauge "ottla_broker_damaged_replicas" = stats.damaged_replicas,
@@ -206,7 +206,7 @@ fn clock(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Resul
         gauge "ottla_broker_clock_expiry_lag_seconds" = stats.time.expiry_lag_ms() / 1_000,
             "How far the agreed time, by which data expires, trails the current time (P-35).";
         counter "ottla_broker_clock_jumps_total" = counters.clock_jumps,
-            "Wall clock jumps of more than ten minutes (M-14).";
+            "Wall clock jumps of more than ten minutes.";
     }
 }
 

@@ -11,13 +11,13 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
     raft(encoder, stats)?;
     metrics! { encoder;
         gauge "kafka_controller_kafkacontroller_activecontrollercount" = u64::from(stats.active),
-            "1 on the active controller, 0 on others (M-3).";
+            "1 on the active controller, 0 on others.";
         gauge "kafka_controller_kafkacontroller_offlinepartitionscount" = stats.offline_partitions,
-            "Partitions in the cluster without a leader (M-2).";
+            "Partitions in the cluster without a leader.";
         gauge "kafka_controller_kafkacontroller_activebrokercount" = stats.active_brokers,
-            "Registered brokers that are not fenced (M-8).";
+            "Registered brokers that are not fenced.";
         gauge "kafka_controller_kafkacontroller_fencedbrokercount" = stats.fenced_brokers,
-            "Registered brokers that are fenced (M-8).";
+            "Registered brokers that are fenced.";
         gauge "kafka_controller_kafkacontroller_globaltopiccount" = stats.topics,
             "Topics in the cluster.";
         gauge "kafka_controller_kafkacontroller_globalpartitioncount" = stats.partitions,
@@ -30,7 +30,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
         gauge "kafka_controller_kafkacontroller_lastappliedrecordoffset" = stats.applied_index,
             "Index of the last metadata log entry applied by this controller.";
         gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" = stats.last_applied_lag_ms,
-            "Milliseconds for which the applied state has been behind the log (M-9).";
+            "Milliseconds for which the applied state has been behind the log.";
         counter "ottla_controller_broker_fencings_total" = stats.broker_fencings,
             "Brokers fenced by this controller.";
         gauge "ottla_controller_stale_store" = u64::from(stats.stale_store),
@@ -40,10 +40,10 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
         gauge "kafka_server_raftmetrics_number_of_voters" = stats.voters,
             "Voters in the controller quorum.";
         counter "kafka_controller_controllerstats_leaderelections_total" = stats.leader_elections,
-            "Partition leader elections (M-7).";
+            "Partition leader elections.";
         counter "kafka_controller_controllerstats_uncleanleaderelections_total"
             = stats.unclean_leader_elections,
-            "Partition leaders elected from outside the ISR (M-6).";
+            "Partition leaders elected from outside the ISR.";
         counter "ottla_controller_possible_loss_elections_total" = stats.possible_loss_elections,
             "Elections by longest log after every replica lost power (P-13).";
         gauge "kafka_server_raftmetrics_current_epoch" = stats.term,

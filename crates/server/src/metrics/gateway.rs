@@ -80,18 +80,18 @@ fn requests(encoder: &mut DescriptorEncoder, apis: &[ApiSnapshot]) -> fmt::Resul
     counter_family(
         encoder,
         "kafka_network_requestmetrics_requests_total",
-        "Completed requests, by API (M-12).",
+        "Completed requests, by API.",
         apis.iter().map(|api| (labels(api), api.requests)),
     )?;
     counter_family(
         encoder,
         "kafka_network_requestmetrics_errors_total",
-        "Error codes in responses, by API (M-12).",
+        "Error codes in responses, by API.",
         apis.iter().map(|api| (labels(api), api.errors)),
     )?;
     let mut latency = encoder.encode_descriptor(
         "kafka_network_requestmetrics_totaltime_seconds",
-        "Time from reading a request's last byte to writing its response's last, by API (M-12).",
+        "Time from reading a request's last byte to writing its response's last, by API.",
         None,
         MetricType::Histogram,
     )?;

@@ -106,7 +106,6 @@ impl ActiveFile {
 }
 
 impl super::Log {
-    /// Names the active segment in the file.
     pub(super) fn record_active_segment(&mut self) {
         let base_offset = Some(self.active.base_offset());
         // An earlier name stays true, and a failed disk has marked itself.

@@ -17,12 +17,10 @@ use crate::active::{ActiveSegment, Pending};
 use crate::error::{AppendError, DiskError, LogError};
 use crate::producers::Producers;
 
-/// A batch that the leader has appended.
 #[derive(Clone, Debug)]
 pub struct Appended {
     /// Offset of the first record.
     pub base_offset: Offset,
-    /// Offset of the last record.
     pub last_offset: Offset,
     /// The append timestamp, if the topic uses `LogAppendTime`.
     pub log_append_time: Option<WallClockMs>,

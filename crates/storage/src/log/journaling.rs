@@ -11,7 +11,6 @@ use super::Log;
 use crate::error::DiskError;
 use crate::journal::{Journal, JournalEntry, Link};
 
-/// The journal state of one log.
 #[derive(Debug)]
 pub(super) struct Journaling {
     journal: Arc<Journal>,

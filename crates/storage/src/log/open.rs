@@ -107,7 +107,6 @@ pub(super) struct Listing {
     pub(super) indexed: BTreeSet<Offset>,
     snapshots: BTreeSet<Offset>,
     txn_indexes: BTreeSet<Offset>,
-    /// The offset in the name of the log start file.
     log_start: Option<Offset>,
     /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
     /// controller.

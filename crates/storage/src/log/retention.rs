@@ -23,11 +23,9 @@ use crate::segment::Segment;
 /// after `file.delete.delay.ms`, on a thread that may block.
 #[derive(Debug)]
 pub struct DeletedSegment {
-    /// The segment's base offset.
     pub base_offset: Offset,
     /// The offset after the segment's last record.
     pub end_offset: Offset,
-    /// The size of the segment file.
     pub size_bytes: u64,
     state: Arc<DirState>,
     dir: PathBuf,

@@ -31,7 +31,6 @@ const CHECKPOINT_BYTES_MAX: usize = 256 << 20;
 /// The offsets to checkpoint for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMarks {
-    /// The topic's name.
     pub topic: String,
     /// The topic id and partition index, used to discard the offsets of a deleted topic.
     pub id: PartitionId,
@@ -39,7 +38,6 @@ pub struct PartitionMarks {
     pub recovery_point: Offset,
     /// First offset that can be read.
     pub log_start_offset: Offset,
-    /// The high watermark.
     pub high_watermark: Offset,
 }
 

@@ -21,7 +21,6 @@ use crate::log::{Log, Marks, OpenLog, Recovery};
 use crate::meta;
 use crate::names;
 
-/// The partition directories of a log directory.
 #[derive(Debug, Default)]
 pub(super) struct PartitionDirs {
     pub(super) partitions: Vec<(String, PartitionId)>,

@@ -41,7 +41,6 @@ impl NameReservations {
 /// The result of successfully reserving a directory name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reservation {
-    /// The topic already held the name.
     AlreadyHeld,
     /// This call reserved the name.
     Acquired,

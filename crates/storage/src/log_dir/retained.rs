@@ -21,7 +21,6 @@ use crate::names;
 /// The state of an open log when its topic was deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FinalState {
-    /// The replica's high watermark.
     pub high_watermark: Offset,
     /// The time until compaction would have had to erase a record; `u64::MAX` without a deadline.
     pub keep_ms_max: u64,

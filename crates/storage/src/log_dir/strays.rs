@@ -31,9 +31,7 @@ const MARKS_MAGIC: &str = "ottla-stray-1";
 pub struct Stray {
     /// The id in the directory's name.
     pub id: Uuid,
-    /// The directory's name.
     pub directory: String,
-    /// The name of the topic that the log belonged to.
     pub topic: String,
     /// The topic id, if the directory has a readable one.
     pub topic_id: Option<TopicId>,

@@ -49,7 +49,6 @@ impl Snapshot {
 }
 
 impl LogReader {
-    /// Returns the base offset of each segment.
     #[cfg(test)]
     pub(crate) fn segment_bases(&self) -> Vec<i64> {
         let snapshot = self.shared.snapshot.load();

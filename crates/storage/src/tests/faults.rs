@@ -169,7 +169,7 @@ fn s6_failed_sync_permanently_fails_the_directory() {
     assert!(!done.is_ok());
     assert!(rig.log.on_flushed(done).is_err());
     assert_eq!(rig.log.flushed_offset(), offset(0));
-    // A retried fsync would succeed without writing the lost pages (B-18).
+    // A retried fsync would succeed without writing the lost pages.
     rig.files.set_faults(Faults::default());
     assert!(rig.dir.failed());
     assert!(rig.log.begin_flush().is_none());

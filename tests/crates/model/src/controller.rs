@@ -208,7 +208,6 @@ impl Controller {
         record.expect("the partition is there from the start")
     }
 
-    /// Returns a broker's current broker epoch.
     pub(crate) fn incarnation(&self, broker: BrokerId) -> BrokerEpoch {
         let broker = self.state.image().broker(broker);
         broker.map_or(BrokerEpoch::ZERO, |broker| broker.epoch)

@@ -31,7 +31,6 @@ fn index_of(broker: &BrokerId) -> Option<usize> {
 pub(crate) struct NodeFacts {
     pub(crate) is_up: bool,
     pub(crate) leads: Option<Leading>,
-    /// The leader that this broker follows, and the leader epoch.
     pub(crate) follows: Option<(usize, LeaderEpoch)>,
     /// Leader epoch and partition epoch of the broker's pending ISR proposal.
     pub(crate) proposal: Option<(LeaderEpoch, PartitionEpoch)>,

@@ -21,7 +21,6 @@ impl<T> Default for Interner<T> {
 }
 
 impl<T: Eq + Hash> Interner<T> {
-    /// Interns a value. Returns its id and whether it is new.
     pub(crate) fn intern(&mut self, member: T) -> (u32, bool) {
         let members = &self.members;
         let at = |id: &u32| &members[*id as usize];

@@ -61,19 +61,19 @@ impl fmt::Display for Bounds {
 /// effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// An ISR shrink takes effect only after the controller commits it (R-12, B-9).
+    /// An ISR shrink takes effect only after the controller commits it.
     IsrShrinkAwaitsCommit,
-    /// A follower truncates by leader epoch history, not to its own high watermark (R-8, B-1).
+    /// A follower truncates by leader epoch history, not to its own high watermark.
     TruncateByLeaderEpoch,
     /// Leaders are elected only from the ISR and ELR.
     ElectFromIsrOrElr,
     /// A follower acknowledgement is valid only in its own leader epoch.
     CheckReportEpoch,
-    /// A replica joins the ISR only with the broker epoch in which it caught up (R-13, B-3).
+    /// A replica joins the ISR only with the broker epoch in which it caught up.
     CheckBrokerEpochOnJoin,
     /// A flush that started before a truncation is ignored.
     CheckFlushGeneration,
-    /// A broker that lost data is removed from the ISR and ELR when it registers (R-14, B-4).
+    /// A broker that lost data is removed from the ISR and ELR when it registers.
     RemoveAfterUncleanRestart,
 }
 

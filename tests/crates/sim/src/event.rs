@@ -14,14 +14,17 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeEvent {
     /// A shard processes its mailbox and timers.
-    ShardStep { shard: usize },
+    ShardStep {
+        shard: usize,
+    },
     /// The simulator collects the broker's outgoing messages and disk jobs.
     Pump,
     /// A disk job completes.
-    Disk { job: u64 },
+    Disk {
+        job: u64,
+    },
     /// The broker polls its replica streams and controller link.
     Poll,
-    /// The broker recovers its logs.
     Recover,
     /// The broker receives metadata from the controller.
     Metadata,

@@ -29,7 +29,6 @@ pub(crate) use requests::GroupMessage;
 /// The consumer group settings of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupParams {
-    /// Number of partitions of the offsets topic.
     pub(crate) partitions: i32,
     groups: usize,
     members: usize,
@@ -119,7 +118,6 @@ pub(crate) struct Groups {
 }
 
 impl World {
-    /// Creates the offsets topic and the group members.
     pub(crate) fn start_groups(&mut self) {
         let Some(params) = self.params.groups.clone() else {
             return;

@@ -7,7 +7,6 @@ use crate::{
 /// Virtual time, in microseconds since the start of the run.
 pub(crate) type Micros = u64;
 
-/// One second.
 pub(crate) const SECOND: Micros = 1_000_000;
 /// One millisecond.
 pub(crate) const MS: Micros = 1_000;
@@ -318,7 +317,7 @@ impl Params {
 }
 
 /// Plans kills of the other brokers while a wiped disk is catching up. The wiped replica must not
-/// be elected (R-14, B-4).
+/// be elected.
 fn kill_the_others(plan: &mut Vec<Fault>, wiped: Micros, lasts: Micros, rng: &mut Rng) {
     let mut kill = |at, kind, lasts, rng: &mut Rng| {
         plan.push(Fault {

@@ -144,7 +144,6 @@ impl World {
         self.wake_task(place, task);
     }
 
-    /// Polls all tasks of a broker.
     pub(crate) fn poll_tasks(&mut self, node: usize) {
         if self.nodes[node].files.is_off() {
             return; // The power failed during this step, so nothing leaves the machine.

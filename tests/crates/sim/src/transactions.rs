@@ -81,7 +81,6 @@ impl TransactionParams {
 /// Client-side and checker state for transactions.
 #[derive(Default)]
 pub(crate) struct Transactions {
-    /// The partitions of the output topic.
     pub(crate) output: Vec<PartitionId>,
     /// The partitions of `__transaction_state`.
     pub(crate) state: Vec<PartitionId>,

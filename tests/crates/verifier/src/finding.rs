@@ -11,7 +11,6 @@ macro_rules! rules {
     ($($id:ident = $number:literal, $title:literal;)+) => {
         /// A rule of `docs/internals/verifier.md`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[expect(missing_docs, reason = "each rule has a title")]
         pub enum RuleId { $($id,)+ }
 
         impl RuleId {

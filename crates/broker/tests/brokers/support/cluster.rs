@@ -145,7 +145,6 @@ impl Cluster {
         .await;
     }
 
-    /// Returns a broker's log directory.
     pub(crate) fn dir(&self, id: i32) -> &Path {
         &self.dirs[&id]
     }

@@ -12,7 +12,6 @@ use ottla_types::{PartitionId, PartitionIndex};
 use super::reading::{ReadError, ReplicaSnapshot, read_offsets};
 use crate::items::show_ids;
 
-/// The result of checking one partition.
 #[derive(Default)]
 pub(super) struct CheckResult {
     /// Observed leaders and offsets, against which the second read is compared.
@@ -35,7 +34,6 @@ impl CheckResult {
     }
 }
 
-/// A partition to check, and the parameters of the check.
 pub(super) struct PartitionCheck<'a> {
     pub(super) id: Option<TopicId>,
     pub(super) partition: &'a TopicPartition,

@@ -23,7 +23,6 @@ pub(super) struct ReplicaSnapshot {
 pub(super) enum ReadError {
     /// The replica's data is corrupt.
     Damaged(String),
-    /// The request to the broker failed.
     Failed(AdminError),
 }
 

@@ -14,13 +14,10 @@ use super::topology::{Layout, Topology};
 /// An instance's `application.server`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// The host name.
     pub host: String,
-    /// The port.
     pub port: u16,
 }
 
-/// Topic names, each with partition indexes.
 pub type TopicPartitions = Vec<(String, Vec<i32>)>;
 
 /// The input partitions of every instance that has an endpoint.

@@ -48,7 +48,6 @@ pub struct InternalTopic {
     pub partitions: Option<i32>,
     /// As the application sent it; 0 and -1 select the broker's default.
     pub replication_factor: i16,
-    /// The topic configs.
     pub configs: BTreeMap<String, String>,
 }
 
@@ -79,7 +78,6 @@ fn abbreviated(names: &[String]) -> String {
     }
 }
 
-/// Partition counts by topic name.
 type Counts = BTreeMap<String, i32>;
 
 /// A topology applied to the cluster's topics.

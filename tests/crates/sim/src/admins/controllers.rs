@@ -27,7 +27,6 @@ impl Default for Controllers {
     }
 }
 
-/// Returns the ids of all brokers.
 pub(super) fn live() -> BTreeSet<BrokerId> {
     (1..).take(BROKERS).map(BrokerId).collect()
 }

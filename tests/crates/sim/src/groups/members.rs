@@ -36,7 +36,6 @@ pub(super) enum Stage {
     Stable,
 }
 
-/// A member's in-flight request to its coordinator.
 #[derive(Clone, Debug)]
 pub(super) struct InFlight {
     token: u64,
@@ -218,7 +217,6 @@ impl World {
         (old.stage, old.zombie) = (Stage::Down(at), zombie);
     }
 
-    /// Revokes all partitions assigned to a member.
     pub(super) fn revoke_partitions(&mut self, member: usize) {
         let at = &mut self.groups.members[member];
         at.owned.clear();

@@ -20,7 +20,6 @@ use crate::{
 /// paused.
 const POLL_GAP_MAX: Micros = 300 * MS;
 
-/// A group member's request to its coordinator.
 pub(crate) enum GroupRequest {
     Join(JoinRequest),
     Sync(SyncRequest),

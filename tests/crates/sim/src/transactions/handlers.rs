@@ -39,7 +39,6 @@ pub(super) struct Handler {
 }
 
 impl Handler {
-    /// Calls this broker's transaction coordinator.
     pub(super) async fn call<C: Call<TxnCoordinator>>(
         &self,
         call: C,
@@ -58,7 +57,6 @@ impl Handler {
         })
     }
 
-    /// Calls this broker's group coordinator.
     pub(super) async fn call_groups<C: Call<Coordinator>>(
         &self,
         call: C,

@@ -9,12 +9,10 @@ use ottla_records::EndTransaction;
 
 /// The batches that one transaction wrote to one partition.
 pub(super) struct Span {
-    /// The client's number for the transaction.
     pub(super) transaction: usize,
     pub(super) batches: Vec<BatchFacts>,
 }
 
-/// The transactional history of one partition.
 #[derive(Default)]
 pub(super) struct PartitionHistory {
     pub(super) topic: String,

@@ -44,10 +44,8 @@ pub struct SendRecord<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Polled<'a> {
-    /// The topic name.
     #[serde(borrow)]
     pub topic: Cow<'a, str>,
-    /// The partition index.
     pub partition: u32,
     /// The polled records, in delivery order.
     #[serde(borrow)]
@@ -57,11 +55,8 @@ pub struct Polled<'a> {
 /// A record that was read: `[offset, value]` or `[offset, value, leader epoch]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// The record's offset.
     pub offset: u64,
-    /// The record's value.
     pub value: Value<'a>,
-    /// The leader epoch of the record's batch.
     pub epoch: Option<u32>,
 }
 
@@ -69,10 +64,8 @@ pub struct Record<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Place<'a> {
-    /// The topic name.
     #[serde(borrow)]
     pub topic: Cow<'a, str>,
-    /// The partition index.
     pub partition: u32,
     /// An offset in the partition, such as a committed offset or a consumer position.
     #[serde(default, skip_serializing_if = "Option::is_none")]

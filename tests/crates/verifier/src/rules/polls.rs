@@ -17,7 +17,6 @@ use super::ObservedOffsets;
 #[derive(Default)]
 struct Consumer<'h> {
     is_subscribed: bool,
-    /// The last read of each partition.
     last: HashMap<u32, &'h Read>,
 }
 
