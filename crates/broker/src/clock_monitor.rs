@@ -2,8 +2,7 @@
 
 use tracing::{info, warn};
 
-use ottla_metadata::clock::TOLERANCE_MS;
-use ottla_types::{ClusterTime, MonotonicMs};
+use ottla_types::{CLOCK_TOLERANCE_MS, ClusterTime, MonotonicMs};
 
 use crate::handle::{BrokerHandle, Shared};
 
@@ -42,7 +41,7 @@ impl ClockMonitor {
         }
         let time = shared.link.time();
         let (skew_ms, lag_ms) = (time.skew_ms, time.expiry_lag_ms());
-        if skew_ms.unsigned_abs().max(lag_ms) <= TOLERANCE_MS {
+        if skew_ms.unsigned_abs().max(lag_ms) <= CLOCK_TOLERANCE_MS {
             self.disagrees_since = None;
             if std::mem::take(&mut self.is_reported) {
                 info!("the wall clock agrees with the cluster");
@@ -54,7 +53,7 @@ impl ClockMonitor {
         if !is_due || std::mem::replace(&mut self.is_reported, true) {
             return;
         }
-        if skew_ms.unsigned_abs() > TOLERANCE_MS {
+        if skew_ms.unsigned_abs() > CLOCK_TOLERANCE_MS {
             warn!(skew_ms, "the wall clock disagrees with the cluster");
         } else {
             warn!(lag_ms, "no other node confirms the time: data expires late");

@@ -12,12 +12,11 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::{BrokerId, ClockReading, ClusterTime, MonotonicMs, TimeBounds, WallClockMs};
+use ottla_types::{
+    BrokerId, CLOCK_TOLERANCE_MS, ClockReading, ClusterTime, MonotonicMs, TimeBounds, WallClockMs,
+};
 
 use crate::Image;
-
-/// The largest difference between two clocks that counts as agreement.
-pub const TOLERANCE_MS: u64 = 30_000;
 
 /// The lower and the upper median of the nodes' clocks. They are equal for an odd number of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,11 +130,11 @@ impl NodeClock {
         let is_current = now.ms_since(received.at) <= self.timeout_ms;
         // Only current medians overrule the node's own clock. Otherwise the safer of the two wins.
         let overrules = |median: WallClockMs, own: WallClockMs| {
-            is_current && median.0.abs_diff(own.0) > TOLERANCE_MS
+            is_current && median.0.abs_diff(own.0) > CLOCK_TOLERANCE_MS
         };
         let (low, high) = (received.low.steady.at(now), received.high.steady.at(now));
         let estimate = received.estimate.at(now);
-        let is_behind = estimate.0.saturating_sub(wall.0) > TOLERANCE_MS.cast_signed();
+        let is_behind = estimate.0.saturating_sub(wall.0) > CLOCK_TOLERANCE_MS.cast_signed();
         let skews = [received.low, received.high]
             .map(|median| wall.0.saturating_sub(median.wall.at(now).0));
         ClusterTime {

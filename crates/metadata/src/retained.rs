@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use ottla_types::{
-    BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerEpoch, ProducerId,
-    TopicId, WallClockMs,
+    BrokerEpoch, BrokerId, CLOCK_TOLERANCE_MS, LeaderEpoch, PartitionId, PartitionIndex,
+    ProducerEpoch, ProducerId, TopicId, WallClockMs, restart_grace_ms,
 };
 
 use crate::{Image, PartitionRecord};
@@ -31,10 +31,10 @@ impl DeleteDelay {
     /// broker has run for a quarter of the limit or 30 minutes, which leaves time for an undelete.
     #[must_use]
     pub fn has_passed(&self, limit_ms: u64, known_ms: u64, earliest: WallClockMs) -> bool {
-        let wait_ms = limit_ms.saturating_add(crate::clock::TOLERANCE_MS);
+        let wait_ms = limit_ms.saturating_add(CLOCK_TOLERANCE_MS);
         known_ms >= limit_ms
             || (self.is_confirmed
-                && known_ms >= (limit_ms / 4).min(30 * 60_000)
+                && known_ms >= restart_grace_ms(limit_ms)
                 && earliest.0 >= self.deleted_at.0.saturating_add_unsigned(wait_ms))
     }
 }

@@ -14,7 +14,10 @@ mod transactions;
 use std::collections::HashMap;
 
 use ottla_records::{BatchHeader, EndTransaction, next_sequence};
-use ottla_types::{MonotonicMs, Offset, ProducerEpoch, ProducerId, TimeBounds};
+use ottla_types::{
+    CLOCK_TOLERANCE_MS, MonotonicMs, Offset, ProducerEpoch, ProducerId, TimeBounds,
+    restart_grace_ms,
+};
 
 use crate::aborted::AbortedTransaction;
 
@@ -25,9 +28,6 @@ pub(crate) const BATCHES_KEPT: usize = 5;
 
 /// The memory of one producer in a hash table, which is half empty after it has grown.
 pub const PRODUCER_BYTES: usize = 2 * size_of::<(i64, Producer)>();
-
-/// How far one broker's time may be behind the cluster's clock.
-const CLOCK_TOLERANCE_MS: u64 = 30_000;
 
 /// Number of distinct sequence numbers before they wrap to zero.
 const SEQUENCES: i64 = i32::MAX as i64 + 1;
@@ -372,7 +372,7 @@ impl Producers {
         time: TimeBounds,
         expiration_ms: u64,
     ) -> bool {
-        let grace_ms = (expiration_ms / 4).min(30 * 60_000);
+        let grace_ms = restart_grace_ms(expiration_ms);
         let wait_ms = expiration_ms.saturating_add(CLOCK_TOLERANCE_MS);
         let cutoff = time.earliest.0.saturating_sub_unsigned(wait_ms);
         let mut is_snapshot_due = false;

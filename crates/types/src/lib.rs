@@ -19,5 +19,8 @@ pub use flush::FlushMode;
 pub use id::{BrokerId, ParseTopicIdError, PartitionId, PartitionIndex, ProducerId, TopicId};
 pub use offset::Offset;
 pub use scram::{ScramCredential, ScramMechanism, ScramUser, ScramUsers, SecretBytes};
-pub use time::{ClockReading, ClusterTime, MonotonicMs, TimeBounds, WallClockMs};
+pub use time::{
+    CLOCK_TOLERANCE_MS, ClockReading, ClusterTime, MonotonicMs, TimeBounds, WallClockMs,
+    restart_grace_ms,
+};
 pub use topic_name::validate_topic_name;

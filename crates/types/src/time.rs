@@ -4,6 +4,16 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// The largest difference between two nodes' clocks that counts as agreement (P-35).
+pub const CLOCK_TOLERANCE_MS: u64 = 30_000;
+
+/// Returns how long a node must have run before it expires, by a stored timestamp, something that
+/// is kept for `retention_ms`. Clients use this time to return after an outage.
+#[must_use]
+pub fn restart_grace_ms(retention_ms: u64) -> u64 {
+    (retention_ms / 4).min(30 * 60_000)
+}
+
 /// Milliseconds on a monotonic clock with an arbitrary origin, used for deadlines and lag.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,

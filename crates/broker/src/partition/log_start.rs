@@ -8,10 +8,9 @@
 
 use std::sync::atomic::Ordering;
 
-use ottla_metadata::clock::TOLERANCE_MS;
 use ottla_replication::{FrameHeader, FrameKind};
 use ottla_storage::{ActiveProducer, DeletedSegment, Log, LogError};
-use ottla_types::{ClusterTime, MonotonicMs, Offset};
+use ottla_types::{CLOCK_TOLERANCE_MS, ClusterTime, MonotonicMs, Offset};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -215,7 +214,7 @@ impl Partition {
     /// retention by at most two periods instead of filling the disk (P-35).
     fn expire_by_uptime(&mut self, env: &Env, now: Now, time: ClusterTime) {
         let Some(log) = self.log.as_mut() else { return };
-        let is_lagging = time.expiry_lag_ms() > TOLERANCE_MS;
+        let is_lagging = time.expiry_lag_ms() > CLOCK_TOLERANCE_MS;
         let Some(retention_ms) = log.config().retention_ms.filter(|_| is_lagging) else {
             self.log_start.held = None;
             return;

@@ -7,18 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use ottla_types::{MonotonicMs, PartitionIndex, WallClockMs};
+use ottla_types::{CLOCK_TOLERANCE_MS, MonotonicMs, PartitionIndex, WallClockMs, restart_grace_ms};
 
 use crate::{
     CommittedGroup, CommittedOffset, GroupState, Now, OffsetsRecord, group::Group, outbox::Purpose,
 };
 
 use super::{Coordinator, Topics, admin::tombstone};
-
-/// How far a timestamp may be behind the cluster's clock.
-const CLOCK_TOLERANCE_MS: u64 = 30_000;
-/// The grace period is a quarter of the retention, up to this.
-const GRACE_MS_MAX: u64 = 30 * 60_000;
 
 /// Which of a group's offsets are eligible for expiry.
 enum ExpiryPolicy {
@@ -70,7 +65,7 @@ impl ExpiryPolicy {
         let margin_ms = now.uncertainty_ms.saturating_add(CLOCK_TOLERANCE_MS);
         let cutoff = (now.wall.0).saturating_sub_unsigned(retention_ms.saturating_add(margin_ms));
         let is_old = |timestamp: WallClockMs| (1..=cutoff).contains(&timestamp.0);
-        let grace_ms = GRACE_MS_MAX.min(retention_ms / 4);
+        let grace_ms = restart_grace_ms(retention_ms);
         now.monotonic.ms_since(since) >= retention_ms
             || (since <= activated_at
                 && now.monotonic.ms_since(activated_at) >= grace_ms
