@@ -78,12 +78,12 @@ verify HISTORY:
 # Injects random faults into three nodes under load, verifies the history and records the result.
 chaos MINUTES="10" *ARGUMENTS="":
     {{ cargo }} build --release --package ottla --package ottla-verifier --package ottla-chaos
-    tests/python.sh -m chaos --minutes {{ MINUTES }} --ledger docs/internals/chaos.md {{ ARGUMENTS }}
+    tests/python.sh -m faults.chaos --minutes {{ MINUTES }} --ledger docs/internals/chaos.md {{ ARGUMENTS }}
 
 # Simulates ROUNDS simultaneous power failures of three nodes under load.
 power ROUNDS="20" *ARGUMENTS="":
     {{ cargo }} build --release --package ottla --package ottla-verifier
-    tests/python.sh -m chaos.power --rounds {{ ROUNDS }} {{ ARGUMENTS }}
+    tests/python.sh -m faults.chaos.power --rounds {{ ROUNDS }} {{ ARGUMENTS }}
 
 # Replays one simulation seed.
 sim SEED:
@@ -100,7 +100,7 @@ model *BOUNDS:
 # Checks that the tests detect each injected bug (docs/internals/mutants.md).
 mutants *ARGUMENTS:
     {{ cargo }} build --release --package ottla-verifier
-    tests/python.sh -m mutants {{ ARGUMENTS }}
+    tests/python.sh -m faults.mutants {{ ARGUMENTS }}
 
 # Fuzzes one decoder until Ctrl-C or for MINUTES; needs cargo-fuzz and nightly Rust.
 fuzz TARGET MINUTES="0":

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Demonstrates failover; requires Linux and rustup: bash deploy/demo.sh
 #
-# Installs dependencies, builds Ottla and streams the 336,776 records of tests/flights through three nodes, while
-# killing a broker, killing the active controller and stopping another node. Arguments are passed to tests/flights, for
+# Installs dependencies, builds Ottla and streams the 336,776 records of tests/examples/flights through three nodes, while
+# killing a broker, killing the active controller and stopping another node. Arguments are passed to tests/examples/flights, for
 # example `--duration 30` or `--target compose`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -22,4 +22,4 @@ say "2/3 building into $CARGO_TARGET_DIR"
 cargo build --locked --release --package ottla --package ottla-verifier
 
 say "3/3 streaming the flights data set"
-exec tests/python.sh -m flights --binary "$CARGO_TARGET_DIR/release/ottla" "$@"
+exec tests/python.sh -m examples.flights --binary "$CARGO_TARGET_DIR/release/ottla" "$@"

@@ -12,10 +12,10 @@ import pytest
 from harness.cluster import Cluster
 from harness.console import Console
 from harness.local import run_directory
+from harness.plugins.failures import failed_since, running
 from harness.process import run_to_end
 from harness.scenario import SKIPPED
 from harness.target import create
-from plugins.failures import failed_since, running
 
 
 @pytest.fixture(scope="session")
@@ -78,7 +78,7 @@ def console() -> Console:
 
 @pytest.fixture
 def run_program(binary: Path) -> Callable[..., None]:
-    """Runs a program of this directory, which must succeed: `run_program("flights", "--duration=25")`."""
+    """Runs a program of this directory, which must succeed: `run_program("examples.flights", "--duration=25")`."""
 
     def run(module: str, *arguments: str) -> None:
         code = run_to_end([sys.executable, "-m", module, *arguments])

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs Python with the test dependencies: `tests/python.sh -m flights --help`.
+# Runs Python with the test dependencies: `tests/python.sh -m examples.flights --help`.
 # The virtual environment is cached outside the repository, keyed by the requirements and the Python version.
 set -euo pipefail
 

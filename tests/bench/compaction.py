@@ -17,7 +17,7 @@ from confluent_kafka import Producer
 
 from bench import page
 from bench.turns import turns
-from compaction.topic import SETTINGS, Topic
+from features.compaction.topic import SETTINGS, Topic
 from harness import target, topics
 from harness.console import Console
 from harness.kafka import KafkaNodes, kafka_home

@@ -15,8 +15,8 @@ from statistics import median
 from confluent_kafka.admin import NewTopic
 
 from bench import console_search, page
-from console import data
-from console.site import Site
+from features.console import data
+from features.console.site import Site
 from harness import http, target, topics
 from harness.console import Console
 from harness.ottla import OttlaProcesses

@@ -13,7 +13,7 @@ from statistics import median
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
-from console.site import Site
+from features.console.site import Site
 from harness import topics
 from harness.ottla import OttlaProcesses
 

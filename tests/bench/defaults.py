@@ -15,13 +15,13 @@ from statistics import median
 
 from bench import page
 from bench.measured import ClientResult, Measured, measure
-from compat.program import Program
 from harness import target, topics
 from harness.console import Console
 from harness.kafka import FULL_JVM, KafkaNodes, kafka_home
 from harness.local import LocalCluster
 from harness.ottla import OttlaProcesses
 from harness.shim import Shim
+from protocol.compat.program import Program
 
 _KAFKA, _BASELINE, _OTTLA = "Kafka", "without journal", "Ottla"
 _LIMIT_S = 300

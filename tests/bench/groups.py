@@ -16,16 +16,16 @@ from statistics import median
 
 from bench import page
 from bench.workloads import MODES
-from contract.members import Member
+from features.security.access import requests
+from features.security.access.protocol import Client, errors
+from features.transactions.brokers import GROUP, Brokers
 from harness import target, topics
 from harness.console import Console
 from harness.kafka import KafkaNodes, kafka_home
 from harness.local import LocalCluster
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from security.access import requests
-from security.access.protocol import Client, errors
-from transactions.brokers import GROUP, Brokers
+from protocol.contract.members import Member
 
 _CONNECTIONS, _TOPICS, _REBALANCES, _LIMIT_S = 16, 10, 4, 180
 #: Slightly more than the default assignment interval, so that each replacement gets its own target assignment.

@@ -12,16 +12,16 @@ from pathlib import Path
 from urllib.request import Request, urlopen
 
 from bench import page
+from features.registry.rest import Rest
+from features.security.access import requests
+from features.security.access.authorized import AuthorizedNode
+from features.security.access.protocol import Client
+from features.security.access.requests import Kind, Op, acl
 from harness import target
 from harness.console import Console
 from harness.ports import free_block
 from harness.waiting import until
-from hostile import attacker, tenant
-from registry.rest import Rest
-from security.access import requests
-from security.access.authorized import AuthorizedNode
-from security.access.protocol import Client
-from security.access.requests import Kind, Op, acl
+from protocol.hostile import attacker, tenant
 
 _HEADER = ("what", "baseline, or limit", "under attack", "ratio")
 _TOPIC, _RECORD_BYTES, _RECORDS_PER_S = "alice", 1024, 50

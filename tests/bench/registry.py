@@ -20,11 +20,11 @@ from bench import librdkafka, page
 from bench.workloads import Bench
 from examples import clients
 from examples.schemas import serdes
+from features.registry import rest
 from harness import target, topics
 from harness.console import Console
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
-from registry import rest
 
 _HEADER = ("what", "baseline", "measured", "ratio")
 _FEW = 50

@@ -19,11 +19,11 @@ from confluent_kafka.admin import NewTopic
 from bench import librdkafka, page
 from bench.measured import measure
 from bench.workloads import Bench
+from features.monitoring.scraping import commit_with
 from harness import http, target, topics
 from harness.console import Console
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from monitoring.scraping import commit_with
 
 _HEADER = ("what", "measured")
 _INTERVAL_S, _RECORD_BYTES, _SCRAPES, _LIMIT_S = 15, 1024, 10, 300

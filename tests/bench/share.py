@@ -13,13 +13,13 @@ from statistics import median
 
 from bench import page
 from bench.workloads import MODES
+from features.share.queues import SETTINGS, create_group
+from features.transactions.brokers import GROUP, Brokers
 from harness import target, topics
 from harness.console import Console
 from harness.kafka import FULL_JVM, KafkaNodes, kafka_home, tool
 from harness.local import LocalCluster
 from harness.ottla import OttlaProcesses
-from share.queues import SETTINGS, create_group
-from transactions.brokers import GROUP, Brokers
 
 _KAFKA, _PAGE, _FLUSH = "Kafka, page", "Ottla, page", "Ottla, flush"
 _HEADER = ("what", _KAFKA, _PAGE, "ratio", _FLUSH, "ratio")

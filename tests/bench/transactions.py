@@ -18,14 +18,14 @@ from statistics import median
 
 from bench import page
 from bench.workloads import MODES
-from compat.program import Program
+from features.transactions.brokers import TRANSACTION, Brokers, unique
 from harness import target, topics
 from harness.console import Console
 from harness.kafka import FULL_JVM, KafkaNodes, kafka_home
 from harness.local import LocalCluster
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from transactions.brokers import TRANSACTION, Brokers, unique
+from protocol.compat.program import Program
 
 _KAFKA, _PAGE, _FLUSH = "Kafka, page", "Ottla, page", "Ottla, flush"
 _HEADER = ("client", "producers", "what", _KAFKA, _PAGE, "ratio", _FLUSH, "ratio")

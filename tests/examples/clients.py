@@ -10,7 +10,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 from examples.applications import LIMIT_S
-from flights import data
+from examples.flights import data
 from harness import topics
 from harness.cluster import Cluster
 from harness.waiting import until

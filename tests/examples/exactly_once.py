@@ -10,11 +10,11 @@ from confluent_kafka import Message
 
 from examples import clients
 from examples.applications import Applications
+from features.transactions.brokers import Brokers
+from features.transactions.partition import Partition
 from harness import topics
 from harness.local import LocalCluster
 from harness.waiting import LimitExceeded, until
-from transactions.brokers import Brokers
-from transactions.partition import Partition
 
 _SLICES = 20
 

@@ -11,9 +11,9 @@ import pytest
 from examples import clients
 from examples.applications import EXAMPLES, Applications, install
 from examples.exactly_once import run_with_crashes
+from features.transactions.brokers import Brokers
 from harness import topics
 from harness.cluster import Cluster
-from transactions.brokers import Brokers
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

@@ -11,15 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from contract.streams import tasks
 from examples import clients
 from examples.applications import EXAMPLES, Applications
 from examples.exactly_once import run_with_crashes
-from flights.data import FLIGHTS, manufacturers
+from examples.flights.data import FLIGHTS, manufacturers
+from features.security.access.protocol import Client, Message, errors
+from features.security.access.requests import set_config
 from harness import topics
 from harness.cluster import Cluster
-from security.access.protocol import Client, Message, errors
-from security.access.requests import set_config
+from protocol.contract.streams import tasks
 
 pytestmark = [pytest.mark.kafka_home, pytest.mark.timeout(900)]
 

@@ -1,1 +1,1 @@
-"""Injects one kind of fault per file into real nodes and checks the guarantees. See README.md."""
+"""Clusters under faults and operator procedures, with checks that no acknowledged record is lost."""

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 
 from bench.figures.figure import PARTITIONS, RATE, TOPIC, Bench, Figure, Sample
-from faults.flow import run_for, slowest, warm_up
+from faults.nodes.flow import run_for, slowest, warm_up
 from harness import raw, target, topics
 from harness.cluster import Cluster
 from harness.load import SteadyLoad

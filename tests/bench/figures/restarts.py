@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterator
 
 from bench.figures.figure import PARTITIONS, RATE, TOPIC, Bench, Figure, Sample
-from faults.flow import run_for, slowest, warm_up
+from faults.nodes.flow import run_for, slowest, warm_up
 from harness import raw, topics
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses

@@ -9,7 +9,7 @@ from confluent_kafka import ElectionType, TopicPartition
 
 from bench.figures.figure import PARTITIONS, RATE, TOPIC, Bench, Figure, Sample
 from bench.perf import produce
-from faults.flow import run_for, warm_up
+from faults.nodes.flow import run_for, warm_up
 from harness import raw, topics
 from harness.kafka import kafka_home
 from harness.load import SteadyLoad

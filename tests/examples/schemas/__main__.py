@@ -12,8 +12,8 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.serialization import MessageField, SerializationContext
 
 from examples import clients
+from examples.flights.data import FLIGHTS
 from examples.schemas import serdes
-from flights.data import FLIGHTS
 from harness import scenario, target, topics
 from harness.cluster import Violation
 from harness.console import Console

@@ -9,7 +9,7 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from google.protobuf import descriptor_pb2, message_factory
 
-from flights import data
+from examples.flights import data
 
 _TEXT = ("carrier", "tailnum", "origin", "dest", "time_hour")
 #: A serializer and a deserializer of flights as dicts.

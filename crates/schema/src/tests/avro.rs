@@ -1,4 +1,4 @@
-//! Avro. `tests/schemas` also compares verdicts and payloads with fastavro.
+//! Avro. `tests/features/schemas` also compares verdicts and payloads with fastavro.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Protobuf. `tests/schemas` also compares descriptors and payloads with Google's library.
+//! Protobuf. `tests/features/schemas` also compares descriptors and payloads with Google's library.
 
 use super::*;
 

@@ -4,7 +4,7 @@
 //!
 //! Usage: `ottla-chaos BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND HISTORY [keyed]`. The topic
 //! and the history file's header must exist. `keyed` produces keys and tombstones for a compacted
-//! topic. `tests/chaos` runs the program and verifies the history.
+//! topic. `tests/faults/chaos` runs the program and verifies the history.
 //!
 //! # Invariants
 //! * An operation is recorded before it is passed to the client, and its outcome right after it

@@ -1,5 +1,5 @@
 //! Tests that the history writers and the parser agree. `golden/format/every-op.jsonl` has every
-//! kind of line; both the Rust recorder and `tests/selftest/test_history.py` must reproduce it.
+//! kind of line; both the Rust recorder and `tests/harness/selftest/test_history.py` must reproduce it.
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 

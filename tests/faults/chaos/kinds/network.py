@@ -1,0 +1,135 @@
+"""Network faults: full, one-way and partial partitions, packet loss, delay and bandwidth limits."""
+
+import socket
+import time
+from collections.abc import Callable
+
+from faults.chaos.fault import Injection, Resource, fault
+from harness.network import Network
+
+
+def _apply_rule(act: Injection, begin: Callable[[], None], probe: Callable[[], bool], label: str) -> None:
+    """Applies a network rule, probes its effect, waits for the fault's duration and removes the rule."""
+    begin()
+    try:
+        act.seen(act.until(probe, 5), label)
+        act.hold()
+    finally:
+        act.rig.links.heal(act.node)
+
+
+@fault("cut", "N-5, N-21", Resource.NETWORK, seconds=(1.0, 12.0), replaced_after_s=6.0)
+def cut(act: Injection) -> None:
+    """a node is partitioned from all other nodes and all clients"""
+    _apply_rule(act, lambda: act.rig.links.cut(act.node), lambda: act.unreachable(act.node), "clients cannot connect")
+
+
+@fault("deaf", "N-6", Resource.NETWORK, seconds=(3.0, 15.0))
+def deaf(act: Injection) -> None:
+    """all inbound packets of a node are dropped"""
+    links = act.rig.links
+    _apply_rule(
+        act, lambda: links.cut(act.node, outbound=False),
+        lambda: act.unreachable(act.node) and links.dropped(act.node) > 0, "inbound packets are dropped",
+    )
+
+
+@fault("mute", "N-6", Resource.NETWORK, seconds=(3.0, 15.0))
+def mute(act: Injection) -> None:
+    """all outbound packets of a node are dropped"""
+    links = act.rig.links
+    _apply_rule(
+        act, lambda: links.cut(act.node, inbound=False),
+        lambda: act.unreachable(act.node) and links.dropped(act.node) > 0, "outbound packets are dropped",
+    )
+
+
+@fault("partial", "N-7", Resource.NETWORK, seconds=(3.0, 15.0))
+def partial(act: Injection) -> None:
+    """two nodes cannot reach each other, but both reach the third"""
+    links = act.rig.links
+    other = act.random.choice([node for node in act.rig.cluster.node_ids if node != act.node])
+    _apply_rule(
+        act, lambda: links.cut_from(act.node, other), lambda: links.dropped(act.node) > 0,
+        f"packets to and from node {other} are dropped",
+    )
+
+
+@fault("cut-controllers", "N-8", Resource.NETWORK, seconds=(3.0, 12.0))
+def cut_controllers(act: Injection) -> None:
+    """all controller traffic between a node and the other nodes is dropped"""
+    links = act.rig.links
+    _apply_rule(
+        act, lambda: links.cut_ports(act.node, act.rig.ports.controller), lambda: links.dropped(act.node) > 0,
+        "controller packets are dropped",
+    )
+
+
+@fault("cut-replication", "N-8", Resource.NETWORK, seconds=(3.0, 12.0))
+def cut_replication(act: Injection) -> None:
+    """all replication traffic between a broker and the other brokers is dropped"""
+    links = act.rig.links
+    _apply_rule(
+        act, lambda: links.cut_ports(act.node, act.rig.ports.replication), lambda: links.dropped(act.node) > 0,
+        "replication packets are dropped",
+    )
+
+
+@fault("cut-clients", "N-8", Resource.NETWORK, seconds=(1.0, 6.0), stall_s=25.0)
+def cut_clients(act: Injection) -> None:
+    """a broker is partitioned from the clients only; it remains leader, so the clients must wait"""
+    links = act.rig.links
+    _apply_rule(
+        act, lambda: links.cut_from_clients(act.node), lambda: act.unreachable(act.node), "clients cannot connect"
+    )
+
+
+@fault("reset", "N-9", Resource.NETWORK, seconds=(0.1, 0.4))
+def reset(act: Injection) -> None:
+    """all TCP connections of a node are reset and can then reconnect immediately"""
+    links = act.rig.links
+    _apply_rule(
+        act, lambda: links.reset(act.node), lambda: links.dropped(act.node) > 0, "packets are rejected with a reset"
+    )
+
+
+@fault("loss", "N-11", Resource.NETWORK, seconds=(4.0, 12.0), stall_s=30.0)
+def loss(act: Injection) -> None:
+    """a node loses 1% to 30% of its packets in each direction"""
+    links, share = act.rig.links, act.random.choice((0.01, 0.05, 0.1, 0.3))
+    _apply_rule(
+        act, lambda: links.drop_randomly(act.node, share), lambda: links.dropped(act.node) > 0,
+        f"{share:.0%} of packets are dropped",
+    )
+
+
+@fault("narrow", "N-12", Resource.NETWORK, seconds=(4.0, 12.0), stall_s=30.0)
+def narrow(act: Injection) -> None:
+    """a node's outbound bandwidth is limited to between 256 and 2048 kbit/s"""
+    links, kbit = act.rig.links, act.random.choice((256, 512, 2048))
+    # Allow twice the limit, because the token bucket permits an initial burst.
+    _apply_rule(
+        act, lambda: links.narrow(act.node, kbit), lambda: 0 < links.rate_out(act.node) < 2 * kbit,
+        f"measured outbound bandwidth is consistent with the limit of {kbit} kbit/s",
+    )
+
+
+@fault("late", "N-10", Resource.NETWORK, seconds=(6.0, 15.0), local=True, stall_s=5.0)
+def late(act: Injection) -> None:
+    """a node's packets are delayed by 50 ± 20 ms, reordered and sometimes duplicated"""
+    links = act.rig.links
+    assert isinstance(links, Network)
+    with links.bad_wire(act.node, delay_s=0.05, jitter_s=0.02, twice=0.01):
+        act.seen(act.until(lambda: _connect_s(act) > 0.05, 5), "connecting takes longer than 50 ms")
+        act.hold()
+
+
+def _connect_s(act: Injection) -> float:
+    began = time.monotonic()
+    try:
+        socket.create_connection(act.rig.kafka(act.node), timeout=3).close()
+    except ConnectionRefusedError:
+        pass  # If the node is down, the TCP reset is delayed just as much.
+    except OSError:
+        return 0.0
+    return time.monotonic() - began

@@ -1,0 +1,36 @@
+"""A share group that works through the librdkafka topic (K-29 to K-31)."""
+
+import json
+import subprocess
+from collections.abc import Sequence
+
+from faults.chaos.load import PARTITIONS, SHORT_TIMEOUTS, THEIRS
+from faults.chaos.rig import Rig
+from features.share.workers import GROUP_CONFIGS, Workers
+from harness.history import History
+from harness.waiting import until
+
+_GROUP = "chaos-queue"
+_DRAIN_LIMIT_S = 90
+
+
+class Queue(Workers):
+    """The share consumers of an episode."""
+
+    def __init__(self, rig: Rig, history: History, clients: Sequence[str]) -> None:
+        timeouts = {key: ms for key, ms in SHORT_TIMEOUTS.items() if key.startswith("socket.")}
+        super().__init__(rig.cluster.bootstrap, _GROUP, THEIRS, history, clients, timeouts)
+        self._rig = rig
+        self._run("config", "set", f"group/{_GROUP}", *(f"{key}={value}" for key, value in GROUP_CONFIGS.items()))
+
+    def drain(self) -> None:
+        """Waits until the group has finished every record."""
+
+        def has_no_lag() -> bool:
+            (group,) = json.loads(self._run("group", "describe", _GROUP, "--output=json"))
+            return [row["lag"] for row in group["partitions"]] == [0] * PARTITIONS
+
+        until(f"{_GROUP} without lag", _DRAIN_LIMIT_S, has_no_lag, poll_s=0.5)
+
+    def _run(self, *words: str) -> bytes:
+        return subprocess.check_output([self._rig.binary, *words, "--bootstrap-server", self._rig.cluster.bootstrap])

@@ -1,0 +1,172 @@
+"""Tests EIO from the disk (P-25, S-6). The directory goes offline immediately and stays so until a restart."""
+
+import signal
+import time
+
+import pytest
+
+from faults.nodes.cases import World
+from faults.nodes.flow import flows, run_for, slowest, warm_up
+from faults.nodes.verify import (
+    CONTROLLER_LIMIT_S,
+    FAILOVER_LIMIT_S,
+    FOLLOWER_LIMIT_S,
+    HEAL_LIMIT_S,
+    create_topic,
+    leaders,
+    verify,
+)
+from harness import http, topics
+from harness.load import SteadyLoad
+from harness.ottla import Launch, OttlaProcesses
+from harness.shim import Shim
+from harness.waiting import LimitExceeded, until
+
+pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+
+TOPIC, PARTITIONS, RATE = "io-error", 12, 600.0
+_VICTIM = 3
+_OFFLINE = "kafka_log_logmanager_offlinelogdirectorycount"
+
+
+@pytest.mark.quick
+def test_io_error(world: World) -> None:
+    """Every fsync in one node's log directory fails."""
+    _log_directory(world, "sync-eio")
+
+
+def test_io_error_write(world: World) -> None:
+    """Every write to one node's log directory fails."""
+    _log_directory(world, "write-eio")
+
+
+def test_io_error_metadata(world: World) -> None:
+    """Every fsync in the active controller's metadata directory fails (S-11)."""
+    below = {node: world.directory / f"metadata-{node}" for node in (1, 2, 3)}
+    cluster = world.cluster(only={node: {"metadata.log.dir": str(path)} for node, path in below.items()})
+    shims = {node: Shim(world.directory, path) for node, path in below.items()}
+    cluster.launch = {node: shim.launch for node, shim in shims.items()}
+    with cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+            warm_up(load, PARTITIONS)
+            victim = until("an active controller", 30, cluster.active_controller)
+            began = time.monotonic()
+            shims[victim].plan("sync-eio")
+            create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S)
+            if until("a failed sync", 10, lambda: shims[victim].hits() > 0):
+                world.confirm_fault(f"{shims[victim].hits()} syncs of node {victim}'s metadata failed")
+            flowing = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
+            world.check(flowing is not None, "P-16", "produce stalled")
+            world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
+            _check_not_active(world, cluster, victim)
+            shims[victim].clear()
+            cluster.launch[victim] = Launch()
+            if not cluster.process(victim).alive:
+                code = cluster.wait_for_exit(victim, 1)
+                world.step(f"node {victim} exited with code {code}")
+                world.check(code not in (0, None), "S-11", f"exit code {code} does not indicate the failure")
+            else:
+                cluster.kill(victim)
+            cluster.restart(victim)
+            run_for(load, 1)
+        verify(world, cluster, TOPIC, load)
+        world.verdict()
+
+
+def _log_directory(world: World, plan: str) -> None:
+    directory = world.directory / "log"
+    # Keep the metadata in a separate directory, so that only the log directory fails.
+    only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
+    cluster = world.cluster(only={_VICTIM: only})
+    shim = Shim(world.directory, directory)
+    cluster.launch[_VICTIM] = shim.launch
+    with cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+        client = topics.admin(cluster.bootstrap)
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+            warm_up(load, PARTITIONS)
+            led = {number for number, leader in leaders(client, TOPIC).items() if leader == _VICTIM}
+            began = time.monotonic()
+            shim.plan(plan)
+            until("a call that failed", 10, lambda: shim.hits("/log/") > 0)
+            world.confirm_fault(f"{plan} on node {_VICTIM}, which leads {len(led)}")
+            _check_failover(world, cluster, load, began, led)
+            _is_not_ready(world, cluster)
+            # The directory must stay offline after the errors stop: a later successful fsync proves nothing about
+            # earlier writes (B-18).
+            shim.clear()
+            run_for(load, 1)
+            offline = http.metric(cluster.nodes[_VICTIM].http, _OFFLINE)
+            world.check(offline == 1, "S-6", f"offline log directories: {offline}")
+            back = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
+            world.check(not back, "P-25, S-6", f"the failed directory leads {back}")
+            _restart_heals(world, cluster, load)
+        verify(world, cluster, TOPIC, load)
+        world.verdict()
+
+
+def _check_failover(
+    world: World, cluster: OttlaProcesses, load: SteadyLoad, began: float, led: set[int]
+) -> None:
+    client = topics.admin(cluster.bootstrap)
+
+    def moved() -> bool:
+        found = topics.describe(client, TOPIC)
+        return bool(found) and all(p.leader != _VICTIM and _VICTIM not in p.isr for p in found.values())
+
+    try:
+        until("failover, and removal of the failed replica from every ISR", FOLLOWER_LIMIT_S, moved)
+        world.measure("failed over and out of every ISR after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
+    except LimitExceeded as error:
+        found = topics.describe(client, TOPIC) or {}
+        inside = [number for number, p in found.items() if _VICTIM in p.isr]
+        held = [number for number, p in found.items() if p.leader == _VICTIM]
+        world.check(False, "P-25", f"{error}: it leads {held}, and is in the ISR of {inside}")
+    if flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S) is None:
+        done = load.first_acks_after(began + 1, 0)
+        stuck = sorted(set(range(PARTITIONS)) - done.keys())
+        world.check(False, "P-25, F-1", f"no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s on {stuck}")
+    world.measure("longest stall, failed leader", f"{slowest(load, began, led) * 1000:,.0f} ms")
+    followed = set(range(PARTITIONS)) - led
+    world.measure("longest stall, failed follower", f"{slowest(load, began, followed) * 1000:,.0f} ms")
+
+
+def _is_not_ready(world: World, cluster: OttlaProcesses) -> None:
+    alive = cluster.process(_VICTIM).alive
+    world.check(alive, "P-25", f"node {_VICTIM} exited")
+    response = http.get(cluster.nodes[_VICTIM].http, "/readyz")
+    world.step(f"/readyz of node {_VICTIM}: {response}")
+    world.check(response is not None and response[0] == 503, "P-25", f"/readyz returned {response}")
+
+
+def _check_not_active(world: World, cluster: OttlaProcesses, victim: int) -> None:
+    active = until("an active controller", 30, cluster.active_controller)
+    alive = cluster.process(victim).alive
+    world.step(f"node {victim} is {'alive' if alive else 'gone'}; the active controller is node {active}")
+    world.check(active != victim, "S-11, C-5", f"node {victim} is active although it cannot sync")
+
+
+def _restart_heals(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
+    cluster.launch[_VICTIM] = Launch()
+    began = time.monotonic()
+    if cluster.process(_VICTIM).alive:
+        cluster.process(_VICTIM).signal(signal.SIGTERM)
+    try:
+        code = cluster.wait_for_exit(_VICTIM, 40)
+        world.step(f"node {_VICTIM} exited with code {code} after {time.monotonic() - began:.1f} s; restarting it")
+    except LimitExceeded as error:
+        world.check(False, "P-25", f"SIGTERM did not stop the node with a failed directory: {error}")
+        cluster.kill(_VICTIM)
+    cluster.restart(_VICTIM)
+    client = topics.admin(cluster.bootstrap)
+
+    def in_sync() -> bool:
+        found = topics.describe(client, TOPIC)
+        return bool(found) and all(len(p.isr) == 3 for p in found.values())
+
+    try:
+        until("every ISR full after the restart", HEAL_LIMIT_S, in_sync, poll_s=0.1)
+    except LimitExceeded as error:
+        world.check(False, "P-25, F-6", str(error))
+    flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)

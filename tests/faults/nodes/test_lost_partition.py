@@ -1,0 +1,74 @@
+"""Deletes one partition's directory on a running node. Only that replica may go offline (P-25)."""
+
+import shutil
+import time
+
+import pytest
+
+from faults.nodes.cases import World
+from faults.nodes.flow import flows, run_for, slowest, warm_up
+from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, leaders, verify
+from harness import http, raw, topics
+from harness.load import SteadyLoad
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+
+TOPIC, PARTITIONS, RATE = "lost-partition", 6, 600.0
+_OFFLINE = "kafka_log_logmanager_offlinelogdirectorycount"
+#: Roll segments often. Open files keep working after the deletion, so only the next roll detects it.
+_SEGMENT_MS = "1000"
+
+
+def test_lost_partition(world: World) -> None:
+    """The leader's directory of one partition is deleted while the node is running."""
+    cluster = world.cluster()
+    with cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS, {"segment.ms": _SEGMENT_MS})
+        client = topics.admin(cluster.bootstrap)
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+            warm_up(load, PARTITIONS)
+            lost, victim = next(iter(leaders(client, TOPIC).items()))
+            directory = next(cluster.data_dir(victim).rglob(f"{TOPIC}-{lost}"))
+            began = time.monotonic()
+            shutil.rmtree(directory)
+            world.confirm_fault(f"deleted {directory.name} on node {victim}, the leader of partition {lost}")
+
+            def given_up() -> bool:
+                found = topics.describe(client, TOPIC) or {}
+                return lost in found and victim not in (found[lost].leader, *found[lost].isr)
+
+            until(f"partition {lost} without node {victim}", FOLLOWER_LIMIT_S, given_up)
+            world.measure("replica offline after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
+            flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
+            world.check(flowing is not None, "P-25, F-1", "produce stalled")
+            world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
+            run_for(load, 2)
+            found = topics.describe(client, TOPIC) or {}
+            dropped = [number for number, p in found.items() if number != lost and victim not in p.isr]
+            world.check(not dropped, "P-25", f"other replicas also left the ISR: {dropped}")
+            offline = http.metric(cluster.nodes[victim].http, _OFFLINE)
+            world.check(offline == 0, "P-25", f"offline log directories: {offline}")
+            _restart(world, cluster, victim)
+        verify(world, cluster, TOPIC, load)
+        world.verdict()
+
+
+def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:
+    cluster.stop(node)
+    cluster.start_node(node)
+    place = cluster.nodes[node]
+    # The first Metadata response after a restart must already be complete (P-45).
+    first = until("a response after the restart", 30, lambda: _first_response((place.host, place.kafka_port)))
+    partitions = raw.described(first)
+    world.check(len(partitions) == PARTITIONS, "P-45", f"the first response after the restart lists {partitions}")
+
+
+def _first_response(address: tuple[str, int]) -> bytes | None:
+    try:
+        with raw.RawConnection(address, 1.0) as connection:
+            connection.send(raw.METADATA, 4, raw.metadata(TOPIC))
+            return connection.receive(30)
+    except OSError:
+        return None

@@ -1,0 +1,70 @@
+"""Loses the controller quorum. Produce and fetch must continue, but metadata must not change (P-17)."""
+
+import time
+
+import pytest
+
+from faults.nodes.cases import World
+from faults.nodes.flow import flows, run_for, slowest, warm_up
+from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, verify
+from harness import raw, topics
+from harness.load import SteadyLoad
+from harness.logread import LogReader
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+
+TOPIC, PARTITIONS, RATE = "undecided", 12, 600.0
+#: Three times the broker session timeout of 2 s.
+_SESSIONS_S = 6.0
+#: Well below the minute that a read would take if it blocked on the controllers.
+_READ_LIMIT_S = 20.0
+
+
+def test_no_majority(world: World) -> None:
+    """Kills two of three dedicated controllers, then a broker, which can no longer be removed from the ISR."""
+    with world.cluster(controllers=3) as cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+            warm_up(load, PARTITIONS)
+            active = until("an active controller", 30, cluster.active_controller)
+            gone = [active, next(n for n in cluster.node_ids if n not in (active, *cluster.broker_ids))]
+            lost_at = cluster.kill(*gone)
+            until("no active controller", 10, lambda: cluster.active_controller() is None)
+            world.confirm_fault(f"controllers {gone} are dead, and the last one is not active")
+            run_for(load, _SESSIONS_S)
+            _check_available(world, cluster, load, lost_at)
+            victim = cluster.broker_ids[-1]
+            _check_no_acks(world, cluster, load, victim)
+            for node in gone:
+                cluster.start_node(node)
+            waited = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
+            if world.check(waited is not None, "F-2", f"a partition stalled for {FOLLOWER_LIMIT_S:.0f} s"):
+                world.measure("acknowledged again after the start of the controllers", f"{waited:.1f} s")
+            cluster.restart(victim)
+        verify(world, cluster, TOPIC, load)
+        world.verdict()
+
+
+def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, since: float) -> None:
+    flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S) is not None
+    world.check(flowing, "P-17", "a partition with a healthy ISR stalled without a controller quorum")
+    world.measure("longest stall without a majority", f"{slowest(load, since) * 1000:,.0f} ms")
+    # This is the cluster's first group, so the read must work although the offsets topic cannot be created.
+    began, reader = time.monotonic(), LogReader(cluster.bootstrap, TOPIC)
+    read = sum(1 for _ in reader)
+    took = time.monotonic() - began
+    whole = 0 < read == reader.total and took < _READ_LIMIT_S
+    world.check(whole, "P-17", f"{read} of {reader.total} records were read in {took:.1f} s")
+    first = cluster.nodes[cluster.broker_ids[0]]
+    refusal = raw.create((first.host, first.kafka_port), "never", 1, 2.0)
+    world.check(refusal is not None, "P-17, C-10", "a topic was created without a controller quorum")
+
+
+def _check_no_acks(world: World, cluster: OttlaProcesses, load: SteadyLoad, victim: int) -> None:
+    cluster.kill(victim)
+    dead_at, first_record = time.monotonic(), len(load.acks)
+    run_for(load, _SESSIONS_S)
+    early = load.first_acks_after(dead_at, first_record)
+    world.check(not early, "P-17, R-3", f"partitions {sorted(early)} acknowledged without ISR member {victim}")

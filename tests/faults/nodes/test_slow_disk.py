@@ -1,0 +1,103 @@
+"""Tests disks with slow or hanging fsyncs (P-24)."""
+
+import time
+
+import pytest
+
+from faults.nodes.cases import World
+from faults.nodes.flow import flows, run_for, slowest, warm_up
+from faults.nodes.verify import HEAL_LIMIT_S, leaders, verify
+from harness import topics
+from harness.load import SteadyLoad
+from harness.shim import Shim
+from harness.waiting import LimitExceeded, until
+
+pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+
+TOPIC, PARTITIONS, RATE = "slow-disk", 12, 600.0
+_VICTIM = 3
+#: `replica.lag.time.max.ms` in seconds, half the default to shorten the test. The bounds below derive from it.
+_LAG_S = 5.0
+#: A stalled leader gives up its partitions within twice the lag limit.
+_GIVE_UP_LIMIT_S = 2 * _LAG_S
+#: A slow follower may stall produces for the lag limit plus about one second (F-2).
+_FOLLOWER_LIMIT_S = _LAG_S + 1.5
+
+
+def test_slow_disk(world: World) -> None:
+    """Every fsync in one node's log directory hangs."""
+    directory = world.directory / "log"
+    only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
+    cluster = world.cluster(extra={"replica.lag.time.max.ms": f"{_LAG_S * 1000:.0f}"}, only={_VICTIM: only})
+    shim = Shim(world.directory, directory)
+    cluster.launch[_VICTIM] = shim.launch
+    with cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+        client = topics.admin(cluster.bootstrap)
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+            warm_up(load, PARTITIONS)
+            led = {number for number, leader in leaders(client, TOPIC).items() if leader == _VICTIM}
+            followed = set(range(PARTITIONS)) - led
+            began = time.monotonic()
+            shim.plan("sync-delay=120000")
+            until("a sync that hangs", 10, lambda: shim.hits("/log/") > 0)
+            world.confirm_fault(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
+            _bounded(world, load, followed, "partitions with a slow follower", "P-24, F-2", _FOLLOWER_LIMIT_S, began)
+            _bounded(world, load, led, "partitions with a slow leader", "P-24", _GIVE_UP_LIMIT_S, began)
+            held = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
+            world.step(f"node {_VICTIM} leads {held}")
+            run_for(load, 1)
+            shim.clear()
+            world.step("syncs are fast again")
+            healed = time.monotonic()
+            try:
+                topics.wait_in_sync(cluster, TOPIC)
+                world.measure("every ISR full, under load", f"{time.monotonic() - healed:.1f} s after the disk is fast")
+            except LimitExceeded as error:
+                world.check(False, "P-24, F-6", f"{error} ({HEAL_LIMIT_S:.0f} s)")
+            flows(load, range(PARTITIONS), 10)
+        verify(world, cluster, TOPIC, load)
+        world.verdict()
+
+
+def test_slow_disk_steady(world: World) -> None:
+    """Every fsync on one node takes 300 ms, which must not shrink any ISR."""
+    directory = world.directory / "log"
+    only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
+    cluster = world.cluster(only={_VICTIM: only})
+    shim = Shim(world.directory, directory)
+    cluster.launch[_VICTIM] = shim.launch
+    with cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+        client = topics.admin(cluster.bootstrap)
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+            warm_up(load, PARTITIONS)
+            before = leaders(client, TOPIC)
+            began = time.monotonic()
+            shim.plan("sync-delay=300")
+            until("delayed syncs", 10, lambda: shim.hits("/log/") > 20)
+            run_for(load, 4)
+            world.confirm_fault(f"{shim.hits()} syncs of node {_VICTIM} took 300 ms longer")
+            stall = slowest(load, began)
+            world.measure("longest stall", f"{stall * 1000:,.0f} ms")
+            world.check(stall < 3, "P-24", f"a delay of 300 ms became a stall of {stall:.1f} s")
+            found = topics.describe(client, TOPIC) or {}
+            short = [number for number, p in found.items() if len(p.isr) < 3]
+            world.check(not short, "P-24, P-26", f"replicas left the ISR of {short}")
+            world.check(leaders(client, TOPIC) == before, "P-24", "leaders changed")
+            shim.clear()
+            flows(load, range(PARTITIONS), 10)
+        verify(world, cluster, TOPIC, load)
+        world.verdict()
+
+
+def _bounded(
+    world: World, load: SteadyLoad, among: set[int], label: str, guarantee: str, limit_s: float, began: float
+) -> None:
+    left = max(0.0, began + limit_s - time.monotonic()) + 5  # Wait beyond the limit, to report the overshoot.
+    if flows(load, among, left) is None:
+        world.check(False, guarantee, f"{label} ({sorted(among)}) stalled for {time.monotonic() - began:.1f} s")
+        return
+    stall = slowest(load, began, among)
+    world.measure(f"longest stall of {label}", f"{stall:.1f} s (limit {limit_s:.1f} s, lag limit {_LAG_S:.0f} s)")
+    world.check(stall <= limit_s, guarantee, f"{label} stalled for {stall:.1f} s")

@@ -1,0 +1,104 @@
+"""Final checks after a fault: acknowledged records are in the log once and in order, and replicas are identical."""
+
+import time
+from collections.abc import Iterable
+
+from confluent_kafka.admin import AdminClient
+
+from faults.nodes.cases import World
+from harness import raw, topics
+from harness.audit import audit
+from harness.invariants import violated_invariants
+from harness.load import SteadyLoad, number_of
+from harness.logread import LogReader
+from harness.ottla import OttlaProcesses
+from harness.replicas import unequal
+from harness.waiting import LimitExceeded, until
+
+#: Hard limits of docs/reference/reliability.md, in seconds.
+FAILOVER_LIMIT_S = 10.0  # Leader failover (F-1).
+FOLLOWER_LIMIT_S = 15.0  # Produce stall after a follower fails (F-2).
+CONTROLLER_LIMIT_S = 6.0  # Controller failover (F-3).
+RESTART_STALL_LIMIT_S = 3.0  # Produce stall during a graceful restart (F-4).
+HEAL_LIMIT_S = 60.0  # Full recovery after the faults end (F-6).
+
+
+def verify(
+    world: World, cluster: OttlaProcesses, topic: str, load: SteadyLoad, may_fail: bool = False,
+    heal_limit_s: float = HEAL_LIMIT_S,
+) -> None:
+    """Waits for recovery and audits the log once the load has stopped. `may_fail` tolerates delivery failures."""
+    heal = wait_recovered(world, cluster, topic, heal_limit_s)
+    promised = load.acks.places()
+    reader = LogReader(cluster.bootstrap, topic)
+    found = audit(reader, promised, lambda: len(load.acks), number_of, gave_up=may_fail)
+    world.violations += found.violations
+    if not may_fail:
+        world.violations += [f"produce: {error}" for error in load.acks.errors]
+    world.step(
+        f"checked {topic}: {len(promised):,} acknowledged, {len(found.places):,} in the log, "
+        f"{len(load.acks.errors):,} failed; {heal}"
+    )
+
+
+def wait_recovered(world: World, cluster: OttlaProcesses, topic: str, limit_s: float = HEAL_LIMIT_S) -> str:
+    """Waits until every partition has a leader, a full ISR and identical replicas (R-19). Returns a summary."""
+    client = topics.admin(cluster.bootstrap)
+
+    def in_sync() -> bool:
+        found = topics.describe(client, topic)
+        return bool(found) and all(p.leader >= 0 and len(p.isr) == len(p.replicas) for p in found.values())
+
+    began = world.console.elapsed_s
+    try:
+        until(f"every replica of {topic} in sync", limit_s, in_sync, poll_s=0.1)
+        until(f"equal replicas of {topic}", limit_s, lambda: not unequal(cluster, topic), poll_s=0.2)
+    except LimitExceeded as error:
+        world.check(False, "R-19, F-6", f"{error}; unequal: {unequal(cluster, topic)}; {_isrs(client, topic)}")
+        return "NOT recovered"
+    for found in violated_invariants(world.binary, cluster.bootstrap, topic):
+        world.check(False, topic, found)
+    return f"all replicas equal after {world.console.elapsed_s - began:.1f} s"
+
+
+def create_topic(
+    world: World, cluster: OttlaProcesses, name: str, guarantee: str, limit_s: float,
+    through: Iterable[int] | None = None, partitions: int = 3,
+) -> None:
+    """Checks that a new topic has leaders within `limit_s`. Raw requests keep client backoffs out of the timing."""
+    nodes = [cluster.nodes[node] for node in through or cluster.broker_ids]
+    addresses = [(node.host, node.kafka_port) for node in nodes]
+    errors: list[str | None] = []
+
+    def created() -> bool:
+        address = addresses[len(errors) % len(addresses)]
+        errors.append(raw.create(address, name, partitions, 2.0))
+        return errors[-1] is None
+
+    def led() -> bool:
+        found = raw.describe(addresses, name)
+        return len(found) == partitions and all(p.leader >= 0 for p in found.values())
+
+    began = time.monotonic()
+    try:
+        until(f"topic {name}", limit_s * 2, created)
+        until(f"leaders of {name}", limit_s * 2, led)
+    except LimitExceeded as error:
+        world.check(False, guarantee, f"{error}; last response: {errors[-1] if errors else None}")
+        return
+    took = time.monotonic() - began
+    world.measure(f"topic {name} ready after", f"{took * 1000:,.0f} ms")
+    world.check(took <= limit_s, guarantee, f"creating {name} took {took:.1f} s")
+
+
+def leaders(client: AdminClient, topic: str) -> dict[int, int]:
+    """Returns the leader of each partition."""
+    # Retry, because the client may first query a node that is down.
+    found = until(f"a description of {topic}", 20, lambda: topics.describe(client, topic))
+    return {number: partition.leader for number, partition in found.items()}
+
+
+def _isrs(client: AdminClient, topic: str) -> str:
+    found = topics.describe(client, topic) or {}
+    short = {number: p for number, p in found.items() if p.leader < 0 or len(p.isr) < len(p.replicas)}
+    return "; ".join(f"{n}: leader {p.leader}, ISR {p.isr} of {p.replicas}" for n, p in short.items())

@@ -1,0 +1,20 @@
+"""Fixtures of the operator tests."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from faults.operations.scenario import Begin, Scenario
+from harness.ottla import OttlaProcesses
+
+
+@pytest.fixture
+def begin(start_cluster: Callable[..., OttlaProcesses], binary: Path) -> Begin:
+    """Starts a scenario with ten records; without dedicated controllers the nodes are combined."""
+
+    def start(controllers: int = 1, min_isr: int = 2) -> Scenario:
+        settings = {"replica.high.watermark.checkpoint.interval.ms": "100"}
+        return Scenario(start_cluster(settings, controllers=controllers), binary, min_isr)
+
+    return start

@@ -1,0 +1,101 @@
+"""One node's wrong wall clock or retention default expires nothing early, and does not stop retention (P-35)."""
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Producer
+
+from faults.operations.steps import Operator
+from harness import http, topics
+from harness.ottla import OttlaProcesses
+from harness.shim import Shim
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+MONTH_S = 30 * 86_400
+SETTINGS = {"log.retention.check.interval.ms": "1000", "min.insync.replicas": "1"}
+
+Start = Callable[..., OttlaProcesses]
+
+
+def restart_with_clock(cluster: OttlaProcesses, node: int, error_s: int) -> Shim:
+    cluster.stop(node)
+    shim = Shim(cluster.directory, cluster.data_dir(node))
+    shim.plan(f"clock={error_s}")
+    cluster.launch[node] = shim.launch
+    cluster.restart(node)
+    return shim
+
+
+def wait_for_retention(site: Operator, topic: str) -> None:
+    """Writes to a topic with a retention of one second, and waits until every broker has deleted that."""
+    site.write(topic, "old")
+    for node in site.cluster.broker_ids:
+        directory = site.cluster.data_dir(node) / f"{topic}-0"
+        until(f"retention on {node}", 30, lambda at=directory: (at / "log-start-20").exists())
+
+
+def append_time_s(cluster: OttlaProcesses, topic: str, partition: int) -> float:
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 2, **topics.CLIENT})
+    results = []
+    producer.produce(topic, b"now", partition=partition, on_delivery=lambda *result: results.append(result))
+    assert producer.flush(30) == 0
+    ((error, message),) = results
+    assert error is None
+    return message.timestamp()[1] / 1000
+
+
+@pytest.mark.parametrize("error_s", [MONTH_S, -MONTH_S], ids=["ahead", "behind"])
+@pytest.mark.parametrize("brokers", [2, 3])
+def test_one_node_starts_with_a_wrong_clock(binary: Path, start_cluster: Start, brokers: int, error_s: int) -> None:
+    cluster = start_cluster(SETTINGS, brokers=brokers)
+    site = Operator(binary, cluster)
+    site.run(f"topic create orders -p {brokers} -r {brokers}")
+    site.run(f"topic create brief -p 1 -r {brokers} --config retention.ms=1000")
+    site.run(f"topic create stamped -p {brokers} -r 1 --config message.timestamp.type=LogAppendTime")
+    written = site.write("orders", "before")
+    shim = restart_with_clock(cluster, 1, error_s)
+    topics.wait_in_sync(cluster, "orders")
+    site.run("topic elect-leaders --all")
+
+    def metric(name: str) -> float:
+        value = http.metric(cluster.nodes[1].http, f"ottla_broker_clock_{name}_seconds")
+        assert value is not None
+        return value
+
+    until("the skew to be measured", 20, lambda: abs(metric("skew") - error_s) < 30)
+    wait_for_retention(site, "brief")
+    written |= site.write("orders", "after")
+    assert site.read("orders") == written
+    (led,) = (index for index, state in topics.wait_in_sync(cluster, "stamped").items() if state.leader == 1)
+    assert append_time_s(cluster, "stamped", led) > time.time() - 60
+    until("a warning", 20, lambda: "wall clock disagrees with the cluster" in cluster.log_path(1).read_text())
+
+    shim.clear()
+    until("the clocks to agree", 20, lambda: abs(metric("skew")) < 30 and metric("expiry_lag") < 30)
+
+
+def test_a_single_node_resumes_retention_after_a_forward_correction(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster(SETTINGS, brokers=1)
+    site = Operator(binary, cluster)
+    site.run("topic create brief -p 1 -r 1 --config retention.ms=1000")
+    restart_with_clock(cluster, 1, -MONTH_S).clear()
+    until("the jump", 20, lambda: http.metric(cluster.nodes[1].http, "ottla_broker_clock_jumps_total") == 1)
+    wait_for_retention(site, "brief")
+
+
+def test_a_shorter_retention_applies_once_every_broker_has_it(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster(SETTINGS, brokers=2, controllers=1, only={1: {"log.retention.ms": "1"}})
+    site = Operator(binary, cluster)
+    site.run("topic create orders --replicas 1,2")
+    site.run("topic create brief --replicas 1,2 --config retention.ms=1000")
+    written = site.write("orders", "kept")
+    wait_for_retention(site, "brief")
+    assert site.read("orders") == written
+    cluster.stop(2)
+    cluster.reconfigure(2, {"log.retention.ms": "1"})
+    cluster.restart(2)
+    until("retention", 30, (cluster.data_dir(1) / "orders-0/log-start-20").exists)

@@ -1,0 +1,101 @@
+"""docs/operations/deletion.md, "Internal topics" (P-38, G-11)."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, TopicPartition
+
+from faults.operations.steps import Operator
+from faults.operations.test_membership import configure
+from features.registry.rest import avro, nodes
+from features.transactions.brokers import Brokers
+from features.transactions.partition import GroupOffset, Partition
+from features.transactions.producer import Producer
+from features.transactions.protocol import V2
+from harness import topics
+from harness.disks import SmallDisk
+from harness.ottla import OttlaProcesses
+from harness.properties import REGISTRY
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+Start = Callable[..., OttlaProcesses]
+OVERRIDE = "ottla.internal.topic.protection"
+INTERNAL = ("__consumer_offsets", "__transaction_state", "_schemas")
+SETTINGS = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
+
+
+def use_internal_topics(cluster: OttlaProcesses) -> None:
+    brokers = Brokers(cluster)
+    GroupOffset(Partition(brokers)).commit(1)
+    Producer(brokers, V2).start()
+    for subject, schema in (("first", "int"), ("second", "long")):
+        nodes(cluster)[1].register(subject, avro(schema))
+
+
+@pytest.mark.config(OVERRIDE)
+def test_destructive_changes_need_the_override(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster({**SETTINGS, **REGISTRY, "num.partitions": "3"}, brokers=1)
+    site = Operator(binary, cluster)
+    assert OVERRIDE in site.run("topic create _schemas --config cleanup.policy=delete", code=1)
+    site.run("topic create _schemas")
+    use_internal_topics(cluster)
+    for topic in INTERNAL:
+        for line in (
+            f"topic delete {topic}", f"topic alter {topic} --partitions 2", f"topic delete-records {topic} --all",
+            f"config set topic/{topic} cleanup.policy=delete", f"config unset topic/{topic} cleanup.policy",
+        ):
+            assert OVERRIDE in site.run(line, code=1)
+
+    site.run(f"config set topic/_schemas {OVERRIDE}=false cleanup.policy=compact,delete")
+    site.run("topic delete-records _schemas --before-offset 1")
+    site.run(f"config set topic/_schemas {OVERRIDE}=true cleanup.policy=compact")
+    cluster.stop(1)
+    cluster.restart(1)
+    registry = nodes(cluster)[1]
+    assert registry("GET /subjects") == ["second"]
+    assert registry.register("third", avro("string")) == 3
+
+
+def test_the_replication_factor_rises_with_the_cluster(start_cluster: Start) -> None:
+    cluster = start_cluster({**SETTINGS, **REGISTRY}, brokers=1)
+    use_internal_topics(cluster)
+    configure(cluster, add=[2, 3], roles=("broker",))
+    cluster.restart(2)
+    cluster.restart(3)
+    for topic in INTERNAL:
+        until(f"three replicas of {topic}", 60, lambda t=topic: len(topics.wait_in_sync(cluster, t)[0].isr) == 3)
+
+
+@pytest.mark.isolated("mount")
+def test_groups_and_transactions_work_on_a_full_disk(start_cluster: Start, workspace: Path) -> None:
+    disk = SmallDisk(workspace, "log", 256)
+    cluster = start_cluster({**SETTINGS, "log.dirs": str(disk.path)}, brokers=1)
+    brokers = Brokers(cluster)
+    partition, producer = Partition(brokers), Producer(brokers, V2).start()
+    producer.send(partition, "pending")
+    disk.fill(leave_mib=40)
+    until("the node to notice", 10, lambda: "produce_blocked=true" in cluster.log_tail(1, 200))
+
+    offset = GroupOffset(partition)
+    offset.commit(1)
+    producer.commit()
+    assert (offset.fetch(), partition.read()) == (1, ["pending"])
+    disk.fill(leave_mib=20)
+    until("the end of the reserve", 10, lambda: "internal_blocked=true" in cluster.log_tail(1, 200))
+
+
+@pytest.mark.isolated("mount")
+def test_superseded_commits_give_the_reserve_back(binary: Path, start_cluster: Start, workspace: Path) -> None:
+    disk = SmallDisk(workspace, "log", 256)
+    cluster = start_cluster({**SETTINGS, "log.dirs": str(disk.path), "log.cleaner.backoff.ms": "100"}, brokers=1)
+    Operator(binary, cluster).run("topic create orders -p 10")
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "large", "log_level": 2})
+    offsets = [TopicPartition("orders", index, 1, "x" * 4000) for index in range(10)]
+    for _ in range(100):
+        consumer.commit(offsets=offsets, asynchronous=False)
+    consumer.close()
+    disk.fill(leave_mib=40)
+    until("compaction", 20, lambda: disk.free_bytes > 43 << 20)

@@ -1,0 +1,110 @@
+"""Files that disappear from one replica are fetched again, and never cost another replica its records (P-34)."""
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from faults.operations.steps import Operator, Records
+from harness import http, replicas, topics
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+Start = Callable[..., OttlaProcesses]
+
+#: Removes something from a partition directory, given its segment files in order.
+MISTAKES: dict[str, Callable[[list[Path]], object]] = {
+    "first": lambda segments: segments[0].unlink(),
+    "middle": lambda segments: segments[1].unlink(),
+    "emptied": lambda segments: segments[1].write_bytes(b""),
+    "last": lambda segments: segments[-1].unlink(),
+    "all": lambda segments: [segment.unlink() for segment in segments],
+    "directory": lambda segments: shutil.rmtree(segments[0].parent),
+}
+
+
+def fill(site: Operator, topic: str, factor: int) -> Records:
+    """Creates a topic and writes three segments."""
+    site.run(f"topic create {topic} -p 1 -r {factor} --config segment.ms=1 --config retention.ms=-1")
+    written = site.write(topic, "a", 1) | site.write(topic, "b", 1) | site.write(topic, "c", 1)
+    assert len(segments(site, 1, topic)) >= 3
+    return written
+
+
+def segments(site: Operator, node: int, topic: str) -> list[Path]:
+    return sorted(path for path in site.cluster.data_dir(node).glob(f"{topic}-0/*.log") if path.stat().st_size)
+
+
+def test_the_last_leader_is_refilled_although_it_starts_first(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster({"min.insync.replicas": "2"}, brokers=2, controllers=1)
+    site = Operator(binary, cluster)
+    written = {topic: fill(site, topic, 2) for topic in MISTAKES}
+    cluster.stop(2)
+    cluster.stop(1)
+    for topic, mistake in MISTAKES.items():
+        mistake(segments(site, 1, topic))
+    cluster.restart(1)
+    cluster.restart(2)
+
+    for topic in MISTAKES:
+        until(f"equal replicas of {topic}", 60, lambda topic=topic: not replicas.unequal(cluster, topic), poll_s=0.2)
+        assert site.read(topic) == written[topic], topic
+    assert http.metric(cluster.nodes[1].http, "ottla_broker_damaged_replicas_found_total") == len(MISTAKES)
+
+
+def test_the_only_replica_reports_a_gap_and_serves_the_rest(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster({"min.insync.replicas": "1"}, brokers=1)
+    site = Operator(binary, cluster)
+    written = fill(site, "orders", 1)
+    cluster.stop(1)
+    segments(site, 1, "orders")[1].unlink()
+    cluster.restart(1)
+
+    def damaged() -> float | None:
+        return http.metric(cluster.nodes[1].http, "ottla_broker_damaged_replicas")
+
+    until("the damage to be reported", 20, lambda: damaged() == 1)
+    assert "a segment file is missing or too short" in cluster.log_path(1).read_text()
+    assert topics.wait_in_sync(cluster, "orders")[0].leader == 1
+    written |= site.write("orders", "d", 1)
+    site.run("topic delete-records orders --before-offset 2")
+    assert site.read("orders") == {place: value for place, value in written.items() if place[1] >= 2}
+    until("the damage to end", 20, lambda: damaged() == 0)
+
+
+def test_the_only_in_sync_replica_does_not_lead_without_its_directory(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1)
+    site = Operator(binary, cluster)
+    written = fill(site, "orders", 2)
+    cluster.stop(2)
+    cluster.stop(1)
+    shutil.rmtree(cluster.data_dir(1) / "orders-0")
+    cluster.restart(1)
+    assert "elect-leaders --unclean" in http.get(cluster.nodes[1].http, "/readyz")[1]
+    cluster.restart(2)
+    until("both reports", 20, lambda: all("reported logs" in cluster.log_path(n).read_text() for n in (1, 2)))
+    site.run("topic elect-leaders --all --unclean")
+    assert site.read("orders") == written
+
+
+def test_swapped_partition_directories_are_not_served(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1)
+    site = Operator(binary, cluster)
+    site.run("topic create orders -p 2 -r 2")
+    written = site.write("orders", "a")
+
+    def swap() -> None:
+        cluster.stop(1)
+        first, second, spare = (cluster.data_dir(1) / name for name in ("orders-0", "orders-1", "spare"))
+        for source, target in ((first, spare), (second, first), (spare, second)):
+            source.rename(target)
+        cluster.restart(1)
+
+    swap()
+    assert "holds the log of partition 1" in cluster.log_path(1).read_text()
+    assert not http.is_ready(cluster.nodes[1].http)
+    swap()
+    assert site.read("orders") == written

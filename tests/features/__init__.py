@@ -1,0 +1,1 @@
+"""One suite for each feature of the server and its tools."""

@@ -1,0 +1,33 @@
+"""Tests of `ottla bench`."""
+
+import tempfile
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from features.cli.world import World, contains, equal
+
+pytestmark = pytest.mark.targets("kafka")
+
+_SHORT = ("--duration", "2s", "--warm-up", "500ms", "--record-bytes", 100)
+
+
+@pytest.mark.full
+def test_every_workload_is_measured_and_leaves_nothing_behind(world: World) -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        plot = Path(directory) / "plot.svg"
+        for workload in ("produce", "e2e", "consume"):
+            command = ("bench", workload, *_SHORT, "--clients", 2, "-p", 3, "--disk-mib", 10, "--plot", plot)
+            report = world.json(*command, "--rate", 1000)
+            # Expect about 2,000 records (2 s at 1,000/s), with tolerance for a busy machine.
+            equal(1000 <= report["records"] <= 2600, True, f"{workload}: {report['records']} records")
+            equal((report["failed"], report["partitions"]), (0, 3), workload)
+            latencies = [report[key] for key in ("p50_ms", "p90_ms", "p99_ms", "p99_9_ms", "max_ms")]
+            equal(latencies, sorted(latencies), f"{workload}: latencies")
+            curves = ElementTree.parse(plot).getroot().findall("{*}polyline[@stroke-width='2']")
+            equal(len(curves), 2, f"{workload}: curves of the plot")
+    (row,) = world.run("bench", "produce", *_SHORT, "--clients", 2).rows
+    equal(float(row["RECORDS/S"]) > 1000, True, f"unthrottled: {row}")
+    world.run("topic", "list", "--topic", "ottla-bench-*", exit=3)
+    contains(world.run("bench", "consume", "--topic", world.topic("empty"), exit=3).err, ["has no records"], "empty")

@@ -1,0 +1,109 @@
+"""Tests of `ottla transaction`, `ottla produce --transactional-id` and `ottla bench transactions`."""
+
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from features.cli.world import LIMIT_S, World, contains, fresh
+from harness.waiting import until
+
+pytestmark = pytest.mark.targets("kafka")
+
+
+@contextmanager
+def open_transaction(world: World, topic: str, name: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs `ottla produce` with one uncommitted record in partition 0. Closing its input commits."""
+    with world.start("produce", topic, "-p", 0, "--transactional-id", name, stdin=subprocess.PIPE) as producer:
+        try:
+            producer.stdin.write(b"pending\n")
+            producer.stdin.flush()
+            until("the uncommitted record", LIMIT_S, lambda: "pending" in world.lines(topic))
+            yield producer
+        finally:
+            producer.kill()
+
+
+def committed_lines(world: World, topic: str) -> list[str]:
+    """Waits until all markers are replicated, and returns the sorted values that read_committed consumers get."""
+    until("the markers", LIMIT_S, lambda: world.attempt("transaction", "list", "--open", "--topic", topic).code == 3)
+    for partition in range(3):  # An acknowledged write implies that the earlier markers are replicated.
+        world.run("produce", topic, "-p", partition, stdin="end\n")
+    lines = world.lines(topic, "--read-committed")
+    assert lines.count("end") == 3
+    return sorted(line for line in lines if line != "end")
+
+
+def test_produce_commits_all_lines_or_none(world: World) -> None:
+    topic, name = world.topic("atomic"), fresh("import")
+    malformed = '{"value":"aborted"}\n' * 3000 + "not JSON\n"
+    failed = world.run("produce", topic, "--transactional-id", name, "-i", "json", stdin=malformed, exit=1)
+    contains(failed.err, ["nothing was committed"], "malformed input")
+    lines = world.fill(topic, 3000, "--transactional-id", name)
+    assert committed_lines(world, topic) == sorted(lines)
+
+
+def test_an_interrupt_aborts_the_transaction(world: World) -> None:
+    topic = world.topic("interrupted")
+    with open_transaction(world, topic, fresh("import")) as producer:
+        producer.send_signal(signal.SIGINT)
+        assert producer.wait(LIMIT_S) == 130
+    assert committed_lines(world, topic) == []
+
+
+def test_an_open_transaction_can_be_found_and_aborted(world: World) -> None:
+    topic, name = world.topic("open"), fresh("stuck")
+    before = world.fill(topic, 2, "-p", 0)
+    with open_transaction(world, topic, name) as producer:
+        assert world.lines(topic, "--read-committed") == before
+        (listed,) = world.run("transaction", "list", "--id", name, "--state", "ongoing").rows
+        (described,) = world.json("transaction", "describe", name)
+        assert (described["state"], described["partitions"]) == ("Ongoing", [f"{topic}:0"])
+        assert described["coordinator"] == int(listed["COORDINATOR"])
+        assert described["open_ms"] >= 0
+        (row,) = world.run("transaction", "list", "--open", "--topic", topic).rows
+        assert (row["START-OFFSET"], row["TRANSACTIONAL-ID"], row["HANGING"]) == ("2", name, "no")
+        world.run("transaction", "list", "--hanging", "--topic", topic, exit=3)
+        world.run("transaction", "abort", name)
+        producer.stdin.close()
+        assert producer.wait(LIMIT_S) == 1
+    assert committed_lines(world, topic) == before
+    world.run("transaction", "abort", name, exit=3)
+
+
+def test_a_tracked_transaction_is_aborted_on_one_partition_only_by_force(world: World) -> None:
+    topic = world.topic("forced")
+    abort = ("transaction", "abort", "--partition", f"{topic}:0", "--start-offset")
+    with open_transaction(world, topic, fresh("stuck")):
+        contains(world.run(*abort, 0, exit=1).err, ["not hanging"], "without --force")
+        world.run(*abort, 1, "--force", exit=3)
+        world.run(*abort, 0, "--force")
+        assert committed_lines(world, topic) == []
+
+
+def test_misuse_is_reported(world: World) -> None:
+    produce = ("produce", world.topic("misuse"), "--transactional-id")
+    world.run(*produce, "id", "--acks", 1, exit=2)
+    world.run(*produce, "", exit=2)
+    too_long = world.run(*produce, fresh("id"), "--transaction-timeout", "24h", exit=1)
+    contains(too_long.err, ["transaction.max.timeout.ms"], "timeout")
+    for command in ("describe", "abort"):
+        world.run("transaction", command, fresh("unknown"), exit=3)
+    world.run("transaction", "list", "--topic", "orders", exit=2)
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_the_benchmark_commits_whole_transactions(world: World, version: int) -> None:
+    topic, prefix = world.topic("bench"), fresh("bench")
+    report = world.json(
+        "bench", "transactions", "--topic", topic, "--clients", 2, "--duration", "1s", "--warm-up", "0s",
+        "--record-bytes", 10, "--transaction-version", version, "--transactional-id", prefix,
+    )
+    assert (report["failed"], report["records"]) == (0, 10 * report["commits"])
+    assert 0 < report["p50_ms"] <= report["longest_gap_ms"] * 1.01
+    # Each producer's last transaction may commit after the end of the measurement.
+    assert len(committed_lines(world, topic)) - report["records"] in (0, 10, 20)
+    (described,) = world.json("transaction", "describe", f"{prefix}-0")
+    assert (described["producer_epoch"] > 0) == (version == 2)

@@ -1,0 +1,74 @@
+"""The protection of a console without logins: origins, host names and the loopback rule."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from features.console.messages import search
+from features.console.site import Site
+from features.security.generated import spawned
+from harness import http
+from harness.ottla import OttlaProcesses
+from harness.ports import free_block
+from harness.waiting import until
+
+Start = Callable[..., OttlaProcesses]
+
+
+def _create_topic(site: Site) -> int:
+    return site.post("topics/+new", name="t", partitions=1).status
+
+
+def test_other_sites_cannot_use_a_loopback_console(start_cluster: Start) -> None:
+    # As behind a container's port mapping, the node cannot reach its own advertised address.
+    settings = {"advertised.listeners": "PLAINTEXT://broker.invalid:1", "ottla.console.allowed.hosts": "my_proxy"}
+    site = Site(start_cluster(settings, brokers=1).nodes[1].http)
+    assert _create_topic(site) == 200
+    del site.session.headers["Sec-Fetch-Site"]
+    cases = [
+        ({"Origin": site.url.rstrip("/")}, 303),
+        ({"Origin": "http://my_proxy", "X-Forwarded-Host": "my_proxy"}, 303),
+        *(({"Host": host}, 303) for host in ("my_proxy:80", "LOCALHOST", "[::1]:80", "broker.invalid")),
+        *(({"Sec-Fetch-Site": relation}, 403) for relation in ("cross-site", "same-site")),
+        *(({"Origin": origin}, 403) for origin in ("null", "http://127.0.0.1:1", "http://other.invalid")),
+        ({"Host": "localhost.other.invalid", "Origin": "http://localhost.other.invalid"}, 421),
+        ({"X-Forwarded-For": "192.0.2.1"}, 403),
+    ]
+    for headers, status in cases:
+        response = site.session.post(
+            f"{site.url}topics/t/produce", {"value": status}, headers=headers, allow_redirects=False
+        )
+        assert response.status_code == status, headers
+        assert "default-src 'none'; script-src 'self';" in response.headers["Content-Security-Policy"]
+    assert set(search(site, "t")) == {"303"}
+    assert site.session.get(f"{site.url}topics", headers={"Host": "other.invalid"}).status_code == 421
+
+
+@pytest.mark.full
+@pytest.mark.isolated("net")
+@pytest.mark.parametrize("opt_in", [False, True])
+def test_a_public_listener_needs_an_opt_in(binary: Path, workspace: Path, opt_in: bool) -> None:
+    port, config = free_block(2), workspace / "server.properties"
+    config.write_text(f"""
+        http.listener=0.0.0.0:{port}
+        listeners=PLAINTEXT://127.0.0.1:{port + 1}
+        log.dirs={workspace / "data"}
+        {"ottla.console.anonymous.full.access=true" * opt_in}
+    """)
+    with spawned([binary, "server", "--config", config], workspace / "log"):
+        until("the node is ready", 30, lambda: http.is_ready(("127.0.0.1", port)))
+        site = Site(("127.0.0.1", port))
+        assert site.get("topics").status == 200
+        statuses = [_create_topic(site), site.post("topics/t/produce", value="x").status]
+        statuses += [site.get(f"topics/t/{page}").status for page in ("messages", "download", "value", "resend")]
+        statuses.append(site.session.post(f"{site.url}scrub").status_code)
+        assert set(statuses) == {200 if opt_in else 403}
+
+
+@pytest.mark.full
+def test_nodes_without_a_console_say_so(start_cluster: Start) -> None:
+    cluster = start_cluster(brokers=1, controllers=1, only={1: {"ottla.console.enable": "false"}})
+    for node in cluster.nodes.values():
+        until(f"node {node.id} ready", 30, lambda node=node: http.is_ready(node.http))
+        assert ("a broker's HTTP port" if node.is_controller else "not found") in Site(node.http).get().text

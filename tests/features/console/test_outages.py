@@ -1,0 +1,45 @@
+"""When part of the cluster is down, pages load in bounded time and say which part."""
+
+import time
+from collections.abc import Callable
+
+import pytest
+
+from features.console import data
+from features.console.site import Site
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+_PAGE_LIMIT_S = 4
+
+
+@pytest.mark.parametrize(("fault", "controller_survives"), [("kill", True), ("pause", False)])
+def test_a_lost_majority_is_named(cluster: OttlaProcesses, fault: str, controller_survives: bool) -> None:
+    data.lagging_group(cluster, "billing", "orders")
+    active = until("an active controller", 30, cluster.active_controller)
+    survivor = active if controller_survives else active % 3 + 1
+    site, victims = Site(cluster.nodes[survivor].http), [node for node in cluster.nodes if node != survivor]
+    site.wait("", "The cluster is healthy.")
+    for node in victims:
+        getattr(cluster, fault)(node)
+    site.wait("", "The controller quorum is unavailable")
+    for path in ("", "topics", "topics/orders", "groups", "groups/view?id=billing", "transactions"):
+        began = time.monotonic()
+        page = site.get(path)
+        assert time.monotonic() - began < _PAGE_LIMIT_S, path
+        assert "brokers {} and {} are un".format(*victims) in page.text.lower()
+    if fault == "pause":
+        cluster.kill(*victims)
+
+
+def test_offline_partitions_and_a_dead_controller_are_named(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start_cluster({}, brokers=2, controllers=3)
+    site = Site(cluster.nodes[1].http)
+    site.post("topics/+new", name="single", partitions=2, replicas=1)
+    cluster.kill(2, 103)
+    site.wait("", "Broker 2 is down, controller 103 is unreachable and 1 partition is offline.")
+    page = site.get("topics", show="unhealthy").follow("single")
+    assert "Broker 2 is unavailable" in page.text
+    rows = zip(page.column("Status"), page.column("End offset"), strict=True)
+    assert sorted(rows) == [("in sync", "0"), ("offline", "–")]

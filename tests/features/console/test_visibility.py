@@ -1,0 +1,55 @@
+"""Pages built from the node's own metadata and statistics show only what the user's ACLs allow."""
+
+from collections.abc import Callable
+
+import pytest
+
+from features.console import data
+from features.console.site import Site
+from harness.credentials import plain_users
+from harness.ottla import OttlaProcesses
+from harness.properties import REGISTRY
+
+pytestmark = pytest.mark.full
+_AUTHORIZER = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+    "ottla.http.security.listener.name": "PLAINTEXT",
+}
+_LOGIN = plain_users("WEB", "alice") | {
+    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,WEB:SASL_PLAINTEXT",
+    "ottla.http.security.listener.name": "WEB",
+    "sasl.enabled.mechanisms": "PLAIN",
+}
+_LISTS = ("", "topics?show=all", "groups", "groups/view?id=public", "groups/reset?id=public&to=latest", "registry")
+
+
+def test_a_user_sees_only_permitted_names(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start_cluster(REGISTRY | _AUTHORIZER, only={2: _LOGIN})
+    admin, alice = Site(cluster.nodes[1].http), Site(cluster.nodes[2].http, ("alice", "alice-secret"))
+    for group, topic in (("public", "public"), ("public", "secret"), ("secret", "secret-2")):
+        data.lagging_group(cluster, group, topic)
+        data.register(cluster, f"{topic}-value", "id")
+    acls = admin.get("security/acls")
+    for kind in ("topic", "group"):
+        acls = acls.submit("Add ACL", principal="User:alice", operation="describe", type=kind, name="public")
+
+    admin.wait("groups", "public, secret")
+    admin.wait("groups", "secret-2")
+    for path in _LISTS:
+        page = alice.get(path)
+        assert "secret" in admin.get(path).text
+        assert page.status == 200 and "public" in page.text and "secret" not in str(page.html)
+    assert alice.get("groups/view?id=public").texts("#lag") == ["≥ 6"]
+    assert not alice.get("groups?topic=secret").texts("td") and not alice.get().texts(".chart, #quorum")
+    for path in (
+        "topics/secret", "topics/missing", "topics/secret/settings", "groups/view?id=secret", "groups/reset?id=secret",
+        "registry/view?subject=secret-value", "security", "security/acls", "security/quotas",
+    ):
+        assert alice.get(path).status == 403, path
+    assert not alice.get("topics/public/settings").texts("main form")
+    assert alice.post("topics/public/delete", confirm="public").status == 403
+    assert alice.post("groups/reset", id="public", offsets="public:0:0").status == 403
+
+    assert "No ACLs yet" in acls.submit("Delete").submit("Delete").text
+    assert alice.get("topics/public").status == 403

@@ -1,0 +1,19 @@
+"""Fixtures of the registry tests."""
+
+import pytest
+
+from features.registry.rest import Rest, nodes
+from features.transactions.brokers import unique
+from harness.ottla import OttlaProcesses
+
+
+@pytest.fixture
+def rest(shared_cluster: OttlaProcesses) -> Rest:
+    """The registry of the module's first node."""
+    return nodes(shared_cluster)[1]
+
+
+@pytest.fixture
+def subject() -> str:
+    """An unused subject."""
+    return unique("subject")

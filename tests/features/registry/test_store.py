@@ -1,0 +1,156 @@
+"""The registry's topic: concurrent writers, failures, compaction and migration."""
+
+import itertools
+import json
+import struct
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPException
+from typing import Any
+
+import pytest
+from confluent_kafka.admin import NewTopic
+
+from examples import clients
+from features.registry.rest import TOPIC, RegistryError, Rest, avro, nodes, record, stored
+from features.transactions import protocol
+from features.transactions.brokers import Brokers, only_partition
+from features.transactions.partition import COMPACT, Partition, batch
+from harness import http, topics
+from harness.ottla import OttlaProcesses
+from harness.properties import REGISTRY
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+
+@pytest.fixture
+def cluster(start_cluster: Callable[..., OttlaProcesses]) -> OttlaProcesses:
+    return start_cluster(REGISTRY | {"log.cleaner.backoff.ms": "100"})
+
+
+def _attempt(rest: Rest, request: str, body: Any = None) -> Any:
+    """Returns None if the node is down or cannot reach the topic."""
+    try:
+        return rest(request, body)
+    except (OSError, HTTPException):
+        return None
+    except RegistryError as error:
+        if str(error.args[0]).startswith("5"):
+            return None
+        raise
+
+
+def test_concurrent_writers_with_failures_and_compaction(cluster: OttlaProcesses) -> None:
+    """Karapace #876: two writers gave one id to different schemas."""
+    rests, done, answered, numbers = nodes(cluster), threading.Event(), [], itertools.count()
+
+    def write(node: int) -> None:
+        while not done.wait(0.01):
+            number = next(numbers)
+            if found := _attempt(rests[node], f"POST /subjects/s{number % 8}/versions", record(doc=str(number))):
+                answered.append(found)
+                path = "GET /subjects/{subject}/versions/{version}".format(**found)
+                assert _attempt(rests[node % 3 + 1], path) in (found, None)
+
+    def progress() -> None:
+        goal = len(answered) + 30
+        until("more registrations", 60, lambda: len(answered) >= goal or any(w.done() and w.result() for w in writers))
+
+    with ThreadPoolExecutor(6) as pool:
+        writers = [pool.submit(write, node) for node in [*rests] * 2]
+        try:
+            progress()
+            conflicts = "ottla_schema_registry_write_conflicts_total"
+            assert sum(http.metric(node.http, conflicts) for node in cluster.nodes.values()) > 0
+            clients.set_topic_config(cluster.bootstrap, TOPIC, COMPACT)
+            for _ in range(3):
+                cluster.kill(leader := clients.leader(cluster, TOPIC))
+                progress()
+                cluster.restart(leader)
+            cluster.pause(leader := clients.leader(cluster, TOPIC))
+            others = [rest for node, rest in rests.items() if node != leader]
+            until("a write beside the paused leader", 60, lambda: _attempt(others[0], "PUT /config", {}) == {})
+            cluster.resume(leader)
+            progress()
+        finally:
+            done.set()
+    for writer in writers:
+        writer.result()
+    values = [json.loads(m.value()) for m in clients.read(cluster.bootstrap, TOPIC) if b"SCHEMA" in m.key()]
+    by_id = {value["id"]: value for value in values}
+    assert len(values) == len(by_id) == len({(value["subject"], value["version"]) for value in values})
+    assert [found for found in answered if by_id[found["id"]] != found | {"deleted": False}] == []
+    assert rests[1]("GET /schemas") == rests[2]("GET /schemas") == rests[3]("GET /schemas")
+    print(f"{len(answered)} registrations answered, {len(values)} stored")
+
+
+def test_expired_tombstones_free_no_id_and_revive_no_schema(cluster: OttlaProcesses) -> None:
+    writer, idle, fresh = nodes(cluster).values()
+    assert writer("GET /subjects") == []
+    assert TOPIC not in topics.describe_all(topics.admin(cluster.bootstrap))
+    assert [writer.register(name, avro(name)) for name in ("int", "long")] == [1, 2]
+    assert idle("GET /subjects") == ["int", "long"]
+    writer.purge("long")
+    clients.set_topic_config(cluster.bootstrap, TOPIC, COMPACT)
+
+    def schema_keys() -> list[bytes]:
+        return [m.key() for m in clients.read(cluster.bootstrap, TOPIC) if b"SCHEMA" in m.key()]
+
+    until("tombstone expiry", 60, lambda: schema_keys() == [stored("SCHEMA", "int", version=1).key], 0.3)
+    assert idle("GET /subjects?deleted=true") == ["int"]
+    assert fresh.register("float", avro("float")) == 3
+
+
+def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start_cluster(REGISTRY | {"ottla.schema.registry.topic": "copy"})
+    rest, register = nodes(cluster)[1], "POST /subjects/new/versions"
+    unprotected = {"cleanup.policy": "delete", "ottla.internal.topic.protection": "false"}
+    topics.create(cluster.bootstrap, "copy", 1, unprotected)
+    assert rest.error(register, avro("int"), "cleanup.policy") == 50001
+    clients.set_topic_config(cluster.bootstrap, "copy", clients.COMPACT)
+    clients.produce(cluster.bootstrap, "copy", [
+        clients.Record(b'{"keytype":"NOOP","magic":0}', None), clients.Record(b"not json", b""),
+        stored("SCHEMA", "a", version=3, id=41, **record(n="int")),
+        stored("SCHEMA", "b", version=1, id=42, **avro("long")), stored("DELETE_SUBJECT", "b", version=1),
+        stored("SCHEMA", "c", version=1, id=42, **avro("bytes")),
+        stored("CONFIG", "a", compatibilityLevel="FULL"),  # Redpanda #14866
+        stored("CONFIG", None, compatibilityLevel="NONE"),
+    ])
+    assert (rest("GET /subjects"), rest("GET /schemas/ids/42/schema")) == (["a"], "long")
+    assert [rest(f"GET /config/{name}") for name in ("a", "")] == [{"compatibilityLevel": x} for x in ("FULL", "NONE")]
+    assert rest.register("a", record(n="int")) == 41
+    assert http.metric(cluster.nodes[1].http, "ottla_schema_registry_skipped_records") == 2
+    for number in (43, 44):
+        assert rest.error(register, record(doc=str(number)), "Another registry") == 42205
+        rest("PUT /mode?force=true", {"mode": "READWRITE"})
+        assert nodes(cluster)[2].register("new", record(doc=str(number))) == number
+        clients.produce(cluster.bootstrap, "copy", [stored("NOOP", None)])
+
+
+def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) -> None:
+    brokers, rest = Brokers(cluster), nodes(cluster)[1]
+    brokers.admin.create_topics([NewTopic(TOPIC, 1, replica_assignment=[[3]], config=clients.COMPACT)])[TOPIC].result()
+    partition = Partition(brokers, {"confluent.value.schema.validation": "true"}, (1,))
+    number = rest.register(f"{partition.topic}-value", avro("null"))
+    known = rest(f"GET /schemas/ids/{number}")
+    cluster.kill(3)
+
+    def produce(schema_id: int) -> int:
+        entry = partition.entry(records=batch([struct.pack(">bi", 0, schema_id).decode()]))
+        response = brokers.send(1, protocol.PRODUCE, 9, transactional_id=None, acks=-1, timeout=20_000, topics=entry)
+        return only_partition(response)["error"]
+
+    assert produce(number + 1) == protocol.Code.NOT_ENOUGH_REPLICAS
+    assert (produce(number), rest(f"GET /schemas/ids/{number}")) == (0, known)
+
+
+def test_x20_every_node_charges_a_record_to_its_writer(cluster: OttlaProcesses) -> None:
+    nodes(cluster)[1].register("own", record(doc="x" * 100_000))
+    foreign = stored("SCHEMA", "foreign", version=1, id=9, **record(doc="y" * 50_000))
+    clients.produce(cluster.bootstrap, TOPIC, [foreign])
+    for node, rest in nodes(cluster).items():
+        assert rest("GET /subjects") == ["foreign", "own"]
+        names = [f'ottla_budget_{name}{{resource="registry_stored_bytes"}}' for name in ("largest_share", "used")]
+        assert [http.metric(cluster.nodes[node].http, name) // 10_000 for name in names] == [10, 15]

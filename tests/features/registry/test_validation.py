@@ -1,0 +1,102 @@
+"""Broker-side validation of schema ids and payloads."""
+
+import json
+import struct
+import uuid
+from collections.abc import Sequence
+
+import pytest
+from kafka.record.default_records import DefaultRecordBatchBuilder
+
+from examples import clients
+from features.registry.rest import Rest, record
+from features.transactions import protocol
+from features.transactions.brokers import Brokers
+from features.transactions.partition import Partition
+from harness.ottla import OttlaProcesses
+from harness.properties import REGISTRY
+
+pytestmark = pytest.mark.full
+SETTINGS = REGISTRY
+_PARTS = ("key", "value")
+_ID, _PAYLOAD, _STRATEGY = _KEYS = (
+    "confluent.{}.schema.validation", "ottla.{}.payload.validation", "confluent.{}.subject.name.strategy",
+)
+#: The topic configs that this module tests.
+KEYS = {key.format(part) for key in _KEYS for part in _PARTS}
+_INVALID_RECORD = 87
+_SCHEMA, _GOOD, _TRUNCATED = record("air.Flight", origin="string"), b"\x06EWR", b"\x06EW"
+
+
+@pytest.fixture(scope="module")
+def brokers(shared_cluster: OttlaProcesses) -> Brokers:
+    return Brokers(shared_cluster)
+
+
+def _framed(number: int, payload: bytes = _GOOD) -> bytes:
+    return struct.pack(">bi", 0, number) + payload
+
+
+def _batch(part: str, items: Sequence[bytes | None], codec: int = 0, headers: Sequence = ()) -> bytes:
+    builder = DefaultRecordBatchBuilder(2, codec, False, -1, -1, -1, 1 << 20)
+    for delta, item in enumerate(items):
+        builder.append(delta, None, **{"key": bytes(200), "value": bytes(200), part: item}, headers=list(headers))
+    return bytes(builder.build())
+
+
+def _errors(partition: Partition, batch: bytes) -> dict[int, str]:
+    response = partition.produce(batch)
+    assert response["error"] == (_INVALID_RECORD if response["record_errors"] else 0)
+    return {error["index"]: error["message"] for error in response["record_errors"]}
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("part", _PARTS)
+def test_bad_records_are_named(brokers: Brokers, rest: Rest, part: str) -> None:
+    partition = Partition(brokers, {_ID.format(part): "true"}, replicas=(2, 3, 1))
+    assert "not registered" in _errors(partition, _batch(part, [_framed(1)]))[0]
+    # The leader has just cached the schemas, and these are registered on another node.
+    own, other = rest.register(f"{partition.topic}-{part}", _SCHEMA), rest.register("other", record())
+    items = [_framed(own), None, _framed(own, _TRUNCATED), _framed(other), b"text", b""]
+    assert list(_errors(partition, _batch(part, items))) == [3, 4, 5]
+    clients.set_topic_config(brokers.cluster.bootstrap, partition.topic, {_PAYLOAD.format(part): "true"})
+    for codec in range(5):
+        errors = _errors(partition, _batch(part, items, codec))
+        assert list(errors) == [2, 3, 4, 5]
+        assert f"invalid {part}" in errors[2] and "origin" in errors[2]
+    guid = [(f"__{part}_schema_id", b"\1" + uuid.UUID(rest(f"GET /schemas/ids/{own}")["guid"]).bytes)]
+    assert list(_errors(partition, _batch(part, [_GOOD, _TRUNCATED], headers=guid))) == [1]
+    assert partition.produce(_batch(part, items[:2]))["offset"] == 0
+
+
+@pytest.mark.parametrize(("part", "strategy"), [("key", "Record"), ("value", "TopicRecord")])
+def test_subject_name_strategies(brokers: Brokers, rest: Rest, part: str, strategy: str) -> None:
+    name = f"io.confluent.kafka.serializers.subject.{strategy}NameStrategy"
+    partition = Partition(brokers, {_ID.format(part): "true", _STRATEGY.format(part): name})
+    batch = _batch(part, [_framed(rest.register(f"{partition.topic}-{part}", _SCHEMA))])
+    subject = "air.Flight" if strategy == "Record" else f"{partition.topic}-air.Flight"
+    assert subject in _errors(partition, batch)[0]
+    rest.register(subject, _SCHEMA)
+    assert not _errors(partition, batch)
+
+
+def test_other_batches_of_a_request_are_unaffected(brokers: Brokers, rest: Rest) -> None:
+    partitions = [Partition(brokers, {_ID.format("value"): on}, (1,)) for on in ("false", "true", "true", "false")]
+    batch = _batch("value", [_framed(rest.register(f"{partitions[2].topic}-value", _SCHEMA))])
+    entries = [partition.entry(records=batch)[0] for partition in partitions]
+    response = brokers.send(1, protocol.PRODUCE, 9, transactional_id=None, acks=-1, timeout=20_000, topics=entries)
+    assert [topic["partitions"][0]["error"] for topic in response["topics"]] == [0, _INVALID_RECORD, 0, 0]
+    assert [bool(partition.fetch()["records"]) for partition in partitions] == [True, False, True, True]
+
+
+def test_x20_a_batch_that_takes_too_long_is_rejected(brokers: Brokers, rest: Rest) -> None:
+    partition = Partition(brokers, {_PAYLOAD.format("value"): "true"}, (1,))
+    schema = {"items": {"allOf": [{"minimum": -n} for n in range(2000)]}}
+    number = rest.register(f"{partition.topic}-value", {"schemaType": "JSON", "schema": json.dumps(schema)})
+    builder = DefaultRecordBatchBuilder(2, 1, False, -1, -1, -1, 32 << 20)
+    for delta in range(16):
+        builder.append(delta, None, None, _framed(number, json.dumps([1] * 500_000).encode()), [])
+    response = partition.produce(bytes(builder.build()))
+    assert (response["error"], response["record_errors"]) == (_INVALID_RECORD, [])
+    assert "takes more than 5 s" in response["message"]
+    assert partition.produce(_batch("value", [_framed(number, b"[1]")]))["offset"] == 0

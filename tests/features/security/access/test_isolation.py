@@ -1,0 +1,76 @@
+"""What one principal or stranger holds of a node does not stop another principal (X-20)."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from itertools import islice
+
+import pytest
+
+from features.security.access import requests
+from features.security.access.authorized import AuthorizedNode
+from features.security.access.protocol import Client, errors
+from features.security.access.requests import INVALID_REQUEST
+from harness.waiting import until
+from protocol.hostile import tenant
+
+_BROKER, _GROUP = 4, 32
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("attack", "connections"), [(tenant.unread_responses, 40), (tenant.unfinished_frames, 8)])
+def test_held_request_memory_stops_no_other_principal(
+    node: AuthorizedNode, attack: Callable[[tenant.Target], tenant.Steps], connections: int
+) -> None:
+    node.set_acls(*tenant.ACLS)
+    node.ensure_topic("isolated")
+    with closing(attack(tenant.Target(node.address, node.http))) as steps:
+        list(islice(steps, connections))
+        until("the node has taken what it will", 120, node.is_idle)
+        for size in 1, 900_000:
+            node.admin.succeed("Produce", 7, **requests.produce("isolated", size))
+        # The largest request needs more than the hostile principal has left.
+        node.admin.succeed("Metadata", 12, tags={99: bytes(99 << 20)})
+
+
+@contextmanager
+def guest_limit(node: AuthorizedNode, key: str, value: str) -> Iterator[None]:
+    def configure(value: str | None) -> None:
+        change = requests.set_config(_BROKER, "1", f"listener.name.guests.{key}", value)
+        node.admin.succeed("IncrementalAlterConfigs", 1, **change)
+
+    configure(value)
+    try:
+        yield
+    finally:
+        configure(None)
+
+
+@pytest.mark.full
+def test_a_listener_has_a_dynamic_connection_rate(node: AuthorizedNode) -> None:
+    with guest_limit(node, "max.connection.creation.rate", "4"):
+        began = time.monotonic()
+        assert all(node.connect("ANONYMOUS").served() for _ in range(9))
+        assert time.monotonic() - began > 1
+
+
+def test_a_listener_has_a_dynamic_connection_limit_that_is_shared_fairly(node: AuthorizedNode) -> None:
+    def connect(source: str) -> Client | None:
+        try:
+            (client := node.connect("ANONYMOUS", source=source)).served()
+        except OSError:
+            return None
+        return client
+
+    with guest_limit(node, "max.connections", "6"):
+        greedy = [connect(tenant.SOURCE) for _ in range(8)]
+        assert greedy[0] and not greedy[-1]
+        assert connect("127.0.0.7") and node.connect("alice").served()
+    until("no limit", 10, lambda: all([connect(tenant.SOURCE) for _ in range(8)]))
+
+
+@pytest.mark.full
+def test_a_request_describes_a_bounded_number_of_groups(node: AuthorizedNode) -> None:
+    groups = [dict(ResourceType=_GROUP, ResourceName=str(name), ConfigurationKeys=["-"]) for name in range(10_001)]
+    *described, last = node.admin.call("DescribeConfigs", 4, Resources=groups)["Results"]
+    assert (errors(described), errors(last)) == (set(), {INVALID_REQUEST})

@@ -1,0 +1,74 @@
+"""Permissions and quotas of share groups that the matrix of single requests cannot show."""
+
+import pytest
+
+from features.security.access import requests
+from features.security.access.authorized import AuthorizedNode
+from features.security.access.protocol import errors
+from features.security.access.requests import DENIED, Kind, Op, acl
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+_ONE_RECORD = dict(MaxRecords=1, MaxBytes=1 << 20)
+_TOPIC_DENIED = {DENIED[Kind.TOPIC]}
+
+
+@pytest.mark.parametrize("operation", [0, 2], ids=["set", "append"])
+def test_a_dead_letter_topic_needs_read_on_its_source_and_write(node: AuthorizedNode, operation: int) -> None:
+    for topic in ("source", "target"):
+        node.ensure_topic(topic)
+    request = requests.set_config(32, "jobs", "ottla.share.dead.letter.topics", "source:target")
+    request["Resources"][0]["Configs"][0]["ConfigOperation"] = operation
+    read, write = acl("allow", Op.READ, Kind.TOPIC, "source"), acl("allow", Op.WRITE, Kind.TOPIC, "target")
+    for granted, expected in ([read], _TOPIC_DENIED), ([write], _TOPIC_DENIED), ([read, write], set()):
+        node.set_acls(acl("allow", Op.ALTER_CONFIGS, Kind.GROUP, "jobs"), *granted)
+        assert errors(node.connect("allow").call("IncrementalAlterConfigs", 1, **request)) == expected
+
+
+def test_dead_letters_wait_while_their_owner_lacks_write(node: AuthorizedNode) -> None:
+    def copies() -> bytes:
+        return node.admin.succeed("Fetch", 12, **requests.fetch("dead"))["Responses"][0]["Partitions"][0]["Records"]
+
+    topic_id, _ = node.ensure_topic("failing"), node.ensure_topic("dead")
+    kept = acl("allow", Op.ALL, Kind.GROUP, "owned"), acl("allow", Op.READ, Kind.TOPIC, "failing")
+    node.set_acls(*kept, acl("allow", Op.WRITE, Kind.TOPIC, "dead"))
+    client, member = node.connect("allow"), dict(GroupId="owned", MemberId="m")
+    for key, value in ("topics", "failing:dead"), ("owner.failing:dead", None):
+        request = requests.set_config(32, "owned", f"ottla.share.dead.letter.{key}", value)
+        client.succeed("IncrementalAlterConfigs", 1, **request)
+    node.set_acls(*kept)
+    node.admin.succeed("Produce", 12, **requests.produce("failing"))
+    node.retry("AlterShareGroupOffsets", 0, dict(GroupId="owned", Topics=[dict(TopicName="failing", Partitions=[{}])]))
+    client.succeed("ShareFetch", 2, **member, **_ONE_RECORD, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
+    reject = [dict(TopicId=topic_id, Partitions=[dict(AcknowledgementBatches=[dict(AcknowledgeTypes=[3])])])]
+    client.succeed("ShareAcknowledge", 2, **member, ShareSessionEpoch=1, Topics=reject)
+    until("a decision", 20, lambda: copies() or "lacks READ on the source or WRITE" in node.log_path(1).read_text())
+    assert not copies()
+    node.admin.succeed("CreateAcls", 3, Creations=[acl("allow", Op.WRITE, Kind.TOPIC, "dead")])
+    until("the copy", 20, copies)
+
+
+def test_a_session_is_throttled_and_loses_a_revoked_topic(node: AuthorizedNode) -> None:
+    topic_id, group = node.ensure_topic("queued"), acl("allow", Op.READ, Kind.GROUP, "queue")
+    node.admin.succeed("Produce", 12, **requests.produce("queued", 105_000))
+    node.retry("AlterShareGroupOffsets", 0, dict(GroupId="queue", Topics=[dict(TopicName="queued", Partitions=[{}])]))
+    node.admin.succeed("AlterClientQuotas", 1, **requests.set_quota({"client-id": "q"}, "consumer_byte_rate", 10_000))
+    node.set_acls(group, acl("allow", Op.READ, Kind.TOPIC, "queued"))
+    client, member = node.connect("allow", "q"), dict(GroupId="queue", MemberId="m")
+    fetched = client.succeed("ShareFetch", 2, **member, **_ONE_RECORD, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
+    node.admin.succeed("AlterClientQuotas", 1, **requests.set_quota({"client-id": "q"}, "consumer_byte_rate", None))
+    assert fetched["ThrottleTimeMs"] > 0
+    assert fetched["Responses"][0]["Partitions"][0]["AcquiredRecords"]
+    node.set_acls(group)
+    assert errors(client.call("ShareFetch", 2, **member, ShareSessionEpoch=1, MaxRecords=1)) == _TOPIC_DENIED
+    accept = [dict(TopicId=topic_id, Partitions=[dict(AcknowledgementBatches=[dict(AcknowledgeTypes=[1])])])]
+    assert errors(client.call("ShareAcknowledge", 2, **member, ShareSessionEpoch=2, Topics=accept)) == _TOPIC_DENIED
+
+
+def test_offset_changes_need_read_on_the_topic(node: AuthorizedNode) -> None:
+    node.ensure_topic("reset")
+    group, topic = acl("allow", Op.ALL, Kind.GROUP, "reset"), dict(TopicName="reset")
+    for op, expected in (Op.DESCRIBE, _TOPIC_DENIED), (Op.READ, set()):
+        node.set_acls(group, acl("allow", op, Kind.TOPIC, "reset"))
+        for api, entry in ("AlterShareGroupOffsets", topic | dict(Partitions=[{}])), ("DeleteShareGroupOffsets", topic):
+            assert errors(node.connect("allow").call(api, 0, GroupId="reset", Topics=[entry])) == expected

@@ -1,0 +1,167 @@
+"""Share state and dead letters through failovers, and the commands of `ottla group`. These run only on Ottla."""
+
+import json
+import subprocess
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from features.security.access.protocol import errors
+from features.share import queues
+from features.share.queues import ACCEPT, DEAD_LETTERS, REJECT, RELEASE, Error, Member, Queue, alter_configs
+from features.transactions.brokers import GROUP, LIMIT_S, Brokers
+from features.transactions.partition import COMPACT, Partition
+from harness import http, topics
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+SETTINGS = queues.SETTINGS
+pytestmark = pytest.mark.full
+
+
+def _metric(brokers: Brokers, node: int, name: str) -> float | None:
+    return http.metric(brokers.cluster.nodes[node].http, f"ottla_share_{name}")
+
+
+def test_a_waiting_fetch_wakes_for_new_and_released_records(partition: Partition) -> None:
+    member, other = Member(queue := Queue(partition, 1)), Member(queue)
+    other.take()
+    for wake, span in (lambda: queue.append(1), (1, 1, 1)), (lambda: other.acknowledge((0, 0, RELEASE)), (0, 0, 2)):
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(member.poll, MaxWaitMs=10_000)
+            assert other.poll() == []
+            wake()
+            assert waiting.result(5) == [span]
+
+
+def test_dead_letters_are_copied_with_their_origin(brokers: Brokers, partition: Partition) -> None:
+    dead = Partition(brokers, replicas=(2, 3, 1))
+    configs = {DEAD_LETTERS: f"{partition.topic}:{dead.topic}", "share.delivery.count.limit": 2}
+    member = Member(queue := Queue(partition, 3, configs=configs))
+    member.take()
+    assert member.poll((0, 2, REJECT, ACCEPT, RELEASE)) == [(2, 2, 2)]
+    assert member.poll((2, 2, RELEASE)) == []
+    until("archived records", LIMIT_S, lambda: queue.progress() == (3, 0))
+    copies = [
+        (record.key, record.value, *(value.decode() for _, value in record.headers))
+        for found in dead.stored_batches() for record in found
+    ]
+    assert copies == [
+        (b"k0", b"k0=v", partition.topic, "0", "0", queue.group, "1", "rejected by the consumer"),
+        (b"k2", b"k2=v", partition.topic, "0", "2", queue.group, "2", "delivery count limit reached"),
+    ]
+
+
+def test_dead_letter_pairs_need_suitable_topics(brokers: Brokers, partition: Partition) -> None:
+    queue, source, compacted = Queue(partition), partition.topic, Partition(brokers, COMPACT).topic
+    targets = ("", source, "__consumer_offsets", f"{compacted}:c", "missing", compacted)
+    for invalid in (source, f"missing:{source}", *(f"{source}:{target}" for target in targets)):
+        assert alter_configs(queue.connect(), queue.group, {DEAD_LETTERS: invalid}) == {Error.INVALID_CONFIG}, invalid
+    assert not alter_configs(queue.connect(), queue.group, {DEAD_LETTERS: f"{compacted}:{source}"})
+
+
+def test_a_session_without_a_member_cannot_undo_a_reset_or_a_deletion(partition: Partition) -> None:
+    member = Member(queue := Queue(partition, 10))
+    member.take()
+    member.leave()
+    assert not queue.reset(4)
+    assert member.acknowledge((0, 9, ACCEPT)) == Error.NOT_LEADER_OR_FOLLOWER
+    assert queue.progress() == (4, 6)
+    assert not queue.delete()
+    assert errors(member.send("ShareFetch")) == {Error.NOT_LEADER_OR_FOLLOWER}
+    assert queue.progress() == (-1, -1)
+
+
+def test_a_deleted_topic_loses_its_state(brokers: Brokers) -> None:
+    partition = Partition(brokers, {"file.delete.delay.ms": "500"})
+    member = Member(queue := Queue(partition, 2, group="c"))  # This id belongs to partition 0 of the offsets topic.
+    member.take()
+    brokers.admin.delete_topics([partition.topic])[partition.topic].result(LIMIT_S)
+    log = Partition(brokers, topic="__consumer_offsets")
+    until("a tombstone", LIMIT_S, lambda: any(
+        queue.topic_id in record.key and record.value is None for found in log.stored_batches() for record in found
+    ))
+    assert errors(member.send("ShareFetch")) == {Error.UNKNOWN_TOPIC_ID}
+
+
+def test_a_session_keeps_few_unknown_partitions(partition: Partition) -> None:
+    member = Member(Queue(partition))
+    for indexes, later in (range(256), Error.UNKNOWN_TOPIC_ID), ([256], Error.SHARE_SESSION_NOT_FOUND):
+        topic = {"TopicId": b"u" * 16, "Partitions": [{"PartitionIndex": index} for index in indexes]}
+        assert errors(member.send("ShareFetch", Topics=[topic])) == {Error.UNKNOWN_TOPIC_ID}
+        assert errors(member.send("ShareFetch")) == {later}
+
+
+def test_group_commands(binary: Path, brokers: Brokers, partition: Partition) -> None:
+    queue = Queue(partition, 10)
+
+    def run(command: str, *arguments: str) -> bytes:
+        server = f"--bootstrap-server={brokers.cluster.bootstrap}"
+        return subprocess.check_output([binary, "group", command, queue.group, *arguments, server, "--output=json"])
+
+    run("reset-offsets", "--share", "--topic", partition.topic, "--to-offset=3", "--execute")
+    member = Member(queue)
+    assert member.take() == [(3, 9, 1)]
+    assert not member.acknowledge((5, 6, ACCEPT))
+    (row,) = json.loads(run("describe"))[0]["partitions"]
+    assert (row["committed_offset"], row["lag"]) == (3, 5)
+    member.leave()
+    run("reset-offsets", "--all-topics", "--shift-by=-1", "--execute")
+    assert queue.progress() == (2, 8)
+    run("delete-offsets", partition.topic)
+    assert queue.progress() == (-1, -1)
+
+
+@pytest.mark.parametrize("victims", [(1,), (1, 2, 3)], ids=["leader", "all"])
+def test_state_survives_a_kill(start_cluster: Callable[..., OttlaProcesses], victims: tuple[int, ...]) -> None:
+    brokers = Brokers(cluster := start_cluster(SETTINGS))
+    partition, dead = Partition(brokers), Partition(brokers).topic
+    latest = Member(Queue(partition, configs={"share.auto.offset.reset": "latest"}, group=brokers.key_on(1, GROUP)))
+    assert latest.poll() == []
+    configs = {DEAD_LETTERS: f"{partition.topic}:{dead}"}
+    member = Member(queue := Queue(partition, 5, configs=configs, group=brokers.key_on(2, GROUP)))
+    brokers.admin.delete_topics([dead])[dead].result(LIMIT_S)
+    assert latest.take() == member.take() == [(0, 4, 1)]
+    assert member.poll((0, 2, REJECT, ACCEPT, RELEASE)) == [(2, 2, 2)]
+    assert (_metric(brokers, 1, "dead_letters_pending"), _metric(brokers, 1, "locked_records")) == (1, 8)
+    cluster.kill(*victims)
+    for step in (cluster.start_node, cluster.wait_ready):
+        for node in victims:
+            step(node)
+    topics.wait_in_sync(cluster, partition.topic)
+    assert Member(latest.queue).take() == [(0, 4, 1)], "Kafka 4.3 skips these records"
+    assert Member(queue).take() == [(2, 2, 2), (3, 4, 1)]
+    assert queue.progress() == (0, 4), "the rejected record waits for its dead-letter topic"
+    topics.create(cluster.bootstrap, dead, partitions=1)
+    until("the dead letter", LIMIT_S, lambda: queue.progress() == (2, 3))
+    assert Partition(brokers, topic=dead).read() == ["k0=v"]
+
+
+def test_locks_survive_a_coordinator_failover(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    brokers = Brokers(cluster := start_cluster(SETTINGS | {"group.share.max.share.sessions": "1"}))
+    member = Member(queue := Queue(Partition(brokers), 2, group=brokers.key_on(2, GROUP)))
+    member.take()
+    assert errors(Member(queue).send("ShareFetch")) == {Error.SHARE_SESSION_LIMIT_REACHED}
+    cluster.kill(2)
+    assert not member.acknowledge((0, 1, ACCEPT))
+    assert queue.progress() == (2, 0)
+
+
+def test_commands_explain_a_wrong_group_type_or_config(binary: Path, brokers: Brokers, partition: Partition) -> None:
+    def run(*arguments: str) -> tuple[int, str]:
+        server = f"--bootstrap-server={brokers.cluster.bootstrap}"
+        done = subprocess.run([binary, *arguments, server], capture_output=True, text=True, check=False)
+        return done.returncode, done.stderr
+
+    group = f"{partition.topic}-readers"
+    reset = ("group", "reset-offsets", group, "--topic", partition.topic, "--to-earliest")
+    assert run(*reset, "--execute") == (0, f"{group} is a new group for consumers; share consumers need --share\n")
+    code, error = run(*reset, "--share")
+    assert code == 1 and "is a classic group, not a share group" in error
+    for key, meant in (
+        ("session.timeout.ms", "consumer.session.timeout.ms"),
+        ("errors.deadletterqueue.topic.name", "ottla.share.dead.letter.topics"),
+    ):
+        assert f"did you mean {meant}?" in run("config", "set", f"group/{group}", f"{key}=50000")[1]

@@ -1,0 +1,171 @@
+"""Partition leaders check transactional writes and serve read_committed like Apache Kafka."""
+
+from contextlib import closing
+
+import pytest
+
+from features.transactions import protocol
+from features.transactions.brokers import LIMIT_S, Brokers, only_partition
+from features.transactions.partition import EARLIEST, Partition, batch, batches
+from features.transactions.producer import Producer
+from features.transactions.protocol import V1, V2, Code
+from harness.waiting import until
+from protocol.contract.client import Connection
+
+pytestmark = pytest.mark.targets("kafka")
+
+
+def test_a_transaction_spans_all_brokers(producer: Producer) -> None:
+    partitions = [Partition(producer.brokers, replicas=replicas) for replicas in ((1, 2, 3), (2, 3, 1), (3, 1, 2))]
+    for number in range(5):
+        for partition in partitions:
+            producer.send(partition, str(number))
+        assert producer.end_txn(commit=number % 2 == 0) == Code.NONE
+    producer.wait_for("CompleteCommit")
+    assert [partition.read() for partition in partitions] == [["0", "2", "4"]] * 3
+
+
+def test_the_oldest_open_transaction_bounds_read_committed(producer: Producer, partition: Partition) -> None:
+    other = Producer(producer.brokers, producer.versions).start()
+    partition.append("a")
+    producer.send(partition, "b", "c")
+    other.send(partition, "d")
+    other.commit()
+    for start in range(6):
+        fetched = partition.fetch(start)
+        assert (fetched["high_watermark"], fetched["last_stable"], fetched["aborted"]) == (5, 1, [])
+        assert len(batches(fetched)) == (1 if start == 0 else 0)
+    assert (partition.offset(), partition.offset(committed=False)) == (1, 5)
+    assert partition.fetch(committed=False)["last_stable"] == 1
+    other.send(partition, "open")
+    producer.commit()
+    assert (partition.offset(), partition.read()) == (5, ["a", "b", "c", "d"])
+
+
+def test_aborted_records_are_hidden_from_every_start_offset(producer: Producer) -> None:
+    partition = Partition(producer.brokers, {"segment.ms": "1"})
+    other = Producer(producer.brokers, producer.versions).start()
+    producer.send(partition, "aborted")
+    other.send(partition, "aborted")
+    other.abort()
+    other.send(partition, "3")
+    producer.send(partition, "aborted", "aborted")
+    other.commit()
+    partition.append("7")
+    producer.abort()
+    producer.send(partition, "9")
+    producer.commit()
+    for start in range(12):
+        expected = [str(offset) for offset in (3, 7, 9) if offset >= start]
+        assert partition.read(start) == partition.read(start, max_bytes=1) == expected
+
+
+@pytest.mark.parametrize(("version", "error"), [(10, Code.INVALID_TXN_STATE), (11, Code.TRANSACTION_ABORTABLE)])
+def test_version_1_writes_are_verified(brokers: Brokers, partition: Partition, version: int, error: Code) -> None:
+    producer = Producer(brokers, V1._replace(produce=version)).start()
+    assert producer.produce(partition, "not added") == error
+    producer.send(partition, "a")
+    producer.commit()
+    assert producer.produce(partition, "not added again") == error
+    assert partition.offset() == partition.offset(committed=False) == 2
+
+
+def test_version_1_sequences_continue_across_transactions(brokers: Brokers, partition: Partition) -> None:
+    producer = Producer(brokers, V1).start()
+    producer.send(partition, "a", "b")
+    producer.commit()
+    producer.add_partitions(partition.topic)
+    assert producer.produce(partition, "c", sequence=3) == Code.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert producer.produce(partition, "c", sequence=2) == Code.NONE
+
+
+def test_version_2_sequences_start_at_zero(brokers: Brokers, partition: Partition) -> None:
+    producer = Producer(brokers, V2).start()
+    for _ in range(2):
+        assert producer.produce(partition, "rejected", sequence=1) == Code.OUT_OF_ORDER_SEQUENCE_NUMBER
+        assert producer.describe()["topics"] == partition.entry()
+        assert producer.produce(partition, "a", sequence=0) == Code.NONE
+        producer.commit()
+    assert partition.read() == ["a", "a"]
+
+
+def test_a_repeated_batch_is_stored_once(producer: Producer, partition: Partition) -> None:
+    for value, sequence in (("a", 0), ("a", 0), ("b", 1), ("a", 0)):
+        producer.send(partition, value, sequence=sequence)
+    producer.commit()
+    assert partition.read() == ["a", "b"]
+
+
+def test_pipelined_batches_keep_their_order_during_verification(producer: Producer, partition: Partition) -> None:
+    producer.add_partitions(partition.topic)
+    assert partition.offset() == 0
+    with closing(Connection(producer.brokers.addresses[partition.leader()])) as connection:
+        for sequence in range(5):
+            entry = partition.entry(records=batch(["a"], producer.producer_id, producer.epoch, sequence, True))
+            values = producer.identity | {"acks": -1, "timeout": 20_000, "topics": entry}
+            connection.send(protocol.PRODUCE, producer.versions.produce, **values)
+        assert [only_partition(connection.receive())["offset"] for _ in range(5)] == list(range(5))
+
+
+def test_misplaced_batches_are_rejected(producer: Producer, partition: Partition) -> None:
+    producer.send(partition, "a")
+    for transactional, error in ((True, Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED), (False, Code.INVALID_TXN_STATE)):
+        records = batch(["rejected"], producer.producer_id, producer.epoch, 1, transactional)
+        assert partition.produce(records, producer.versions.produce)["error"] == error
+    internal = Partition(producer.brokers, topic="__transaction_state")
+    assert internal.produce(batch(["rejected"]))["error"] == Code.INVALID_TOPIC_EXCEPTION
+    producer.commit()
+    assert partition.read() == ["a"]
+
+
+def test_an_added_partition_without_records_gets_a_marker(brokers: Brokers, partition: Partition) -> None:
+    producer = Producer(brokers, V1).start()
+    producer.add_partitions(partition.topic)
+    partition.append("a")
+    assert partition.offset() == 1
+    producer.abort()
+    assert (partition.markers(), partition.fetch()["aborted"]) == ([("abort", 0)], [])
+
+
+def test_an_operator_abort_checks_both_epochs(producer: Producer, partition: Partition) -> None:
+    producer = producer.successor()
+    producer.send(partition, "a")
+    producer.commit()
+    producer.send(partition, "aborted")
+    (state,) = partition.producers()
+    assert (state["producer_id"], state["epoch"], state["start_offset"]) == (producer.producer_id, producer.epoch, 2)
+
+    def abort(**changes: int) -> int:
+        marker = state | {"commit": False, "topics": partition.entry()} | changes
+        response = producer.brokers.call(partition.leader, protocol.WRITE_MARKERS, 1, markers=[marker])
+        return only_partition(response["markers"][0])["error"]
+
+    assert abort(epoch=producer.epoch - 1) == Code.INVALID_PRODUCER_EPOCH
+    assert abort(coordinator_epoch=state["coordinator_epoch"] - 1) == Code.TRANSACTION_COORDINATOR_FENCED
+    assert (partition.offset(), abort()) == (2, Code.NONE)
+    assert (partition.offset(), partition.read(), partition.producers()[0]["start_offset"]) == (4, ["a"], -1)
+
+
+@pytest.mark.parametrize(("outcome", "expected"), [("commit", ["b", "c"]), ("abort", ["c"])])
+def test_delete_records_inside_an_open_transaction(
+    producer: Producer, partition: Partition, outcome: str, expected: list[str]
+) -> None:
+    producer.send(partition, "a")
+    producer.send(partition, "b")
+    partition.append("c")
+    partition.delete_records(1)
+    assert (partition.offset(), partition.read()) == (1, [])
+    getattr(producer, outcome)()
+    assert (partition.offset(), partition.read()) == (4, expected)
+
+
+@pytest.mark.full
+def test_retention_inside_an_open_transaction(producer: Producer) -> None:
+    partition = Partition(producer.brokers, {"retention.ms": "3600000"})
+    producer.send(partition, "expired", timestamp=1000)
+    until("retention", LIMIT_S, lambda: partition.offset(EARLIEST) == 1, poll_s=0.2)
+    producer.send(partition, "aborted")
+    partition.append("a")
+    assert (partition.offset(), partition.read()) == (1, [])
+    producer.abort()
+    assert partition.read() == ["a"]

@@ -1,0 +1,93 @@
+"""Group offsets in transactions behave as on Apache Kafka (G-7)."""
+
+
+import pytest
+
+from features.transactions.brokers import Brokers, unique
+from features.transactions.partition import GroupOffset, Partition
+from features.transactions.producer import Producer
+from features.transactions.protocol import V1, Code
+from protocol.contract import codec
+from protocol.contract.client import Group
+
+pytestmark = pytest.mark.targets("kafka")
+
+
+def test_an_offset_is_pending_until_its_transaction_ends(producer: Producer, offset: GroupOffset) -> None:
+    for end, pending, before, after in (
+        (producer.abort, 1, -1, -1), (producer.commit, 2, -1, 2), (producer.abort, 3, 2, 2), (producer.commit, 0, 2, 0),
+    ):
+        producer.send_offset(offset, pending)
+        assert (offset.fetch(), offset.fetch(require_stable=False)) == ("UNSTABLE_OFFSET_COMMIT", before)
+        end()
+        assert offset.stable() == after
+
+
+def test_only_the_pending_partition_is_unstable(producer: Producer, offset: GroupOffset) -> None:
+    other = GroupOffset(Partition(producer.brokers), offset.group)
+    offset.commit(1)
+    other.commit(2)
+    producer.send_offset(offset, 3)
+    everything = offset.call(codec.FETCH, 7, topics=None, require_stable=True)["topics"]
+    found = {topic["name"]: (row["error"], row["offset"]) for topic in everything for row in topic["partitions"]}
+    assert found == {offset.partition.topic: (Code.UNSTABLE_OFFSET_COMMIT, -1), other.partition.topic: (Code.NONE, 2)}
+
+
+def test_one_transaction_commits_offsets_of_several_groups(producer: Producer, partition: Partition) -> None:
+    offsets = [GroupOffset(partition) for _ in range(5)]
+    for number, offset in enumerate(offsets):
+        producer.send_offset(offset, number)
+    producer.commit()
+    assert [offset.stable() for offset in offsets] == list(range(5))
+
+
+def test_the_later_write_wins_between_two_transactions(producer: Producer, offset: GroupOffset) -> None:
+    other = Producer(producer.brokers, producer.versions).start()
+    producer.send_offset(offset, 1)
+    other.send_offset(offset, 2)
+    other.commit()
+    producer.commit()
+    assert offset.stable() == 2
+
+
+def test_a_stale_group_member_is_fenced(producer: Producer, offset: GroupOffset) -> None:
+    producer.add_offsets(offset)
+    assert producer.txn_offset_commit(offset, 1, member="m", generation=1) == Code.ILLEGAL_GENERATION
+    offset.commit(0)
+    group = Group(producer.brokers.cluster.bootstrap, offset.group, offset.partition.topic)
+    joined = group.join(instance="static", session_timeout=60_000)
+    current = {"member": joined["member"], "generation": joined["generation"], "instance": "static"}
+    assert group.sync(**current)["error"] == Code.NONE
+    for change, error in (
+        ({"generation": joined["generation"] - 1}, Code.ILLEGAL_GENERATION),
+        ({"member": "other", "instance": None}, Code.UNKNOWN_MEMBER_ID), ({"member": "other"}, Code.FENCED_INSTANCE_ID),
+    ):
+        assert producer.txn_offset_commit(offset, 1, **current | change) == error
+    assert offset.fetch() == 0
+    producer.send_offset(offset, 2)  # Clients from before KIP-447 send no membership.
+    producer.send_offset(offset, 3, **current)
+    producer.commit()
+    assert offset.stable() == 3
+
+
+@pytest.mark.parametrize(("version", "error"), [(3, Code.INVALID_TXN_STATE), (4, Code.TRANSACTION_ABORTABLE)])
+def test_version_1_offsets_are_verified(brokers: Brokers, offset: GroupOffset, version: int, error: Code) -> None:
+    producer = Producer(brokers, V1._replace(offset_commit=version)).start()
+    assert (producer.txn_offset_commit(offset, 1), offset.fetch()) == (error, -1)
+
+
+def test_an_invalid_offset_is_not_pending(producer: Producer, offset: GroupOffset) -> None:
+    absent = GroupOffset(Partition(producer.brokers, topic=unique("absent")), offset.group)
+    producer.add_offsets(offset)
+    assert producer.txn_offset_commit(absent, 1) == Code.UNKNOWN_TOPIC_OR_PARTITION
+    assert producer.txn_offset_commit(offset, 1, metadata="x" * 4097) == Code.OFFSET_METADATA_TOO_LARGE
+    assert offset.fetch() == absent.fetch() == -1
+
+
+@pytest.mark.parametrize("api", [codec.DELETE, codec.DELETE_OFFSETS], ids=["group", "offset"])
+def test_a_deletion_covers_pending_offsets(producer: Producer, offset: GroupOffset, api: codec.Api) -> None:
+    producer.send_offset(offset, 1)
+    response = offset.call(api, 0, groups=[offset.group], topics=offset.partition.entry(index=0))
+    assert response.get("groups", [response])[0]["error"] == Code.NONE
+    producer.commit()
+    assert offset.stable() == -1

@@ -1,0 +1,31 @@
+"""A group member that runs Kafka's Java consumer (`JavaMember.java`) in its own JVM."""
+
+import os
+import subprocess
+import threading
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from harness.groups.events import Event, Kind, Writer
+from harness.kafka import QUICK_JVM, kafka_home
+from protocol.compat.java import compiled
+
+
+def classes() -> Path:
+    """Compiles the member if needed, and returns its class directory."""
+    return compiled(kafka_home(), Path(__file__).parent)
+
+
+def consume(topic: str, config: Mapping[str, Any], writer: Writer, stop: threading.Event) -> None:
+    """Runs one member until `stop` is set."""
+    path = f"{classes()}:{kafka_home()}/libs/*"
+    options = " ".join(QUICK_JVM.values()).split()
+    command = ["java", *options, "-cp", path, "JavaMember", topic, *(f"{k}={v}" for k, v in config.items())]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as jvm:
+        threading.Thread(target=lambda: stop.wait() and jvm.stdin.close(), daemon=True).start()
+        for line in jvm.stdout:
+            nanos, kind, *numbers = line.split()
+            writer.write(Event(int(nanos) / 1e9, Kind[kind], *map(int, numbers)))
+    if jvm.returncode:
+        os._exit(1)  # The group reports a host that failed.

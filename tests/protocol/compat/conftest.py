@@ -1,0 +1,31 @@
+"""One cluster per target for all compatibility tests."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from harness.cluster import Cluster
+from harness.kafka import kafka_home
+from harness.plugins.failures import running
+from harness.target import create
+from protocol.compat.cases import World
+
+
+@pytest.fixture(scope="package")
+def shared_cluster(request: pytest.FixtureRequest, target: str, binary: Path) -> Iterator[Cluster]:
+    with running(create(target, binary, {"group.initial.rebalance.delay.ms": "0"}), request.session) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="package")
+def world(shared_cluster: Cluster) -> Iterator[World]:
+    with closing(World(shared_cluster, kafka_home())) as world:
+        yield world
+
+
+@pytest.fixture(autouse=True)
+def _needed_apis(request: pytest.FixtureRequest) -> None:
+    for marker in request.node.iter_markers("needs"):
+        request.getfixturevalue("world").need(*marker.args)

@@ -1,0 +1,53 @@
+"""Tests kafka-configs."""
+
+import pytest
+
+from harness import topics
+from protocol.compat.cases import World, contains, equal, fresh
+from protocol.compat.tools import rejected, tool
+
+pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
+
+
+@pytest.mark.quick
+def test_topic_configs_are_described_and_altered(world: World) -> None:
+    topic = fresh("jc")
+    topics.create(world.bootstrap, topic, 1)
+    entity = ("--entity-type", "topics", "--entity-name", topic)
+    tool(world, "configs", *entity, "--alter", "--add-config", "retention.ms=1234567,max.message.bytes=2000000")
+    described = tool(world, "configs", *entity, "--describe")
+    contains(described, ["retention.ms=1234567", "max.message.bytes=2000000", "DYNAMIC_TOPIC_CONFIG"], "describe")
+    tool(world, "configs", "--topic", topic, "--alter", "--delete-config", "retention.ms")
+    equal("retention.ms=1234567" in tool(world, "configs", *entity, "--describe"), False, "after delete")
+    every = tool(world, "configs", *entity, "--describe", "--all")
+    contains(every, ["cleanup.policy=delete", "segment.bytes=", "flush.messages="], "describe --all")
+    output = rejected(world, "configs", *entity, "--alter", "--add-config", "retention.ms=soon")
+    contains(output, ["retention.ms"], "a bad value")
+
+
+def test_list_values_are_altered_with_bracket_syntax(world: World) -> None:
+    topic = fresh("jc")
+    topics.create(world.bootstrap, topic, 1)
+    entity = ("--entity-type", "topics", "--entity-name", topic)
+    tool(world, "configs", *entity, "--alter", "--add-config", "cleanup.policy=[delete]")
+    contains(tool(world, "configs", *entity, "--describe"), ["cleanup.policy=delete"], "describe")
+
+
+def test_broker_configs_are_described(world: World) -> None:
+    for broker in map(str, world.cluster.broker_ids):
+        of_broker = ("--entity-type", "brokers", "--entity-name", broker)
+        every = tool(world, "configs", *of_broker, "--describe", "--all")
+        contains(every, [f"node.id={broker} ", "log.segment.bytes="], "a broker's configs")
+    contains(tool(world, "configs", "--broker-defaults", "--describe"), ["Default configs for brokers"], "defaults")
+
+
+def test_dynamic_broker_configs_are_altered(world: World) -> None:
+    one, everyone = ("--entity-name", "1"), ("--entity-default",)
+    for whom in (one, everyone):
+        entity = ("--entity-type", "brokers", *whom)
+        tool(world, "configs", *entity, "--alter", "--add-config", "log.retention.ms=86400123")
+        contains(tool(world, "configs", *entity, "--describe"), ["log.retention.ms=86400123"], "describe")
+        tool(world, "configs", *entity, "--alter", "--delete-config", "log.retention.ms")
+        equal("86400123" in tool(world, "configs", *entity, "--describe"), False, "after delete")
+    output = rejected(world, "configs", "--entity-type", "brokers", *one, "--alter", "--add-config", "node.id=7")
+    contains(output, ["node.id"], "a config that is read only")

@@ -1,0 +1,73 @@
+"""The `world` fixture's class and assertion helpers for the hostile input tests."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness import raw, topics
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+from protocol.hostile import wire
+
+
+class ExpectationFailed(Exception):
+    """The broker handled hostile input incorrectly."""
+
+
+def expect(holds: bool, message: str) -> None:
+    """Raises `ExpectationFailed` with the given message unless `holds`."""
+    if not holds:
+        raise ExpectationFailed(message)
+
+
+@dataclass(frozen=True)
+class World:
+    """A three-node cluster and a topic with three partitions."""
+
+    cluster: OttlaProcesses
+    topic: str
+
+    def leader(self, partition: int = 0, topic: str | None = None) -> tuple[str, int]:
+        """Returns the address of the partition's leader."""
+        found = raw.describe(self.addresses(), topic or self.topic)
+        return self.address(found[partition].leader)
+
+    def address(self, node: int) -> tuple[str, int]:
+        """Returns the address of the node's client listener."""
+        at = self.cluster.nodes[node]
+        return at.host, at.kafka_port
+
+    def addresses(self) -> list[tuple[str, int]]:
+        """Returns the client addresses of all brokers."""
+        return [self.address(node) for node in self.cluster.broker_ids]
+
+    def end(self, partition: int, topic: str | None = None) -> int:
+        """Queries the partition's end offset from its leader."""
+        name = topic or self.topic
+        response = wire.call(self.leader(partition, name), raw.LIST_OFFSETS, 2, raw.list_offsets(name, partition))
+        if response is None:
+            raise ExpectationFailed("ListOffsets closed the connection")
+        code, offset = raw.parse_list_offsets(response)
+        expect(code == 0, f"ListOffsets returned error {code}")
+        return offset
+
+    def create_topic(self, topic: str, partitions: int) -> None:
+        """Creates a topic and waits until its leaders have opened their logs."""
+
+        def is_served() -> bool:
+            try:
+                return all(self.end(partition, topic) == 0 for partition in range(partitions))
+            except ExpectationFailed:
+                return False
+
+        topics.create(self.cluster.bootstrap, topic, partitions)
+        until(f"the leaders of {topic} to serve", 30, is_served)
+
+    def peak_bytes(self, node: int) -> int:
+        """Returns the node's peak resident memory."""
+        status = Path(f"/proc/{self.cluster.process(node).pid}/status").read_text()
+        return next(int(line.split()[1]) * 1024 for line in status.splitlines() if line.startswith("VmHWM:"))
+
+    def log(self) -> str:
+        """Returns the concatenated logs of all nodes."""
+        paths = [self.cluster.log_path(node) for node in self.cluster.node_ids]
+        return "".join(path.read_text(errors="replace") for path in paths)

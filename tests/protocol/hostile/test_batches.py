@@ -1,0 +1,149 @@
+"""Tests invalid record batches, decompression bombs and invalid producer sequences (X-4, X-5, X-17)."""
+
+import time
+import zlib
+
+import pytest
+import zstandard
+
+from harness import http, topics
+from harness.waiting import until
+from protocol.hostile import wire
+from protocol.hostile.cases import World, expect
+
+_MIB = 1 << 20
+#: Allowed memory growth from decompression bombs: two batches at the decompression limit, plus buffer growth.
+_BOMB_LIMIT_MIB = 700
+
+
+def test_bad_batches(world: World) -> None:
+    """Each kind of invalid batch gets its error code and appends nothing. A valid batch then succeeds (X-4)."""
+    leader = world.leader(0)
+    good = wire.valid_batch()
+    cut = good.encode()[:-3]
+    late = int(time.time() * 1000) + 10 * 3_600_000
+    bad = {
+        "bad crc": (wire.valid_batch(crc=1).encode(), {wire.CORRUPT_MESSAGE}),
+        "magic 1": (wire.valid_batch(magic=1).encode(), {wire.INVALID_RECORD}),
+        "magic 9": (wire.valid_batch(magic=9).encode(), {wire.CORRUPT_MESSAGE}),
+        "truncated": (cut, {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
+        "length beyond": (wire.valid_batch(length=1_000_000).encode(), {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
+        "length negative": (wire.valid_batch(length=-5).encode(), {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
+        "base offset": (wire.valid_batch(base_offset=7).encode(), {wire.INVALID_RECORD}),
+        "last offset delta": (wire.valid_batch(last_delta=9).encode(), {wire.INVALID_RECORD}),
+        "count too large": (wire.valid_batch(count=3, last_delta=2).encode(), {wire.INVALID_RECORD}),
+        "count negative": (wire.valid_batch(count=-1, last_delta=1).encode(), {wire.INVALID_RECORD}),
+        "count zero": (wire.Batch(b"", 0).encode(), {wire.INVALID_RECORD}),
+        "control batch": (wire.valid_batch(attributes=0x20).encode(), {wire.INVALID_RECORD}),
+        "unknown codec": (wire.valid_batch(attributes=7).encode(), {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
+        "timestamps ahead": (wire.valid_batch(first_timestamp=late, max_timestamp=late).encode(), {32}),
+        "two batches": (good.encode() * 2, {wire.INVALID_RECORD}),
+        "empty": (b"", {wire.INVALID_RECORD, wire.CORRUPT_MESSAGE}),
+        "null": (None, {wire.INVALID_RECORD, wire.CORRUPT_MESSAGE}),
+        "negative producer epoch": (wire.valid_batch(producer_id=5, producer_epoch=-1).encode(), {wire.INVALID_RECORD}),
+    }
+    for label, (batch, codes) in bad.items():
+        before = world.end(0)
+        found = wire.try_produce(leader, world.topic, {0: batch})
+        code, offset = found[0]
+        expect(code in codes, f"{label}: error {code} instead of {codes}")
+        expect(offset == -1, f"{label}: a base offset of {offset}")
+        expect(world.end(0) == before, f"{label}: something was appended")
+        code, _ = wire.try_produce(leader, world.topic, {0: good.encode()})[0]
+        expect(code == 0, f"a valid batch after {label}: error {code}")
+
+
+@pytest.mark.full
+def test_decompression_bombs(world: World) -> None:
+    """Batches that exceed the decompression limit are rejected with bounded memory use (X-5)."""
+    topic = "opened"
+    world.create_topic(topic, 1)
+    leader = world.leader(0, topic)
+    node = next(n for n in world.cluster.broker_ids if world.address(n) == leader)
+    zeros = bytes(64 * _MIB)
+    pack = zlib.compressobj(6, zlib.DEFLATED, 31)
+    gzip = b"".join(pack.compress(zeros) for _ in range(5)) + pack.flush()
+    stream = zstandard.ZstdCompressor(level=3).compressobj()
+    zstd = b"".join(stream.compress(zeros) for _ in range(16)) + stream.flush()
+    lies = {
+        "gzip": (gzip, 1), "zstd": (zstd, 4),
+        "snappy lying": (b"\xff\xff\xff\xff\x0f\0", 2), "lz4 noise": (b"\x04\x22\x4d\x18" + b"\xff" * 64, 3),
+    }
+    before = world.end(0, topic)
+    began, rss = time.monotonic(), world.peak_bytes(node)
+    for label, (records, codec) in lies.items():
+        batch = wire.Batch(records, 1, attributes=codec).encode()
+        expect(len(batch) < 1_048_588, f"{label}: the bomb itself is too large, {len(batch):,} bytes")
+        code, _ = wire.try_produce(leader, topic, {0: batch})[0]
+        expect(code in (wire.INVALID_RECORD, wire.CORRUPT_MESSAGE), f"{label}: error {code}")
+    grown = (world.peak_bytes(node) - rss) / _MIB
+    print(f"    4 bombs in {time.monotonic() - began:.1f} s, memory grew by {grown:.0f} MiB", flush=True)
+    expect(grown < _BOMB_LIMIT_MIB, f"memory grew by {grown:.0f} MiB")
+    expect(world.end(0, topic) == before, "a bomb was appended")
+
+
+def test_invalid_sequences_and_epochs_are_rejected(world: World) -> None:
+    """Sequence gaps and stale producer epochs get their error codes and append nothing (X-17)."""
+    leader = world.leader(1)
+
+    def attempt(producer: int, epoch: int, sequence: int) -> int:
+        batch = wire.valid_batch(1, producer_id=producer, producer_epoch=epoch, base_sequence=sequence)
+        return wire.try_produce(leader, world.topic, {1: batch.encode()})[1][0]
+
+    code, producer, epoch = until(
+        "a producer id", 20, lambda: next((found for found in [wire.init_producer_id(leader)] if found[0] != 14), None)
+    )
+    expect(code == 0, f"InitProducerId returned error {code}")
+    expect(attempt(producer, epoch, 0) == 0, "the first batch was rejected")
+    end = world.end(1)
+    expect(attempt(producer, epoch, 0) == 0, "a retried batch was rejected")
+    expect(world.end(1) == end, "a repeated batch was appended")
+    for label, arguments, expected in (
+        ("a sequence gap", (producer, epoch, 7), wire.OUT_OF_ORDER_SEQUENCE),
+        ("the largest sequence", (producer, epoch, 2**31 - 1), wire.OUT_OF_ORDER_SEQUENCE),
+        ("a new epoch with a non-zero sequence", (producer, epoch + 1, 5), wire.OUT_OF_ORDER_SEQUENCE),
+    ):
+        found = attempt(*arguments)
+        expect(found == expected, f"{label}: error {found} instead of {expected}")
+        expect(world.end(1) == end, f"{label}: something was appended")
+    expect(attempt(producer, epoch + 1, 0) == 0, "a new epoch at sequence 0 was rejected")
+    found = attempt(producer, epoch, 1)
+    expect(found == wire.INVALID_PRODUCER_EPOCH, f"an old epoch: error {found}")
+
+
+def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> None:
+    """If a producer's first batch is too large, the next gets a retriable error until the first is resent (P-8)."""
+    topic = "small-batches"
+    topics.create(world.cluster.bootstrap, topic, 1, {"max.message.bytes": "150"})
+    leader = world.leader(0, topic)
+    for first, count, expected in (
+        (0, 10, wire.MESSAGE_TOO_LARGE), (10, 5, wire.NOT_ENOUGH_REPLICAS),
+        (0, 5, wire.NONE), (5, 5, wire.NONE), (10, 5, wire.NONE),
+    ):
+        batch = wire.valid_batch(count, producer_id=10**13, producer_epoch=0, base_sequence=first).encode()
+        code, _ = wire.try_produce(leader, topic, {0: batch})[0]
+        expect(code == expected, f"records {first} to {first + count - 1}: error {code} instead of {expected}")
+    expect(world.end(0, topic) == 15, "records are missing or duplicated")
+
+
+@pytest.mark.full
+def test_many_producers(world: World) -> None:
+    """Thousands of producer ids are accepted, and their state uses little memory (X-17)."""
+    leader = world.leader(2)
+    node = next(n for n in world.cluster.broker_ids if world.address(n) == leader)
+    rss = world.cluster.rss_bytes(node)
+    count, codes = 6_000, set()
+    with wire.RawConnection(leader, 30) as connection:
+        for start in range(0, count, 100):
+            for producer in range(start, start + 100):
+                batch = wire.valid_batch(1, producer_id=10**12 + producer, producer_epoch=0, base_sequence=0)
+                connection.send(wire.PRODUCE, 7, wire.produce(world.topic, {2: batch.encode()}))
+            for _ in range(100):
+                response = connection.receive(30)
+                expect(response is not None, "the connection was closed")
+                codes.add(wire.produced(response or b"")[2][0])
+    grown = (world.cluster.rss_bytes(node) - rss) / _MIB
+    print(f"    {count:,} producer ids, memory grew by {grown:.0f} MiB", flush=True)
+    expect(codes == {0}, f"error codes {codes}")
+    expect(grown < 100, f"memory grew by {grown:.0f} MiB")
+    expect(http.is_ready(world.cluster.nodes[node].http), "the node is not ready")
