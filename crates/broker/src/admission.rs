@@ -48,7 +48,7 @@ impl Admission<'_> {
                 id: entry.id,
                 batch: entry.batch,
                 header: entry.header,
-                txn: entry.txn,
+                condition: entry.condition,
                 ticket: Ticket {
                     acks,
                     completion: Arc::clone(&completion),
@@ -110,7 +110,7 @@ mod tests {
             },
             batch: bytes::BytesMut::zeroed(100),
             header,
-            txn: Default::default(),
+            condition: Default::default(),
         };
         let completion = admission.admit(vec![entry], Acks::All);
         assert!(

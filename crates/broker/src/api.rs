@@ -13,7 +13,7 @@ use ottla_types::{
     BrokerId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, WallClockMs,
 };
 
-use crate::txn_check::TxnCheck;
+use crate::append_condition::AppendCondition;
 
 /// The broker's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub struct ProduceEntry {
     /// The batch's parsed header.
     pub header: BatchHeader,
     /// The coordinator's confirmation, for a transactional batch or a marker.
-    pub txn: TxnCheck,
+    pub condition: AppendCondition,
 }
 
 impl ProduceEntry {
@@ -63,7 +63,7 @@ impl ProduceEntry {
         producer_epoch: ProducerEpoch,
         end: EndTransaction,
         now: WallClockMs,
-        txn: TxnCheck,
+        condition: AppendCondition,
     ) -> ProduceEntry {
         let batch = end_transaction_marker(
             now.0,
@@ -77,7 +77,7 @@ impl ProduceEntry {
             id,
             batch,
             header,
-            txn,
+            condition,
         }
     }
 }
@@ -188,7 +188,7 @@ pub enum ProduceError {
     /// Nothing was written: the batch is larger than `segment.bytes`.
     #[error("the batch is larger than a segment")]
     BatchTooLargeForSegment,
-    /// Nothing was written: the condition of [`TxnCheck::AtOffset`] does not hold.
+    /// Nothing was written: the condition of [`AppendCondition::AtOffset`] does not hold.
     #[error("the log does not end at the expected offset")]
     UnexpectedOffset,
     /// Nothing was written: the batch does not match its header.

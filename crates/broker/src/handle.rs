@@ -26,6 +26,7 @@ use crate::{
         Acks, BrokerState, ListOffsetsError, LogDirInfo, NotServed, ProduceEntry, ReplicaRole,
         ReplicaStatus,
     },
+    append_condition::VerificationGuard,
     cleaner::Cleaner,
     clock::Clock,
     completion::ProduceFuture,
@@ -36,7 +37,6 @@ use crate::{
     rejected::{BatchSequence, BatchTarget},
     replica_fetcher::Fetchers,
     scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
-    txn_check::VerificationGuard,
     view::{PartitionRegistry, View},
     worker_pool::WorkerPool,
 };

@@ -13,6 +13,7 @@
 
 mod admission;
 mod api;
+mod append_condition;
 mod assembly;
 mod cleaner;
 mod clock;
@@ -50,7 +51,6 @@ mod strays;
 #[cfg(test)]
 mod testing;
 mod throttle;
-mod txn_check;
 mod used_counters;
 mod view;
 mod vital;
@@ -62,6 +62,7 @@ pub use api::{
     LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery, ProduceEntry, ProduceError,
     Produced, Reader, ReplicaRole, ReplicaStatus,
 };
+pub use append_condition::{AppendCondition, VerificationGuard};
 pub use assembly::StartError;
 pub use clock::{Clock, Elapsed};
 pub use completion::ProduceFuture;
@@ -87,6 +88,5 @@ pub use rejected::BatchTarget;
 pub use scrub_status::{DamagedReplica, ScrubStatus};
 pub use statistics::ReplicaGauges;
 pub use strays::StrayError;
-pub use txn_check::{TxnCheck, VerificationGuard};
 pub use vital::vital;
 pub use worker_pool::panics_are_caught;

@@ -235,7 +235,7 @@ mod tests {
             },
             batch: BytesMut::zeroed(bytes),
             header: crate::testing::any_header(),
-            txn: Default::default(),
+            condition: Default::default(),
             ticket: Ticket {
                 acks: Acks::All,
                 completion: Completion::new(1),

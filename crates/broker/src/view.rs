@@ -24,8 +24,8 @@ use ottla_types::{
 };
 
 use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
+use crate::append_condition::VerificationGuard;
 use crate::metrics::{TopicCounters, TopicMetrics};
-use crate::txn_check::VerificationGuard;
 
 /// An immutable snapshot of a replica's role, offsets and log.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use tracing::error;
 
-use ottla_broker::{Acks, ProduceEntry, ProduceError, TxnCheck};
+use ottla_broker::{Acks, AppendCondition, ProduceEntry, ProduceError};
 use ottla_coordinator::{CoordinatorError, PersistToken};
 use ottla_mutants::{Mutant, active};
 use ottla_records::{BATCH_OVERHEAD, BatchBuilder, BatchHeader};
@@ -21,7 +21,7 @@ pub struct WriteTransaction {
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
     /// The result of verifying the partition with the transaction coordinator.
-    pub check: TxnCheck,
+    pub check: AppendCondition,
 }
 
 /// A record batch that is ready to be appended.
@@ -126,8 +126,8 @@ impl<S: StateMachine> Batcher<S> {
                 id: self.id,
                 batch,
                 header,
-                txn: self.transaction.map_or(
-                    TxnCheck::CoordinatorState(self.leader_epoch),
+                condition: self.transaction.map_or(
+                    AppendCondition::CoordinatorState(self.leader_epoch),
                     |transaction| transaction.check,
                 ),
             },

@@ -16,10 +16,10 @@ use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
 use crate::{
     api::DeleteRecordsError,
+    append_condition::AppendCondition,
     completion::Ticket,
     lane::{CreditGuard, Lane},
     rejected::{BatchSequence, BatchTarget},
-    txn_check::TxnCheck,
 };
 
 /// A produced batch queued for its shard.
@@ -27,7 +27,7 @@ pub(crate) struct ProduceInput {
     pub(crate) id: PartitionId,
     pub(crate) batch: BytesMut,
     pub(crate) header: BatchHeader,
-    pub(crate) txn: TxnCheck,
+    pub(crate) condition: AppendCondition,
     pub(crate) ticket: Ticket,
 }
 

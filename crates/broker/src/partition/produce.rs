@@ -11,12 +11,12 @@ use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 
 use crate::{
     api::{Acks, NotServed, ProduceError, Produced},
+    append_condition::AppendCondition,
     completion::Ticket,
     disk::Writer,
     env::Env,
     mailbox::ProduceInput,
     rejected::{BatchSequence, RejectedBatches, UnclaimedBatches},
-    txn_check::TxnCheck,
 };
 
 use super::{
@@ -175,13 +175,13 @@ impl Partition {
             let (in_sync, required) = (leader.isr().len(), leader.min_isr());
             return Err(ProduceError::NotEnoughReplicas { in_sync, required });
         }
-        self.check_txn_epoch(queued.txn)?;
+        self.check_txn_epoch(queued.condition)?;
         if let Some(log) = self.log.as_mut() {
             log.ensure_producer_state()
                 .map_err(|error| produce_error(&error.into()))?;
         }
-        let writer = match queued.txn {
-            TxnCheck::CoordinatorState(_) => Writer::Internal,
+        let writer = match queued.condition {
+            AppendCondition::CoordinatorState(_) => Writer::Internal,
             _ => Writer::Producer,
         };
         // Markers are small, and rejecting them would block `read_committed` consumers.
@@ -207,7 +207,7 @@ impl Partition {
         group: &mut WriteGroup,
         input: &ProduceInput,
     ) -> Result<Option<(Produced, Offset)>, ProduceError> {
-        if let TxnCheck::AtOffset(expected) = input.txn {
+        if let AppendCondition::AtOffset(expected) = input.condition {
             self.append_group(env, now, group);
             let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
             if log.log_end_offset() != expected {
@@ -226,7 +226,7 @@ impl Partition {
             self.append_group(env, now, group);
         }
         if !header.attributes.is_control() {
-            return self.check_data_batch(now, header, input.txn);
+            return self.check_data_batch(now, header, input.condition);
         }
         match self.check_marker(input)? {
             MarkerVerdict::New(id) => {
@@ -249,13 +249,14 @@ impl Partition {
         &mut self,
         now: Now,
         header: &BatchHeader,
-        txn: TxnCheck,
+        condition: AppendCondition,
     ) -> Result<Option<(Produced, Offset)>, ProduceError> {
         let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
         let rejected = &mut self.produces.rejected;
         match (log.check_sequence(header), BatchSequence::new(header)) {
             (SequenceVerdict::New | SequenceVerdict::OutOfOrder { .. }, _)
-                if header.attributes.is_transactional() && !is_in_transaction(log, header, txn) =>
+                if header.attributes.is_transactional()
+                    && !is_in_transaction(log, header, condition) =>
             {
                 Err(ProduceError::InvalidTxnState)
             }
@@ -264,7 +265,7 @@ impl Partition {
                 // The log accepts any first sequence from an unknown producer, so it cannot detect
                 // that an earlier batch was rejected (P-8). Version 2 transactions start at 0.
                 let has_gap = rejected.blocks(now.at, batch)
-                    || (txn == TxnCheck::Added && header.base_sequence != 0);
+                    || (condition == AppendCondition::Added && header.base_sequence != 0);
                 if has_gap && !log.knows_producer(header.producer_id) {
                     return Err(rejected.gap_error(now.at, batch));
                 }

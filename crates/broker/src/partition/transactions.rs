@@ -15,9 +15,9 @@ use ottla_types::Offset;
 use super::{Now, Partition};
 use crate::{
     api::{NotServed, ProduceError},
+    append_condition::AppendCondition,
     env::Env,
     mailbox::ProduceInput,
-    txn_check::TxnCheck,
     view::TransactionView,
 };
 
@@ -52,13 +52,14 @@ pub(super) struct Transactions {
 
 impl Partition {
     /// Rejects a batch that was verified or decided for another leader epoch.
-    pub(super) fn check_txn_epoch(&self, txn: TxnCheck) -> Result<(), ProduceError> {
-        let epoch = match txn {
-            TxnCheck::None | TxnCheck::Added | TxnCheck::AtOffset(_) => return Ok(()),
-            TxnCheck::Verified(guard) => guard.leader_epoch,
-            TxnCheck::Marker { leader_epoch, .. } | TxnCheck::CoordinatorState(leader_epoch) => {
-                Some(leader_epoch)
+    pub(super) fn check_txn_epoch(&self, condition: AppendCondition) -> Result<(), ProduceError> {
+        let epoch = match condition {
+            AppendCondition::None | AppendCondition::Added | AppendCondition::AtOffset(_) => {
+                return Ok(());
             }
+            AppendCondition::Verified(guard) => guard.leader_epoch,
+            AppendCondition::Marker { leader_epoch, .. }
+            | AppendCondition::CoordinatorState(leader_epoch) => Some(leader_epoch),
         };
         if epoch != Some(self.leader_epoch()) {
             return Err(NotServed::NotLeader(self.metadata.leader).into());
@@ -73,16 +74,16 @@ impl Partition {
             return Err(ProduceError::Corrupt);
         };
         let coordinator_epoch = marker.coordinator_epoch;
-        let id = match input.txn {
-            TxnCheck::Marker { sequence, .. } => Some(MarkerId {
+        let id = match input.condition {
+            AppendCondition::Marker { sequence, .. } => Some(MarkerId {
                 coordinator_epoch,
                 sequence,
             }),
-            TxnCheck::None
-            | TxnCheck::Verified(_)
-            | TxnCheck::Added
-            | TxnCheck::CoordinatorState(_)
-            | TxnCheck::AtOffset(_) => None,
+            AppendCondition::None
+            | AppendCondition::Verified(_)
+            | AppendCondition::Added
+            | AppendCondition::CoordinatorState(_)
+            | AppendCondition::AtOffset(_) => None,
         };
         if let Some((last, offset)) = self.transactions.markers.get(&header.producer_id)
             && last.coordinator_epoch == coordinator_epoch
@@ -174,17 +175,23 @@ impl Partition {
 }
 
 /// Returns whether a transactional batch continues an open transaction or may open one.
-pub(super) fn is_in_transaction(log: &Log, header: &BatchHeader, txn: TxnCheck) -> bool {
+pub(super) fn is_in_transaction(
+    log: &Log,
+    header: &BatchHeader,
+    condition: AppendCondition,
+) -> bool {
     let producer = log.producer(header.producer_id);
-    match txn {
-        TxnCheck::Added => true,
-        TxnCheck::CoordinatorState(_) | TxnCheck::AtOffset(_) => false,
-        TxnCheck::Verified(guard) => {
+    match condition {
+        AppendCondition::Added => true,
+        AppendCondition::CoordinatorState(_) | AppendCondition::AtOffset(_) => false,
+        AppendCondition::Verified(guard) => {
             producer.and_then(|producer| producer.last_marker_offset) < Some(guard.log_end_offset)
         }
-        TxnCheck::None | TxnCheck::Marker { .. } => producer.is_some_and(|producer| {
-            producer.transaction_start_offset.is_some()
-                && producer.producer_epoch.get() == header.producer_epoch
-        }),
+        AppendCondition::None | AppendCondition::Marker { .. } => {
+            producer.is_some_and(|producer| {
+                producer.transaction_start_offset.is_some()
+                    && producer.producer_epoch.get() == header.producer_epoch
+            })
+        }
     }
 }

@@ -267,7 +267,7 @@ fn large_entry(id: PartitionId) -> ProduceEntry {
         id,
         batch,
         header,
-        txn: ottla_broker::TxnCheck::None,
+        condition: ottla_broker::AppendCondition::None,
     }
 }
 

@@ -1,8 +1,8 @@
 //! Tests of transactional appends, markers and `read_committed` fetches.
 
 use ottla_broker::{
-    Acks, BrokerHandle, FetchPartition, FetchRequest, FetchedPartition, Isolation, ProduceEntry,
-    ProduceError, Reader, TxnCheck,
+    Acks, AppendCondition, BrokerHandle, FetchPartition, FetchRequest, FetchedPartition, Isolation,
+    ProduceEntry, ProduceError, Reader,
 };
 use ottla_records::{BatchBuilder, BatchHeader, EndTransaction};
 use ottla_storage::testing::Faults;
@@ -12,7 +12,7 @@ use crate::support::cluster::{Cluster, entry, partition, soon, wait_for};
 
 const PRODUCER: ProducerId = ProducerId(7);
 
-fn data(id: PartitionId, epoch: i16, sequence: i32, txn: TxnCheck) -> ProduceEntry {
+fn data(id: PartitionId, epoch: i16, sequence: i32, condition: AppendCondition) -> ProduceEntry {
     let mut builder = BatchBuilder::new(1)
         .producer(PRODUCER, ProducerEpoch::saturating(epoch), sequence)
         .transactional();
@@ -23,7 +23,7 @@ fn data(id: PartitionId, epoch: i16, sequence: i32, txn: TxnCheck) -> ProduceEnt
         id,
         batch,
         header,
-        txn,
+        condition,
     }
 }
 
@@ -32,7 +32,7 @@ fn abort(id: PartitionId, epoch: i16, coordinator_epoch: i32, sequence: u64) -> 
         commit: false,
         coordinator_epoch,
     };
-    let txn = TxnCheck::Marker {
+    let condition = AppendCondition::Marker {
         leader_epoch: LeaderEpoch::ZERO,
         sequence,
     };
@@ -42,7 +42,7 @@ fn abort(id: PartitionId, epoch: i16, coordinator_epoch: i32, sequence: u64) -> 
         ProducerEpoch::saturating(epoch),
         end,
         WallClockMs(1),
-        txn,
+        condition,
     )
 }
 
@@ -84,10 +84,13 @@ async fn p52_late_batches_and_markers_do_not_touch_the_next_transaction() {
     let id = partition(cluster.create_topic("t", 1, 1, &[]).await, 0);
     let leader = cluster.leader(id).await;
     let guard = || leader.verification_guard(id, PRODUCER, ProducerEpoch::ZERO);
-    let verified = TxnCheck::Verified(guard().unwrap());
+    let verified = AppendCondition::Verified(guard().unwrap());
     let first = vec![
-        (data(id, 0, 0, TxnCheck::None), Err(InvalidTxnState)),
-        (data(id, 0, 5, TxnCheck::Added), Err(OutOfOrderSequence)),
+        (data(id, 0, 0, AppendCondition::None), Err(InvalidTxnState)),
+        (
+            data(id, 0, 5, AppendCondition::Added),
+            Err(OutOfOrderSequence),
+        ),
         (data(id, 0, 0, verified), Ok(0)),
         (entry(id, "plain", Some((7, 0, 1))), Err(InvalidTxnState)),
         (abort(id, 0, 3, 1), Ok(1)),
@@ -95,21 +98,30 @@ async fn p52_late_batches_and_markers_do_not_touch_the_next_transaction() {
     ];
     expect(&leader, first).await;
     let second = vec![
-        (data(id, 0, 1, TxnCheck::Verified(guard().unwrap())), Ok(2)),
+        (
+            data(id, 0, 1, AppendCondition::Verified(guard().unwrap())),
+            Ok(2),
+        ),
         (abort(id, 0, 3, 1), Ok(1)),
         (abort(id, 0, 2, 9), Err(CoordinatorFenced)),
-        (data(id, 0, 2, TxnCheck::None), Ok(3)),
+        (data(id, 0, 2, AppendCondition::None), Ok(3)),
     ];
     expect(&leader, second).await;
     assert_eq!(guard(), None);
     let version_2 = vec![
         (abort(id, 1, 3, 2), Ok(4)),
-        (data(id, 0, 3, TxnCheck::Added), Err(InvalidProducerEpoch)),
+        (
+            data(id, 0, 3, AppendCondition::Added),
+            Err(InvalidProducerEpoch),
+        ),
         (abort(id, 0, 4, 0), Err(InvalidProducerEpoch)),
-        (data(id, 1, 3, TxnCheck::Added), Err(OutOfOrderSequence)),
-        (data(id, 1, 0, TxnCheck::Added), Ok(5)),
-        (data(id, 1, -1, TxnCheck::None), Ok(6)),
-        (data(id, 1, -1, TxnCheck::None), Ok(7)),
+        (
+            data(id, 1, 3, AppendCondition::Added),
+            Err(OutOfOrderSequence),
+        ),
+        (data(id, 1, 0, AppendCondition::Added), Ok(5)),
+        (data(id, 1, -1, AppendCondition::None), Ok(6)),
+        (data(id, 1, -1, AppendCondition::None), Ok(7)),
     ];
     expect(&leader, version_2).await;
     assert_eq!(leader.metrics_snapshot().last_stable_offset_lag, 3);
@@ -120,7 +132,11 @@ async fn t8_a_replicated_marker_wakes_consumers_and_survives_a_leader_change() {
     let mut cluster = Cluster::start_in_memory(3).await;
     let id = partition(cluster.create_topic("t", 1, 3, &[]).await, 0);
     let leader = cluster.leader(id).await;
-    expect(&leader, vec![(data(id, 0, 0, TxnCheck::Added), Ok(0))]).await;
+    expect(
+        &leader,
+        vec![(data(id, 0, 0, AppendCondition::Added), Ok(0))],
+    )
+    .await;
     let waiting = tokio::spawn(fetch(leader.clone(), id, 1));
     wait_for("the fetch to wait", || {
         leader.metrics_snapshot().fetch_purgatory_size == 1
@@ -144,7 +160,11 @@ async fn t8_a_replicated_marker_wakes_consumers_and_survives_a_leader_change() {
         (2, 1)
     );
 
-    expect(&leader, vec![(data(id, 1, 0, TxnCheck::Added), Ok(2))]).await;
+    expect(
+        &leader,
+        vec![(data(id, 1, 0, AppendCondition::Added), Ok(2))],
+    )
+    .await;
     cluster.stop(leader.broker_id().get()).await;
     cluster.produce_all(id, "plain").await;
     let leader = cluster.leader(id).await;
@@ -165,7 +185,7 @@ async fn coordinator_records_of_another_leader_epoch_are_rejected() {
     let id = partition(cluster.create_topic("t", 1, 1, &[]).await, 0);
     let leader = cluster.leader(id).await;
     let entries = [LeaderEpoch::ZERO.next(), LeaderEpoch::ZERO].map(|epoch| ProduceEntry {
-        txn: TxnCheck::CoordinatorState(epoch),
+        condition: AppendCondition::CoordinatorState(epoch),
         ..entry(id, "state", None)
     });
     let results = leader.produce(entries.into(), Acks::All, soon()).await;

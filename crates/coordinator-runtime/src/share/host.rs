@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::Semaphore, time::Instant};
 use tracing::debug;
 
-use ottla_broker::{Acks, BrokerHandle, Isolation, ProduceEntry, TxnCheck};
+use ottla_broker::{Acks, AppendCondition, BrokerHandle, Isolation, ProduceEntry};
 use ottla_coordinator::share::{ShareRules, SyncResult, SyncShareState};
 use ottla_metadata::Image;
 use ottla_records::BatchHeader;
@@ -118,7 +118,7 @@ impl PeerRequest {
                     id,
                     batch: batch.into(),
                     header,
-                    txn: TxnCheck::None,
+                    condition: AppendCondition::None,
                 };
                 let deadline = broker.clock().instant() + CALL_TIMEOUT;
                 let result = broker

@@ -274,7 +274,7 @@ impl Cluster {
             id,
             batch: batch.clone(),
             header: BatchHeader::parse(batch).unwrap(),
-            txn: ottla_broker::TxnCheck::None,
+            condition: ottla_broker::AppendCondition::None,
         };
         for id in offsets_partitions(&log.image()) {
             log.produce(entry(id), Acks::All, Instant::now())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use ottla_broker::TxnCheck;
+use ottla_broker::AppendCondition;
 use ottla_records::end_transaction_marker;
 use ottla_types::{ProducerEpoch, ProducerId};
 
@@ -24,7 +24,7 @@ async fn pending_offsets_survive_a_failover_and_take_effect_with_the_marker() {
     let transaction = WriteTransaction {
         producer_id,
         producer_epoch,
-        check: TxnCheck::Added,
+        check: AppendCondition::Added,
     };
     let mut visible = None;
     for (offset, commits, leader) in [(1, true, 0), (2, false, 0), (3, true, 0), (4, true, 1)] {

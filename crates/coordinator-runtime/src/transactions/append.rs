@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use ottla_broker::{Acks, BrokerHandle, ProduceEntry, ProduceError, Produced, TxnCheck};
+use ottla_broker::{Acks, AppendCondition, BrokerHandle, ProduceEntry, ProduceError, Produced};
 use ottla_coordinator::transaction::{Marker, MarkerResult};
 use ottla_metadata::{Command, MissedMarker};
 use ottla_records::EndTransaction;
@@ -19,7 +19,7 @@ pub fn marker_entry(marker: &Marker, now: WallClockMs) -> ProduceEntry {
         commit: marker.commit,
         coordinator_epoch: marker.coordinator_epoch.get(),
     };
-    let check = TxnCheck::Marker {
+    let check = AppendCondition::Marker {
         leader_epoch: marker.leader_epoch,
         sequence: marker.sequence,
     };

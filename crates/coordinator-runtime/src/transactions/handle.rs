@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use ottla_broker::TxnCheck;
+use ottla_broker::AppendCondition;
 use ottla_coordinator::transaction::{AddPartitions, Producer, TxnCoordinator, TxnError};
 use ottla_rpc::transactions::Outcome;
 use ottla_types::PartitionId;
@@ -50,9 +50,9 @@ impl TransactionsHandle {
         producer: Producer,
         partitions: &[PartitionId],
         add: bool,
-    ) -> Vec<Result<TxnCheck, TxnError>> {
+    ) -> Vec<Result<AppendCondition, TxnError>> {
         let broker = &self.peers.broker;
-        let mut results = vec![Ok(TxnCheck::None); partitions.len()];
+        let mut results = vec![Ok(AppendCondition::None); partitions.len()];
         let (mut unverified, mut slots) = (Vec::new(), Vec::new());
         for (id, result) in partitions.iter().zip(&mut results) {
             if let Some(guard) = broker.verification_guard(*id, producer.id, producer.epoch) {
@@ -71,9 +71,9 @@ impl TransactionsHandle {
         };
         for ((guard, result), outcome) in slots.into_iter().zip(self.add_anywhere(&request).await) {
             let check = if add {
-                TxnCheck::Added
+                AppendCondition::Added
             } else {
-                TxnCheck::Verified(guard)
+                AppendCondition::Verified(guard)
             };
             *result = add_result(outcome).map(|()| check);
         }

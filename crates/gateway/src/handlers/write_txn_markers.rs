@@ -5,7 +5,7 @@
 //! only Kafka's coordinators send.
 
 use ottla_access::{Operation, Resource};
-use ottla_broker::{Acks, ProduceEntry, TxnCheck};
+use ottla_broker::{Acks, AppendCondition, ProduceEntry};
 use ottla_coordinator_runtime::transactions::Producer;
 use ottla_records::EndTransaction;
 use ottla_wire::{
@@ -19,7 +19,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
@@ -75,7 +74,7 @@ async fn abort(
         producer.epoch,
         end,
         cx.broker().time().timestamp,
-        TxnCheck::None,
+        AppendCondition::None,
     );
     let audit = cx.audit(format!(
         "abort the transaction of producer {} on {topic}-{partition}",
@@ -91,12 +90,4 @@ async fn abort(
         .map(error_code::produce);
     audit.finish(error);
     error.map_or(Ok(()), Err)
-}
-
-impl CountErrors for WriteTxnMarkersResponse {
-    fn count_errors(&self) -> usize {
-        let topics = self.markers.iter().flat_map(|marker| &marker.topics);
-        let partitions = topics.flat_map(|topic| &topic.partitions);
-        count(partitions.map(|partition| partition.error_code))
-    }
 }

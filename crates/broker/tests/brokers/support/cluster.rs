@@ -317,7 +317,7 @@ pub(crate) fn entry(
         id,
         batch,
         header,
-        txn: ottla_broker::TxnCheck::None,
+        condition: ottla_broker::AppendCondition::None,
     }
 }
 

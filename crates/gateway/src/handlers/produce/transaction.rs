@@ -2,7 +2,7 @@
 //!
 //! The connection reads no further request meanwhile, so later batches cannot overtake these.
 
-use ottla_broker::{ProduceEntry, TxnCheck};
+use ottla_broker::{AppendCondition, ProduceEntry};
 use ottla_coordinator_runtime::transactions::{Producer, TxnError};
 use ottla_types::PartitionId;
 use ottla_wire::ErrorCode;
@@ -55,13 +55,13 @@ impl ValidatedRequest {
         ))
     }
 
-    fn apply(&mut self, results: Vec<Result<TxnCheck, TxnError>>, version: i16) {
+    fn apply(&mut self, results: Vec<Result<AppendCondition, TxnError>>, version: i16) {
         let mut results = results.into_iter();
         let accepted = self.slots.iter_mut().filter(|(_, _, state)| state.is_ok());
         for ((_, _, state), entry) in accepted.zip(std::mem::take(&mut self.entries)) {
             match is_transactional(&entry).then(|| results.next()).flatten() {
                 None => self.entries.push(entry),
-                Some(Ok(txn)) => self.entries.push(ProduceEntry { txn, ..entry }),
+                Some(Ok(condition)) => self.entries.push(ProduceEntry { condition, ..entry }),
                 Some(Err(error)) => {
                     if error.is_retriable() {
                         self.retriable.push((entry.id, entry.header));

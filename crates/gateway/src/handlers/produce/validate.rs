@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use tokio::task::JoinError;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use ottla_broker::{Acks, ProduceEntry, TxnCheck};
+use ottla_broker::{Acks, AppendCondition, ProduceEntry};
 use ottla_records::{BatchHeader, DecompressionBudget, InvalidBatch, admit_client_batch_in_place};
 use ottla_types::{Offset, PartitionId, WallClockMs};
 use ottla_wire::ErrorCode;
@@ -49,7 +49,7 @@ pub(super) struct Validation {
     now: WallClockMs,
     version: i16,
     record_errors_left: usize,
-    condition: TxnCheck,
+    condition: AppendCondition,
     pending: VecDeque<PartitionEntry>,
     valid: ValidatedRequest,
 }
@@ -63,7 +63,7 @@ impl Validation {
             condition: plan
                 .expected_offset
                 .map(Offset::saturating)
-                .map_or(TxnCheck::None, TxnCheck::AtOffset),
+                .map_or(AppendCondition::None, AppendCondition::AtOffset),
             record_errors_left: RECORD_ERRORS_MAX,
             valid: ValidatedRequest {
                 slots: Vec::with_capacity(plan.slots.len()),
@@ -130,7 +130,7 @@ impl Validation {
             id,
             batch,
             header,
-            txn: self.condition,
+            condition: self.condition,
         });
         Ok(id)
     }

@@ -247,7 +247,7 @@ impl World {
             id,
             batch: batch.into(),
             header,
-            txn: ottla_broker::TxnCheck::None,
+            condition: ottla_broker::AppendCondition::None,
         };
         let acks = if all { Acks::All } else { Acks::Leader };
         let Some(broker) = &self.nodes[node].broker else {

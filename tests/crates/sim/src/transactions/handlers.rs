@@ -1,7 +1,7 @@
 //! The broker side of transactional requests. These tasks replace the gateway's handlers and the
 //! gRPC calls between coordinators and partition leaders.
 
-use ottla_broker::{Acks, ProduceEntry, ProduceError, Produced, TxnCheck};
+use ottla_broker::{Acks, AppendCondition, ProduceEntry, ProduceError, Produced};
 use ottla_coordinator::{
     CommitRequest, Coordinator, GroupError,
     transaction::{
@@ -80,7 +80,7 @@ impl Handler {
             id: target.partitions[0],
             header: BatchHeader::parse(&batch).map_err(|_| Failure::Fatal)?,
             batch: batch[..].into(),
-            txn: self.verify(target).await?,
+            condition: self.verify(target).await?,
         };
         match self.append(vec![entry]).await.pop() {
             Some(Ok(_)) => Ok(()),
@@ -122,7 +122,7 @@ impl Handler {
     }
 
     /// Mirrors `TransactionsHandle::verify` over the simulated network.
-    async fn verify(&self, request: AddPartitions) -> Result<TxnCheck, Failure> {
+    async fn verify(&self, request: AddPartitions) -> Result<AppendCondition, Failure> {
         let (node, id, producer) = (self.node, request.partitions[0], request.producer);
         let key = request.transactional_id.clone();
         let look_up = move |world: &mut World| {
@@ -136,12 +136,12 @@ impl Handler {
         };
         let (Some(guard), coordinator) = self.sim.with(look_up).await.ok_or(Failure::Retriable)?
         else {
-            return Ok(TxnCheck::None);
+            return Ok(AppendCondition::None);
         };
         let check = if request.verify_only {
-            TxnCheck::Verified(guard)
+            AppendCondition::Verified(guard)
         } else {
-            TxnCheck::Added
+            AppendCondition::Added
         };
         let call = async move |peer: Handler| peer.call(request).await;
         let missing = self

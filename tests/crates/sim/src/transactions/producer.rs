@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_broker::{ProduceEntry, TxnCheck};
+use ottla_broker::{AppendCondition, ProduceEntry};
 use ottla_coordinator::{
     CommitPartition, CommitRequest, CommitTopic, FetchOffsetsRequest, partition_for_group,
     transaction::{
@@ -393,7 +393,7 @@ impl Client {
             id,
             header: BatchHeader::parse(&batch).ok()?,
             batch,
-            txn: TxnCheck::None,
+            condition: AppendCondition::None,
         };
         self.sim.with(move |world| world.refresh(id)).await;
         self.send_once(id, Delivery::WhileAwaited, async move |broker| {

@@ -2,7 +2,7 @@
 
 use futures::{FutureExt as _, future::BoxFuture};
 
-use ottla_broker::TxnCheck;
+use ottla_broker::AppendCondition;
 use ottla_budget::Tenant;
 use ottla_config::{SchemaValidation, SubjectStrategy};
 use ottla_records::{BatchBuilder, BatchHeader};
@@ -61,7 +61,7 @@ fn batch(values: &[&str]) -> (Pending, ProduceEntry) {
         },
         header: BatchHeader::parse(&batch).unwrap(),
         batch,
-        txn: TxnCheck::None,
+        condition: AppendCondition::None,
     };
     (Pending::new(0, Arc::new(rules)), entry)
 }

@@ -4,7 +4,7 @@ use ottla_types::{LeaderEpoch, Offset};
 
 /// States what the transaction coordinator has confirmed about a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TxnCheck {
+pub enum AppendCondition {
     /// The coordinator was not involved. A transactional batch must continue an open transaction.
     /// A marker is an operator's abort.
     #[default]
