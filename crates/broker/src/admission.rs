@@ -2,7 +2,7 @@
 //!
 //! # Invariant
 //! The shard learns of every rejected batch for a partition that it hosts or may soon host.
-//! Otherwise it could accept the producer's next batch first (P-8).
+//! Otherwise it could accept the producer's next batch first (P-9).
 
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl Admission<'_> {
     }
 
     /// Returns an error if the partition is known and assigned only to other brokers. Batches for
-    /// unknown partitions go to the shard, which tracks their rejection (P-8), because the client
+    /// unknown partitions go to the shard, which tracks their rejection (P-9), because the client
     /// may have newer metadata than this broker.
     fn check_assignment(&self, id: PartitionId) -> Option<ProduceError> {
         if self.registry.contains(id) {

@@ -157,7 +157,7 @@ pub enum ProduceError {
     #[error("sequence out of order")]
     OutOfOrderSequence,
     /// Nothing was written: the producer must first resend an earlier batch that was rejected
-    /// (P-8).
+    /// (P-9).
     #[error("an earlier batch from this producer was rejected and must be resent first")]
     EarlierBatchRejected,
     /// Nothing was written: the producer id has a newer epoch.

@@ -209,7 +209,7 @@ impl BrokerHandle {
     }
 
     /// Records a batch that the caller rejected with a retriable error, so that the producer's later
-    /// batches cannot overtake it (P-8). Call this before passing those batches to `produce`.
+    /// batches cannot overtake it (P-9). Call this before passing those batches to `produce`.
     pub fn record_rejected(&self, target: &BatchTarget, header: &BatchHeader) {
         let Some(batch) = BatchSequence::new(header) else {
             return;

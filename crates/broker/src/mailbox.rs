@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! * Queued produce batches are limited in count and bytes. Excess batches are rejected
-//!   immediately, and the shard learns of the rejection before it sees later batches (P-8).
+//!   immediately, and the shard learns of the rejection before it sees later batches (P-9).
 //! * Replication, I/O completions and metadata bypass that limit, so two brokers cannot deadlock
 //!   waiting for each other's acknowledgements.
 //! * Only the latest acknowledgement of the newest subscription is kept per partition and follower,
@@ -36,7 +36,7 @@ pub(crate) struct Batch {
     pub(crate) acks: BTreeMap<(PartitionId, BrokerId), AckInput>,
     pub(crate) produces: Vec<ProduceInput>,
     /// Idempotent batches rejected before they reached the shard. The shard records them before it
-    /// handles `produces` (P-8).
+    /// handles `produces` (P-9).
     pub(crate) rejected: Vec<(BatchTarget, BatchSequence)>,
 }
 
@@ -105,7 +105,7 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Reports a batch that was rejected before it reached the mailbox (P-8). Unknown partitions may
+    /// Reports a batch that was rejected before it reached the mailbox (P-9). Unknown partitions may
     /// fill only half of the queue, so that they cannot crowd out the rejections of known ones.
     pub(crate) fn post_rejected(&self, target: BatchTarget, batch: BatchSequence, is_known: bool) {
         let limit = REJECTED_MAX / if is_known { 1 } else { 2 };

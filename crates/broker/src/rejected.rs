@@ -1,4 +1,4 @@
-//! Tracks idempotent batches that were rejected with a retriable error (P-8, P-50, ADR 14).
+//! Tracks idempotent batches that were rejected with a retriable error (P-9, P-50, ADR 14).
 //!
 //! A producer has several batches in flight. The first may be rejected, for example because this
 //! broker is not the leader yet, and the next may arrive after that condition has cleared. The

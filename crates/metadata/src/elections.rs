@@ -61,7 +61,7 @@ impl Electable {
     }
 }
 
-/// Returns the brokers that may be elected: in service, with a live heartbeat stream.
+/// Returns the brokers that may be elected: in service, with a live heartbeat stream.
 pub(crate) fn electable(image: &Image, live: &BTreeSet<BrokerId>) -> Electable {
     let is_live = |broker: &&BrokerRecord| live.contains(&broker.broker_id);
     let disconnected = in_service(&image.brokers).filter(|broker| !is_live(broker));

@@ -267,7 +267,7 @@ impl Sessions {
         session.is_some_and(|session| session.streams > 0)
     }
 
-    /// Returns the brokers with an open stream and a recent heartbeat, which may be elected.
+    /// Returns the brokers with an open stream and a recent heartbeat, which may be elected.
     /// An open stream is not enough, because a machine that loses power closes no connections.
     pub fn live(&self, now: Instant) -> BTreeSet<BrokerId> {
         let live = self

@@ -112,7 +112,7 @@ def test_invalid_sequences_and_epochs_are_rejected(world: World) -> None:
 
 
 def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> None:
-    """If a producer's first batch is too large, the next gets a retriable error until the first is resent (P-8)."""
+    """If a producer's first batch is too large, the next gets a retriable error until the first is resent (P-9)."""
     topic = "small-batches"
     topics.create(world.cluster.bootstrap, topic, 1, {"max.message.bytes": "150"})
     leader = world.leader(0, topic)

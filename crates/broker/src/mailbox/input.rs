@@ -32,7 +32,7 @@ pub(crate) struct ProduceInput {
 }
 
 impl ProduceInput {
-    /// Returns the entry to track if this batch is rejected, or `None` if it is not idempotent (P-8).
+    /// Returns the entry to track if this batch is rejected, or `None` if it is not idempotent (P-9).
     pub(crate) fn rejection(&self) -> Option<(BatchTarget, BatchSequence)> {
         Some((BatchTarget::Id(self.id), BatchSequence::new(&self.header)?))
     }

@@ -108,7 +108,7 @@ impl Partition {
         self.produces.rejected.record(now.at, batch);
     }
 
-    /// Takes over the rejections that the shard recorded before it could identify this partition (P-8).
+    /// Takes over the rejections that the shard recorded before it could identify this partition (P-9).
     pub(crate) fn claim_rejected(&mut self, now: Now, unclaimed: &mut UnclaimedBatches) {
         unclaimed.claim(
             now.at,
@@ -263,7 +263,7 @@ impl Partition {
             (SequenceVerdict::New, None) => Ok(None),
             (SequenceVerdict::New, Some(batch)) => {
                 // The log accepts any first sequence from an unknown producer, so it cannot detect
-                // that an earlier batch was rejected (P-8). Version 2 transactions start at 0.
+                // that an earlier batch was rejected (P-9). Version 2 transactions start at 0.
                 let has_gap = rejected.blocks(now.at, batch)
                     || (condition == AppendCondition::Added && header.base_sequence != 0);
                 if has_gap && !log.knows_producer(header.producer_id) {

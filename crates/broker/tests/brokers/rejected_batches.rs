@@ -1,5 +1,5 @@
 //! Tests of ordering when a broker rejects an idempotent batch while later batches of that producer
-//! are in flight (P-8).
+//! are in flight (P-9).
 
 use crate::support::cluster::{Cluster, entry, partition, soon, wait_for};
 use ottla_broker::{Acks, NotServed, ProduceError};

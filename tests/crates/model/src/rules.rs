@@ -65,7 +65,7 @@ pub enum Guard {
     IsrShrinkAwaitsCommit,
     /// A follower truncates by leader epoch history, not to its own high watermark.
     TruncateByLeaderEpoch,
-    /// Leaders are elected only from the ISR and ELR.
+    /// Leaders are elected only from the ISR and ELR.
     ElectFromIsrOrElr,
     /// A follower acknowledgement is valid only in its own leader epoch.
     CheckReportEpoch,

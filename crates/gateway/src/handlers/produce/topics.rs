@@ -41,7 +41,7 @@ impl Topics {
     /// Returns whether the request can be handled without waiting for newer metadata.
     ///
     /// An unknown topic may have just been created; rejecting its first batch and accepting a later
-    /// one would reorder records (P-8). With acks=0 the client never retries, so this broker must
+    /// one would reorder records (P-9). With acks=0 the client never retries, so this broker must
     /// also lead every partition.
     pub(super) fn is_ready(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
         if request.acks != 0 {

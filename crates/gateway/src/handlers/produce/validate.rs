@@ -4,7 +4,7 @@
 //! * The limits on decompressed bytes and on reported record errors apply to the whole
 //!   request.
 //! * The broker learns of a retriable rejection before the producer's later batches are queued
-//!   (P-8).
+//!   (P-9).
 
 use std::collections::VecDeque;
 
