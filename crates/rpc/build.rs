@@ -5,8 +5,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "raft.proto",
         "controller.proto",
         "monitor.proto",
+        "peer.proto",
         "replication.proto",
-        "transactions.proto",
     ];
     // Use a relative path, because several checkouts may share one target directory.
     let root = "../../proto";

@@ -3,10 +3,10 @@
 use futures::{StreamExt, stream::BoxStream};
 use tonic::{Request, Response, Status, Streaming, service::Routes};
 
-use ottla_rpc::transactions::{
+use ottla_rpc::peer::{
     Call, Reply,
     call::Body,
-    transactions_server::{Transactions, TransactionsServer},
+    peer_server::{Peer, PeerServer},
 };
 
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
 /// Returns the gRPC service that must be served on the inter-broker listener.
 #[must_use]
 pub fn peer_routes(groups: GroupsHandle, transactions: TransactionsHandle) -> Routes {
-    let server = TransactionsServer::new(PeerService {
+    let server = PeerServer::new(PeerService {
         groups,
         transactions,
     });
@@ -33,7 +33,7 @@ struct PeerService {
 }
 
 #[tonic::async_trait]
-impl Transactions for PeerService {
+impl Peer for PeerService {
     type ExchangeStream = BoxStream<'static, Result<Reply, Status>>;
 
     async fn exchange(

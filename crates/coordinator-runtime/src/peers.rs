@@ -16,7 +16,7 @@ use tracing::debug;
 use ottla_broker::BrokerHandle;
 use ottla_rpc::{
     Connector,
-    transactions::{Call, Outcome, Reply, call::Body, transactions_client::TransactionsClient},
+    peer::{Call, Outcome, Reply, call::Body, peer_client::PeerClient},
 };
 use ottla_types::BrokerId;
 
@@ -152,7 +152,7 @@ async fn exchange(
                 .keep_alive_timeout(LIVENESS_TIMEOUT)
         })
         .await?;
-    let mut client = TransactionsClient::new(channel).max_decoding_message_size(CALL_BYTES_MAX);
+    let mut client = PeerClient::new(channel).max_decoding_message_size(CALL_BYTES_MAX);
     let calls = futures::stream::poll_fn(move |cx| queued.poll_recv(cx));
     let mut replies = timeout(LIVENESS_TIMEOUT, client.exchange(calls))
         .await??

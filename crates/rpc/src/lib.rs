@@ -73,7 +73,7 @@ pub mod replication {
     clippy::allow_attributes_without_reason,
     reason = "generated"
 )]
-pub mod transactions {
-    //! The service between transaction coordinators and partition leaders.
-    tonic::include_proto!("ottla.transactions.v1");
+pub mod peer {
+    //! The service for calls between brokers.
+    tonic::include_proto!("ottla.peer.v1");
 }

@@ -7,7 +7,7 @@ use futures::{FutureExt, future::BoxFuture};
 
 use ottla_broker::{BrokerHandle, vital};
 use ottla_metadata::{decode, encode};
-use ottla_rpc::transactions::call::Body;
+use ottla_rpc::peer::call::Body;
 use ottla_types::BrokerId;
 
 use super::{

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use ottla_broker::AppendCondition;
 use ottla_coordinator::transaction::{AddPartitions, Producer, TxnCoordinator, TxnError};
-use ottla_rpc::transactions::Outcome;
+use ottla_rpc::peer::Outcome;
 use ottla_types::PartitionId;
 
 use crate::{call::Call, handle::Handle, peers::PeerStreams};

@@ -1,4 +1,4 @@
-//! Conversions to and from the messages of `proto/transactions.proto`.
+//! Conversions to and from the messages of `proto/peer.proto`.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use ottla_coordinator::{
 };
 use ottla_rpc::{
     convert,
-    transactions::{self as proto, Outcome, call::Body},
+    peer::{self as proto, Outcome, call::Body},
 };
 use ottla_types::{LeaderEpoch, PartitionId};
 

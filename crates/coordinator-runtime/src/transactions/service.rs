@@ -10,7 +10,7 @@ use ottla_broker::BrokerHandle;
 use ottla_coordinator::transaction::{
     Marker, MarkerResult, TxnCompletion, TxnCoordinator, TxnOutbound,
 };
-use ottla_rpc::transactions::{AddPartitions, Outcome, WriteMarkers};
+use ottla_rpc::peer::{AddPartitions, Outcome, WriteMarkers};
 use ottla_types::BrokerId;
 
 use crate::{peers::PeerStreams, service::Service};
