@@ -1,46 +1,60 @@
 //! The import graph of a crate's top-level modules, and the rule that it has no cycle.
 //!
 //! A path that starts with `crate::`, or reaches the crate root through `super::`, is an edge. A
-//! name that `lib.rs` re-exports counts as an import of the module that defines it.
+//! name that the crate root re-exports counts as an import of the module that defines it. Code under
+//! `#[cfg(test)]` does not count, since a test may drive a module through those above it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    path::Path,
 };
 
-use anyhow::{Context, Result, anyhow};
-use proc_macro2::{Delimiter, TokenStream, TokenTree};
+use anyhow::{Result, anyhow, ensure};
+use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 
-/// The crates whose top-level modules must not form an import cycle.
-const ACYCLIC_CRATES: &[&str] = &["broker", "cli", "config", "server"];
-
-/// Maps each top-level module to the top-level modules that it imports.
-type Graph = BTreeMap<String, BTreeSet<String>>;
+/// Maps each top-level module to those that it imports, each with the first import that does so.
+type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(crate) fn check() -> Result<Vec<String>> {
     let mut problems = Vec::new();
-    for name in ACYCLIC_CRATES {
-        if let Err(error) = layers(&read_graph(name)?) {
-            problems.push(format!("crates/{name}: {error}"));
+    for parent in ["crates", "tests/crates"] {
+        for entry in fs::read_dir(crate::root().join(parent))? {
+            let entry = entry?;
+            if entry.path().join("src").is_dir() {
+                let name = entry.file_name();
+                for cycle in cycles(&read_graph(&entry.path())?) {
+                    problems.push(format!("{parent}/{}: {cycle}", name.display()));
+                }
+            }
         }
     }
+    problems.sort();
     Ok(problems)
 }
 
 /// Prints each module with its layer and its imports, lowest layer first.
 pub(crate) fn print(name: &str) -> Result<()> {
-    let graph = read_graph(name)?;
-    for (number, layer) in layers(&graph)?.iter().enumerate() {
+    let graph = read_graph(&crate::root().join("crates").join(name))?;
+    let mut left: BTreeSet<&String> = graph.keys().collect();
+    for number in 0.. {
+        let is_lowest = |module: &&String| graph[*module].keys().all(|to| !left.contains(to));
+        let layer: Vec<&String> = left.iter().copied().filter(is_lowest).collect();
+        if layer.is_empty() {
+            break;
+        }
         for module in layer {
-            let imports: Vec<&str> = graph[*module].iter().map(String::as_str).collect();
+            let imports: Vec<&str> = graph[module].keys().map(String::as_str).collect();
             println!("{number:>2} {module:<16} {}", imports.join(" "));
+            left.remove(module);
         }
     }
+    ensure!(left.is_empty(), "{}", cycles(&graph).join("\n"));
     Ok(())
 }
 
-fn read_graph(name: &str) -> Result<Graph> {
-    let root = crate::root().join("crates").join(name).join("src");
+fn read_graph(package: &Path) -> Result<Graph> {
+    let root = package.join("src");
     let (mut paths, mut files) = (Vec::new(), BTreeMap::new());
     super::files::collect(&root, &mut paths)?;
     for path in paths {
@@ -50,47 +64,95 @@ fn read_graph(name: &str) -> Result<Graph> {
             fs::read_to_string(path)?,
         );
     }
-    build_graph(files)
+    build_graph(&files)
 }
 
 /// Builds the graph from source texts, keyed by their path below `src` without the extension.
-fn build_graph(mut files: BTreeMap<String, String>) -> Result<Graph> {
-    let lex = |text: &str| text.parse().map_err(|error| anyhow!("tokenize: {error}"));
-    let root = files.remove("lib").context("the crate has no lib.rs")?;
-    let root_paths = paths(lex(&root)?, 0);
+fn build_graph(sources: &BTreeMap<String, String>) -> Result<Graph> {
+    let (mut files, mut root_paths) = (BTreeMap::new(), Vec::new());
+    // The directories of test modules. Parents sort before their children, and the roots go first.
+    let mut skipped = vec!["bin/".to_owned()];
+    let is_root = |file: &str| file == "lib" || file == "main";
+    let (roots, others): (Vec<_>, Vec<_>) = sources.iter().partition(|(file, _)| is_root(file));
+    for (file, text) in roots.into_iter().chain(others) {
+        let directory = format!("{file}/");
+        if skipped.iter().any(|tests| directory.starts_with(tests)) {
+            continue;
+        }
+        let tokens = text.parse().map_err(|error| anyhow!("{file}: {error}"))?;
+        let parent = if is_root(file) { "" } else { &directory };
+        let tokens = without_tests(tokens, &mut |name| skipped.push(format!("{parent}{name}/")));
+        if is_root(file) {
+            root_paths.extend(paths(tokens, 0));
+        } else {
+            files.insert(file.as_str(), paths(tokens, file.split('/').count()));
+        }
+    }
     let mut graph = Graph::new();
-    for (file, text) in &files {
+    for (file, found) in &files {
         let module = file.split('/').next().unwrap_or(file);
         let imports = graph.entry(module.to_owned()).or_default();
-        for (depth, path) in paths(lex(text)?, file.split('/').count()) {
+        for (depth, path) in found {
             let supers = path.iter().take_while(|part| *part == "super").count();
             let name = match path.first() {
                 Some(first) if first == "crate" => path.get(1),
-                _ if supers == depth => path.get(depth),
+                _ if supers == *depth => path.get(*depth),
                 _ => None,
             };
             let Some(name) = name else { continue };
-            if files.contains_key(name) {
-                imports.insert(name.clone());
-                continue;
+            let owners = match files.contains_key(name.as_str()) {
+                true => vec![name],
+                false => exporters(&root_paths, name),
+            };
+            for owner in owners {
+                if owner != module && files.contains_key(owner.as_str()) {
+                    let cause = || format!("{file}.rs: {}", path.join("::"));
+                    imports.entry(owner.clone()).or_insert_with(cause);
+                }
             }
-            // A glob on either side may supply the name, so it counts as a match.
-            let exports = root_paths.iter().filter(|(_, export)| {
-                name == "*"
-                    || export
-                        .last()
-                        .is_some_and(|last| last == name || last == "*")
-            });
-            let owners = exports.filter_map(|(_, export)| {
-                export
-                    .iter()
-                    .find(|part| *part != "crate" && *part != "self")
-            });
-            imports.extend(owners.filter(|owner| files.contains_key(*owner)).cloned());
         }
-        imports.remove(module);
     }
     Ok(graph)
+}
+
+/// Returns the first segments of the crate root's paths that may supply `name`. A glob on either
+/// side counts as a match.
+fn exporters<'a>(root_paths: &'a [(usize, Vec<String>)], name: &str) -> Vec<&'a String> {
+    let supplies = |last: &String| name == "*" || last == name || last == "*";
+    (root_paths.iter().map(|(_, path)| path))
+        .filter(|path| path.last().is_some_and(supplies))
+        .filter_map(|path| path.iter().find(|part| *part != "crate" && *part != "self"))
+        .collect()
+}
+
+/// Removes everything under `#[cfg(test)]`, and reports the names of the modules among it.
+fn without_tests(tokens: TokenStream, on_module: &mut dyn FnMut(String)) -> TokenStream {
+    let mut kept = Vec::new();
+    let mut tokens = tokens.into_iter();
+    while let Some(token) = tokens.next() {
+        let TokenTree::Group(group) = &token else {
+            kept.push(token);
+            continue;
+        };
+        if group.delimiter() != Delimiter::Bracket
+            || group.stream().to_string().replace(' ', "") != "cfg(test)"
+        {
+            let inner = without_tests(group.stream(), on_module);
+            kept.push(Group::new(group.delimiter(), inner).into());
+            continue;
+        }
+        let mut is_module = false;
+        for token in tokens.by_ref() {
+            match token {
+                TokenTree::Ident(name) if is_module => on_module(name.to_string()),
+                TokenTree::Ident(word) => is_module = word == "mod",
+                TokenTree::Punct(punct) if matches!(punct.as_char(), ';' | ',') => break,
+                TokenTree::Group(body) if body.delimiter() == Delimiter::Brace => break,
+                _ => {}
+            }
+        }
+    }
+    kept.into_iter().collect()
 }
 
 /// Returns every path in `tokens` with the module depth at which it occurs. Use trees are
@@ -131,33 +193,37 @@ fn paths(tokens: TokenStream, depth: usize) -> Vec<(usize, Vec<String>)> {
     found
 }
 
-/// Sorts the modules into layers that import only from lower layers. The error names one cycle.
-fn layers(graph: &Graph) -> Result<Vec<Vec<&str>>> {
-    let mut left: BTreeSet<&str> = graph.keys().map(String::as_str).collect();
-    let mut layers = Vec::new();
-    while let Some(&first) = left.first() {
-        let next = |module: &str| graph[module].iter().find(|to| left.contains(to.as_str()));
-        let layer: Vec<&str> = left
-            .iter()
-            .copied()
-            .filter(|module| next(module).is_none())
-            .collect();
-        if layer.is_empty() {
-            let (mut walk, mut module) = (Vec::new(), first);
-            while !walk.contains(&module) {
-                walk.push(module);
-                module = next(module).map_or(module, String::as_str);
+/// Describes each strongly connected component of several modules, with the edges inside it.
+fn cycles(graph: &Graph) -> Vec<String> {
+    let reachable: BTreeMap<&String, BTreeSet<&String>> = (graph.keys())
+        .map(|module| {
+            let (mut seen, mut next) = (BTreeSet::new(), vec![module]);
+            while let Some(from) = next.pop() {
+                next.extend(graph[from].keys().filter(|to| seen.insert(*to)));
             }
-            let cycle: Vec<&str> = walk
-                .into_iter()
-                .skip_while(|seen| *seen != module)
-                .collect();
-            return Err(anyhow!("import cycle: {} -> {module}", cycle.join(" -> ")));
+            (module, seen)
+        })
+        .collect();
+    let mut found = Vec::new();
+    for (module, reached) in &reachable {
+        let component: Vec<&str> = (reached.iter())
+            .filter(|other| reachable[*other].contains(module))
+            .map(|other| other.as_str())
+            .collect();
+        if component.first() != Some(&module.as_str()) {
+            continue;
         }
-        left.retain(|module| !layer.contains(module));
-        layers.push(layer);
+        let mut text = format!("import cycle among {}", component.join(", "));
+        for from in &component {
+            for (to, cause) in &graph[*from] {
+                if component.contains(&to.as_str()) {
+                    text += &format!("\n    {from} -> {to} ({cause})");
+                }
+            }
+        }
+        found.push(text);
     }
-    Ok(layers)
+    found
 }
 
 #[cfg(test)]
@@ -175,8 +241,35 @@ mod tests {
             ("low", "mod inner;"),
             ("low/inner", source),
         ];
-        let graph = build_graph(files.map(|(name, text)| (name.into(), text.into())).into());
-        layers(&graph.unwrap()).err().map(|error| error.to_string())
+        let found = cycles_of(&files).pop()?;
+        found.lines().next().map(str::to_owned)
+    }
+
+    fn cycles_of(files: &[(&str, &str)]) -> Vec<String> {
+        let files = files.iter().map(|&(name, text)| (name.into(), text.into()));
+        cycles(&build_graph(&files.collect()).unwrap())
+    }
+
+    #[test]
+    fn every_cycle_of_a_binary_is_reported_with_its_imports() {
+        let found = cycles_of(&[
+            ("main", "mod a; mod b; mod c; mod d; #[cfg(test)] mod kit;"),
+            ("a", "use crate::{b::B, c::C}; #[cfg(test)] mod tests;"),
+            ("a/tests", "use crate::{b::Other, kit};"),
+            ("b", "use crate::a::A;"),
+            ("c", "use crate::d::D;"),
+            ("d", "mod inner; #[cfg(test)] mod tests;"),
+            ("d/inner", "use crate::c::C;"),
+            ("d/tests", "use crate::a::A;"),
+            ("kit", "use crate::a::A;"),
+        ]);
+        let first = "import cycle among a, b
+    a -> b (a.rs: crate::b::B)
+    b -> a (b.rs: crate::a::A)";
+        let second = "import cycle among c, d
+    c -> d (c.rs: crate::d::D)
+    d -> c (d/inner.rs: crate::c::C)";
+        assert_eq!(found, [first, second]);
     }
 
     #[test]
@@ -191,21 +284,23 @@ mod tests {
             "fn f() { assert!(crate::high::g()); }",
             "use super::super::Top;",
             "mod nested { use super::super::super::high; }",
+            "#[cfg(test)] mod tests {} use crate::Top;",
         ] {
             assert_eq!(
                 cycle(source).as_deref(),
-                Some("import cycle: high -> low -> high"),
+                Some("import cycle among high, low"),
                 "{source}"
             );
         }
     }
 
     #[test]
-    fn comments_strings_and_local_paths_are_not_imports() {
+    fn comments_strings_tests_and_local_paths_are_not_imports() {
         for source in [
             "/// See [`crate::Top`].\npub(crate) fn high() {}",
             "const S: &str = \"crate::high\"; // crate::high",
             "use super::high;",
+            "#[cfg(test)] mod tests { use crate::Top; }",
             "use crate::low::{high, Top};",
             "mod nested { use super::super::high; }",
         ] {
