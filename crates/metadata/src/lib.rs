@@ -23,7 +23,6 @@ mod history;
 mod image;
 mod internal;
 mod invariants;
-mod placement;
 mod queries;
 mod quorum;
 mod reassignment;

@@ -1,11 +1,23 @@
 //! Lookups and statistics over a metadata [`Image`].
 
+use std::collections::BTreeSet;
+
+use ottla_placement::{Site, Striping};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use uuid::Uuid;
 
 use crate::{BrokerRecord, Image, PartitionRecord, QuotaAlteration, Record};
 
 impl Image {
+    /// Returns the placement of new replicas on the registered brokers, of which `active` may lead.
+    pub(crate) fn striping(&self, active: &BTreeSet<BrokerId>) -> Striping<'_> {
+        let sites = self.brokers.values().map(|broker| Site {
+            broker: broker.broker_id,
+            rack: broker.rack.as_deref(),
+        });
+        Striping::new(&Vec::from_iter(sites), active)
+    }
+
     /// Applies metadata records and advances the image to `index`.
     pub fn fold(&mut self, index: u64, records: &[Record]) {
         for record in records {

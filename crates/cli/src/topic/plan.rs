@@ -1,4 +1,4 @@
-//! Generates, writes and reads reassignment plans in the JSON format of
+//! Writes and reads reassignment plans in the JSON format of
 //! `kafka-reassign-partitions.sh`.
 
 use std::{collections::BTreeMap, fs::File, io::Read as _, path::Path};
@@ -79,56 +79,9 @@ fn decode(text: &str) -> Outcome<Vec<(TopicPartition, Vec<BrokerId>)>> {
     placements.collect()
 }
 
-/// Assigns leaders round-robin and shifts the followers by one broker after each round, so that a
-/// failed broker's load is spread over the others. Ignores racks.
-pub(crate) fn spread(
-    wanted: &BTreeMap<TopicPartition, usize>,
-    brokers: &[BrokerId],
-) -> Outcome<BTreeMap<TopicPartition, Vec<BrokerId>>> {
-    let count = brokers.len();
-    let mut placements = BTreeMap::new();
-    for (index, (partition, factor)) in wanted.iter().enumerate() {
-        if *factor > count || count == 0 {
-            return Err(Failure::usage(format!(
-                "{partition} needs {factor} replicas but there are only {count} brokers"
-            )));
-        }
-        let (first, round) = (index % count, index / count);
-        let mut replicas = vec![brokers[first]];
-        let others = count - 1;
-        for follower in 0..factor.saturating_sub(1) {
-            let apart = 1 + (round + follower) % others;
-            replicas.push(brokers[(first + apart) % count]);
-        }
-        placements.insert(partition.clone(), replicas);
-    }
-    Ok(placements)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
-
-    #[test]
-    fn a_plan_spreads_leaders_and_never_names_a_broker_twice() {
-        let brokers: Vec<BrokerId> = (1..=5).map(BrokerId).collect();
-        let wanted = (0..40).map(|n| (TopicPartition::new("t", n), 3)).collect();
-        let plan = spread(&wanted, &brokers).unwrap();
-        for broker in &brokers {
-            let led = plan.values().filter(|replicas| replicas[0] == *broker);
-            assert_eq!(led.count(), 8);
-        }
-        for replicas in plan.values() {
-            let distinct: BTreeSet<_> = replicas.iter().collect();
-            assert_eq!((replicas.len(), distinct.len()), (3, 3));
-        }
-        let one = BTreeMap::from([(TopicPartition::new("t", 0), 1)]);
-        assert!(spread(&one, &brokers[..1]).is_ok());
-        let two = BTreeMap::from([(TopicPartition::new("t", 0), 2)]);
-        assert!(spread(&two, &brokers[..1]).is_err() && spread(&two, &[]).is_err());
-    }
 
     #[test]
     fn plans_round_trip_and_kafka_plans_are_accepted() {

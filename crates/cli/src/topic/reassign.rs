@@ -1,9 +1,14 @@
 //! `topic reassign`: moves partition replicas between brokers (KIP-455).
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
 
 use clap::{Args, Subcommand};
-use ottla_client::{BrokerId, ErrorCode, Reassignment, TopicPartition};
+use ottla_client::{BrokerId, ErrorCode, Node, Reassignment, TopicPartition};
+use ottla_placement::{Partition, Site, TooFewBrokers};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -34,7 +39,7 @@ pub(crate) enum ReassignCommand {
     /// List the reassignments in progress
     #[command(after_help = EXAMPLES)]
     List,
-    /// Print a JSON plan that spreads topics over brokers, without applying it
+    /// Print a JSON plan that balances topics over brokers and racks with the fewest moves
     #[command(after_help = EXAMPLES)]
     Plan(PlanArguments),
     /// Start reassignments
@@ -142,23 +147,51 @@ async fn list(session: &Session) -> Outcome {
 async fn plan(session: &Session, arguments: &PlanArguments) -> Outcome {
     let names: Vec<&str> = arguments.topics.iter().map(String::as_str).collect();
     let topics = select::named(session, &names).await?;
-    let mut brokers = arguments.brokers.clone();
-    if brokers.is_empty() {
-        brokers = session.admin.broker_ids().await?;
-    }
-    brokers.sort_unstable();
-    brokers.dedup();
-    let mut wanted = BTreeMap::new();
-    for (name, topic) in &topics {
-        for (number, partition) in &topic.partitions {
-            let factor = arguments
-                .replication_factor
-                .map_or(partition.replicas.len(), usize::from);
-            wanted.insert(TopicPartition::new(name.clone(), *number), factor);
+    let live = session.admin.describe_cluster().await?.brokers;
+    let brokers = sites(&live, &arguments.brokers)?;
+    let moving = session.admin.list_reassignments().await?;
+    let (mut ids, mut partitions) = (Vec::new(), Vec::new());
+    for (id, partition) in select::from_metadata(&topics) {
+        let mut replicas = partition.replicas.clone();
+        let mut factor = replicas.len();
+        // During a reassignment, the list has both the old and the new replicas.
+        if let Some(moving) = moving.get(&id) {
+            replicas.clone_from(&moving.replicas);
+            factor = replicas.len().saturating_sub(moving.removing.len());
+            replicas.retain(|broker| !moving.adding.contains(broker));
         }
+        ids.push(id);
+        partitions.push(Partition {
+            replicas,
+            replication_factor: arguments.replication_factor.map_or(factor, usize::from),
+        });
     }
-    let placements = plan::spread(&wanted, &brokers)?;
-    print(&plan::encode(&placements)?)
+    let targets = ottla_placement::plan(&brokers, &partitions).map_err(|TooFewBrokers(at)| {
+        let (id, factor, count) = (&ids[at], partitions[at].replication_factor, brokers.len());
+        Failure::usage(format!(
+            "{id} needs {factor} replicas but there are only {count} brokers"
+        ))
+    })?;
+    print(&plan::encode(&ids.into_iter().zip(targets).collect())?)
+}
+
+/// Returns the `wanted` brokers with their racks, or all live brokers if none is named.
+fn sites<'a>(live: &'a [Node], wanted: &[BrokerId]) -> Outcome<Vec<Site<'a>>> {
+    let racks = BTreeMap::from_iter(live.iter().map(|node| (node.id, node.rack.as_deref())));
+    let mut brokers = BTreeSet::from_iter(wanted);
+    if brokers.is_empty() {
+        brokers.extend(racks.keys());
+    }
+    let site = |&broker| match racks.get(&broker) {
+        None if racks.values().any(Option::is_some) => Err(Failure::usage(format!(
+            "broker {broker} is not live, so its rack is unknown"
+        ))),
+        rack => Ok(Site {
+            broker,
+            rack: rack.copied().flatten(),
+        }),
+    };
+    brokers.into_iter().map(site).collect()
 }
 
 fn placements(arguments: PlacementArguments) -> Outcome<BTreeMap<TopicPartition, Vec<BrokerId>>> {
@@ -248,8 +281,7 @@ async fn cancel(session: &Session, arguments: &CancelArguments) -> Outcome {
 
 async fn verify(session: &Session, arguments: PlacementArguments) -> Outcome {
     let wanted = placements(arguments)?;
-    let names: std::collections::BTreeSet<&str> =
-        wanted.keys().map(|partition| &*partition.topic).collect();
+    let names: BTreeSet<&str> = wanted.keys().map(|partition| &*partition.topic).collect();
     let names: Vec<&str> = names.into_iter().collect();
     let topics = select::named(session, &names).await?;
     let moving = session.admin.list_reassignments().await?;

@@ -12,7 +12,6 @@ use ottla_types::{BrokerId, PartitionId};
 use super::Draft;
 use crate::elections::{bump_epochs, electable};
 use crate::internal::{CLEANUP_POLICY, Configs, keeps_protection, protection_message};
-use crate::placement::Placement;
 use crate::reassignment::begin;
 use crate::settings::UNCLEAN_LEADER_ELECTION_ENABLE;
 use crate::{
@@ -124,7 +123,7 @@ impl Draft<'_> {
                 continue;
             }
             let (electable, rules) = (electable(image, live), image.topic_rules(name));
-            let placement = Placement::new(image, &(&electable.brokers - &electable.full));
+            let placement = image.striping(&(&electable.brokers - &electable.full));
             for (turn, (&partition, before)) in topic.partitions.iter().enumerate() {
                 let target = placement.extend(&before.replicas, turn, wanted);
                 // On the way to the wanted factor, skip one at which every replica must be in sync:

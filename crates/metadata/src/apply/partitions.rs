@@ -7,7 +7,6 @@ use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 use super::topics::check_capacity;
 use super::{Draft, Occurrences};
 use crate::elections::{Electable, startable};
-use crate::placement::Placement;
 use crate::{CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record};
 
 /// The maximum number of partitions that one request may create.
@@ -151,7 +150,7 @@ impl Draft<'_> {
         let added = usize::try_from(request.count - present).unwrap_or(0);
         let startable = startable(self.image, live);
         let placed = if request.assignments.is_empty() {
-            let placement = Placement::new(self.image, &startable.brokers);
+            let placement = self.image.striping(&startable.brokers);
             check_capacity(&placement, replicas)?;
             // Offset the round-robin placement by the number of existing partitions.
             let seed = request

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_placement::Striping;
 use ottla_types::{BrokerId, TopicId, validate_topic_name};
 
 use super::configs::check_topic_configs;
@@ -10,7 +11,6 @@ use super::partitions::{Assignments, check_partition_total};
 use super::topic_names::{CLUSTER_METADATA, MetricNames};
 use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::{Electable, startable};
-use crate::placement::Placement;
 use crate::{
     CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Outcome,
     Record, TopicRef,
@@ -151,7 +151,7 @@ impl Draft<'_> {
             count <= PARTITIONS_PER_REQUEST_MAX,
             "checked for the whole request"
         );
-        let placement = Placement::new(self.image, &startable.brokers);
+        let placement = self.image.striping(&startable.brokers);
         // Count fenced brokers too, so that a topic created during a restart gets all its replicas.
         let replicas = match topic.replication_factor {
             None => {
@@ -243,7 +243,7 @@ fn check_replication_factor(factor: i16) -> Result<usize, CommandError> {
 
 /// Rejects a placement that has too few brokers or no broker that can lead.
 pub(super) fn check_capacity(
-    placement: &Placement<'_>,
+    placement: &Striping<'_>,
     replicas: usize,
 ) -> Result<(), CommandError> {
     let available = placement.capacity();

@@ -21,10 +21,18 @@ const EDGES: &[(&str, &[&str])] = &[
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
     ("ottla-records", &["types"]),
+    ("ottla-placement", &["types"]),
     ("ottla-replication", &["types", "mutants", "records"]),
     (
         "ottla-metadata",
-        &["budget", "types", "access", "mutants", "records"],
+        &[
+            "budget",
+            "types",
+            "access",
+            "mutants",
+            "records",
+            "placement",
+        ],
     ),
     (
         "ottla-coordinator",
@@ -129,6 +137,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "storage",
             "rpc",
             "link",
+            "config",
             "broker",
             "coordinator-runtime",
             "invariants",
@@ -183,6 +192,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "invariants",
             "client",
             "bench",
+            "placement",
             "access",
             "schema",
             "security",
@@ -227,7 +237,6 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-link",
             "ottla-broker",
             "ottla-coordinator-runtime",
-            "ottla-monitor",
             "ottla-controller",
         ],
     ),

@@ -9,54 +9,47 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::BrokerId;
 
-use crate::Image;
+use crate::Site;
 
 /// The brokers available for replica placement.
 #[derive(Debug)]
-pub(crate) struct Placement<'a> {
+pub struct Striping<'a> {
     /// The active brokers, ordered so that racks alternate.
     active: Vec<Site<'a>>,
     /// The fenced, disconnected or stopping brokers, ordered so that racks alternate.
     passive: Vec<Site<'a>>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Site<'a> {
-    broker: BrokerId,
-    rack: Option<&'a str>,
-}
-
-impl<'a> Placement<'a> {
-    /// Creates a placement over all registered brokers. Only those in `active` become initial
-    /// leaders.
-    pub(crate) fn new(image: &'a Image, active: &BTreeSet<BrokerId>) -> Placement<'a> {
+impl<'a> Striping<'a> {
+    /// Creates a placement over all `brokers`. Only those in `active` become initial leaders.
+    #[must_use]
+    pub fn new(brokers: &[Site<'a>], active: &BTreeSet<BrokerId>) -> Striping<'a> {
         let sites = |wanted: bool| {
-            let brokers = image.brokers.values();
-            let chosen = brokers.filter(|broker| active.contains(&broker.broker_id) == wanted);
-            ring(chosen.map(|broker| Site {
-                broker: broker.broker_id,
-                rack: broker.rack.as_deref(),
-            }))
+            let brokers = brokers.iter().copied();
+            ring(brokers.filter(|site| active.contains(&site.broker) == wanted))
         };
-        Placement {
+        Striping {
             active: sites(true),
             passive: sites(false),
         }
     }
 
     /// Returns the highest possible replication factor.
-    pub(crate) fn capacity(&self) -> usize {
+    #[must_use]
+    pub fn capacity(&self) -> usize {
         self.active.len() + self.passive.len()
     }
 
     /// Returns whether any broker is available as a leader.
-    pub(crate) fn can_lead(&self) -> bool {
+    #[must_use]
+    pub fn can_lead(&self) -> bool {
         !self.active.is_empty()
     }
 
     /// Places `count` partitions of `replicas` each. The caller has checked both against
-    /// [`Placement::capacity`] and [`Placement::can_lead`].
-    pub(crate) fn place(&self, seed: u64, count: usize, replicas: usize) -> Vec<Vec<BrokerId>> {
+    /// [`Striping::capacity`] and [`Striping::can_lead`].
+    #[must_use]
+    pub fn place(&self, seed: u64, count: usize, replicas: usize) -> Vec<Vec<BrokerId>> {
         let ring = self.active.len();
         if ring == 0 {
             return Vec::new();
@@ -76,7 +69,8 @@ impl<'a> Placement<'a> {
 
     /// Adds active brokers to `replicas` until there are `count`, unused racks first. `turn` spreads
     /// consecutive partitions over the brokers.
-    pub(crate) fn extend(&self, replicas: &[BrokerId], turn: usize, count: usize) -> Vec<BrokerId> {
+    #[must_use]
+    pub fn extend(&self, replicas: &[BrokerId], turn: usize, count: usize) -> Vec<BrokerId> {
         let sites = self.active.iter().chain(&self.passive);
         let used = sites.filter(|site| replicas.contains(&site.broker));
         let racks = used.filter_map(|site| site.rack).collect();
@@ -158,14 +152,14 @@ mod tests {
     fn placement<'a>(
         active: &[(i32, Option<&'a str>)],
         passive: &[(i32, Option<&'a str>)],
-    ) -> Placement<'a> {
+    ) -> Striping<'a> {
         let sites = |all: &[(i32, Option<&'a str>)]| {
             ring(all.iter().map(|&(id, rack)| Site {
                 broker: BrokerId(id),
                 rack,
             }))
         };
-        Placement {
+        Striping {
             active: sites(active),
             passive: sites(passive),
         }

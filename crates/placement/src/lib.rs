@@ -1,0 +1,21 @@
+//! Chooses the brokers of replicas: [`Striping`] for new ones, and [`plan`] to move existing ones.
+//!
+//! Pure: the result depends only on the arguments. Controllers rely on that when they apply a
+//! command (C-2), so a change to the results of [`Striping`] needs a feature level.
+
+mod balance;
+mod plan;
+mod striping;
+
+use ottla_types::BrokerId;
+
+pub use plan::{Partition, TooFewBrokers, plan};
+pub use striping::Striping;
+
+/// A broker that can hold replicas.
+#[derive(Clone, Copy, Debug)]
+pub struct Site<'a> {
+    pub broker: BrokerId,
+    /// A broker without a rack counts as a rack of its own.
+    pub rack: Option<&'a str>,
+}
