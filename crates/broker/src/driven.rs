@@ -27,7 +27,7 @@ use crate::{
     clock::Clock,
     config::BrokerConfig,
     handle::BrokerHandle,
-    journal::Commit,
+    journal::JournalSync,
     recovery::Recovered,
     shard::Shard,
     worker_pool::WorkerPool,
@@ -45,8 +45,8 @@ pub use streams::{Downlink, ToSend};
 pub struct DrivenBroker {
     parts: Arc<Parts>,
     shards: Vec<Shard>,
-    /// The journal commits that the shards have begun.
-    commits: Mutex<Vec<Commit>>,
+    /// The journal syncs that the shards have begun.
+    syncs: Mutex<Vec<JournalSync>>,
     tasks: Vec<(&'static str, BoxFuture<'static, ()>)>,
     /// Passes the result of log recovery to the startup task.
     recovered: Option<oneshot::Sender<Recovered>>,
@@ -81,7 +81,7 @@ impl DrivenBroker {
         Ok(DrivenBroker {
             shards: parts.shards(incarnation << 32),
             tasks: parts.background_tasks(recovery.map(Result::ok).boxed()),
-            commits: Mutex::default(),
+            syncs: Mutex::default(),
             recovered: Some(recovered),
             parts,
         })
@@ -147,19 +147,19 @@ impl DrivenBroker {
     pub fn step(&mut self, shard: usize) {
         // Only `stop` posts an input that ends a shard.
         let _ = self.shards[shard].step(self.parts.shared.router.mailbox(shard).take());
-        self.commits
-            .lock()
-            .extend(self.shards[shard].begin_commit());
+        self.syncs.lock().extend(self.shards[shard].begin_sync());
     }
 
     /// Takes the next queued disk job. The stall watch sees a flush as in flight until it has run.
     #[must_use]
     pub fn take_job(&self) -> Option<Job> {
         let disk = &self.parts.disk;
-        let commit = self.commits.lock().pop().map(|commit| -> Job {
-            Box::new(move || Arc::clone(&commit.shard).post(commit.run()))
-        });
-        let Some(flush) = commit.or_else(|| disk.flush_pool.take()) else {
+        let sync = self
+            .syncs
+            .lock()
+            .pop()
+            .map(|sync| -> Job { Box::new(move || Arc::clone(&sync.shard).post(sync.run())) });
+        let Some(flush) = sync.or_else(|| disk.flush_pool.take()) else {
             return disk.io_pool.take();
         };
         let flushes = Arc::clone(&disk.flushes);

@@ -35,29 +35,29 @@ pub(crate) fn submit_flush(
 }
 
 /// The flushes of one shard that share a sync of the journal.
-pub(crate) struct Commit {
+pub(crate) struct JournalSync {
     pub(crate) jobs: Vec<(PartitionId, FlushJob)>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) clock: Clock,
     pub(crate) shard: Arc<Mailbox>,
 }
 
-impl Commit {
+impl JournalSync {
     /// Writes and syncs the journal, and returns the message for the shard.
     pub(crate) fn run(self) -> Input {
         let (disk, clock) = (&self.disk, &self.clock);
         let (now, begun) = (clock.now(), clock.micros());
-        let committed = disk
+        let synced = disk
             .flushes
-            .during(now, || disk.log_dir.commit(self.jobs, now));
-        if committed.needs_maintenance {
+            .during(now, || disk.log_dir.sync_journal(self.jobs, now));
+        if synced.needs_maintenance {
             disk.journal_work.notify_one();
         }
-        for (id, job) in committed.remaining {
+        for (id, job) in synced.remaining {
             submit_flush(disk, clock, &self.shard, id, job);
         }
         Input::Journaled {
-            done: committed.done,
+            done: synced.done,
             micros: clock.micros().saturating_sub(begun),
         }
     }

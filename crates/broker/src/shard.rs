@@ -24,7 +24,7 @@ use crate::{
     api::{NotServed, ProduceError},
     config::TopicSettings,
     env::Env,
-    journal::Commit,
+    journal::JournalSync,
     log_limits::LogLimits,
     mailbox::{Batch, FrameInput, Input, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
@@ -59,9 +59,9 @@ pub(crate) struct Shard {
     partitions: BTreeMap<PartitionId, Box<Partition>>,
     /// Partitions that received input in this round and must publish their changes at its end.
     touched: BTreeSet<PartitionId>,
-    /// Partitions whose appends wait for the next journal commit.
-    uncommitted: BTreeSet<PartitionId>,
-    is_committing: bool,
+    /// Partitions whose appends wait for the next journal sync.
+    unsynced: BTreeSet<PartitionId>,
+    is_syncing: bool,
     parked: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
     unclaimed: UnclaimedBatches,
@@ -110,8 +110,8 @@ impl Shard {
             env,
             partitions: BTreeMap::new(),
             touched: BTreeSet::new(),
-            uncommitted: BTreeSet::new(),
-            is_committing: false,
+            unsynced: BTreeSet::new(),
+            is_syncing: false,
             parked: Vec::new(),
             image: Arc::new(Image::default()),
             unclaimed: UnclaimedBatches::default(),
@@ -143,13 +143,13 @@ impl Shard {
         None
     }
 
-    /// Starts the flushes that wait for the journal, unless a commit is in flight. Call it after each
-    /// round, run the commit without blocking the shard, and post its result.
-    pub(crate) fn begin_commit(&mut self) -> Option<Commit> {
-        if self.is_committing {
+    /// Starts the flushes that wait for the journal, unless a sync is in flight. Call it after each
+    /// round, run the sync without blocking the shard, and post its result.
+    pub(crate) fn begin_sync(&mut self) -> Option<JournalSync> {
+        if self.is_syncing {
             return None;
         }
-        let waiting = std::mem::take(&mut self.uncommitted).into_iter();
+        let waiting = std::mem::take(&mut self.unsynced).into_iter();
         let begin = |id| {
             Some((
                 id,
@@ -159,8 +159,8 @@ impl Shard {
             ))
         };
         let jobs: Vec<_> = waiting.filter_map(begin).collect();
-        self.is_committing = !jobs.is_empty();
-        self.is_committing.then(|| Commit {
+        self.is_syncing = !jobs.is_empty();
+        self.is_syncing.then(|| JournalSync {
             jobs,
             disk: Arc::clone(&self.env.disk),
             clock: self.env.clock.clone(),
@@ -280,7 +280,7 @@ impl Shard {
                 self.with(id, |p, env| p.on_flushed(env, now, *done, micros))
             }
             Input::Journaled { done, micros } => {
-                self.is_committing = false;
+                self.is_syncing = false;
                 for (id, done) in done {
                     self.with(id, |p, env| p.on_flushed(env, now, done, micros));
                 }
@@ -383,7 +383,7 @@ impl Shard {
             if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
-            self.uncommitted
+            self.unsynced
                 .extend(partition.awaits_journal().then_some(*id));
         }
         if now.at >= self.next_maintenance {
@@ -422,7 +422,7 @@ impl Shard {
             if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
-            self.uncommitted
+            self.unsynced
                 .extend(partition.awaits_journal().then_some(id));
         }
     }

@@ -107,7 +107,7 @@ pub struct JournalConfig {
     pub files_max: usize,
     /// A flush of more bytes than this syncs its segment, so that they are not written twice.
     pub entry_bytes_max: usize,
-    /// A segment's writeback is started each time it gains this many journaled bytes. Commits wait
+    /// A segment's writeback is started each time it gains this many journaled bytes. Syncs wait
     /// for the disk meanwhile, so small writes keep their latency low.
     pub writeback_bytes: usize,
     /// Time after which the journal no longer has a copy of a record.

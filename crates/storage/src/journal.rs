@@ -128,13 +128,13 @@ impl Journal {
         self.state.lock().file_count > 0
     }
 
-    /// Returns whether commits since the last call have created work for [`Journal::maintain`].
+    /// Returns whether syncs since the last call have created work for [`Journal::maintain`].
     pub(crate) fn take_maintenance_request(&self) -> bool {
         std::mem::take(&mut self.state.lock().needs_maintenance)
     }
 
     /// Makes the leading entries durable, as many as there is space for, and returns their number.
-    pub(crate) fn commit(
+    pub(crate) fn write_and_sync(
         &self,
         entries: &[&JournalEntry],
         now: MonotonicMs,

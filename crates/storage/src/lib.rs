@@ -66,8 +66,7 @@ pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 pub use journal::JournalStats;
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
 pub use log_dir::{
-    Committed, DirOwner, Disposal, FinalState, LogDir, OpenedDir, PartitionMarks, RetainedLog,
-    Stray,
+    DirOwner, Disposal, FinalState, LogDir, OpenedDir, PartitionMarks, RetainedLog, Stray, Synced,
 };
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};

@@ -33,7 +33,7 @@ mod retained;
 mod strays;
 
 pub use checkpoints::PartitionMarks;
-pub use journaling::Committed;
+pub use journaling::Synced;
 pub use owner::DirOwner;
 pub use removals::Disposal;
 pub use retained::{FinalState, RetainedLog};

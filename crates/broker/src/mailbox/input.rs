@@ -185,7 +185,7 @@ pub(crate) enum Input {
         done: Box<FlushDone>,
         micros: u64,
     },
-    /// The shard's journal commit ended, and completed these flushes.
+    /// The shard's journal sync ended, and completed these flushes.
     Journaled {
         done: Vec<(PartitionId, FlushDone)>,
         micros: u64,

@@ -13,7 +13,7 @@ use super::{Now, Partition};
 pub(super) struct FlushState {
     /// The log generation for which a flush is in flight, if any.
     in_flight: Option<u64>,
-    /// Whether the next flush was left to the shard's journal commit.
+    /// Whether the next flush was left to the shard's journal sync.
     awaits_journal: bool,
     /// Whether the last flush failed with a transient error. The next tick retries it.
     pub(super) failed: bool,
@@ -51,7 +51,7 @@ impl Partition {
         }
     }
 
-    /// Starts a flush of the log's own files, unless the shard's next journal commit will do.
+    /// Starts a flush of the log's own files, unless the shard's next journal sync will do.
     pub(crate) fn start_flush(&mut self, env: &Env) {
         self.flush.awaits_journal = self.log.as_ref().is_some_and(Log::can_journal);
         if !self.flush.awaits_journal
@@ -61,12 +61,12 @@ impl Partition {
         }
     }
 
-    /// Returns whether the log has appends for the shard's next journal commit.
+    /// Returns whether the log has appends for the shard's next journal sync.
     pub(crate) fn awaits_journal(&self) -> bool {
         self.flush.awaits_journal
     }
 
-    /// Returns the job for a journal commit, or starts a flush if the log no longer qualifies.
+    /// Returns the job for a journal sync, or starts a flush if the log no longer qualifies.
     pub(crate) fn begin_journaled_flush(&mut self, env: &Env) -> Option<FlushJob> {
         self.start_flush(env);
         std::mem::take(&mut self.flush.awaits_journal).then(|| self.begin_flush())?

@@ -1,6 +1,6 @@
 //! Runs a shard on two threads that take turns.
 //!
-//! A thread that ends a round with a journal commit gives up its turn and syncs the journal itself,
+//! A thread that ends a round with a journal sync due gives up its turn and runs the sync itself,
 //! while the other thread handles new input. A lone request thus needs no handover to a flush thread
 //! and back, and a stalled disk still cannot block the shard (P-24).
 
@@ -9,7 +9,7 @@ use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 use parking_lot::Mutex;
 
 use super::Shard;
-use crate::{journal::Commit, mailbox::Mailbox};
+use crate::{journal::JournalSync, mailbox::Mailbox};
 
 impl Shard {
     /// Starts the threads, which end after the shard has handled a request to stop.
@@ -38,10 +38,10 @@ fn take_turns(slot: &Mutex<Option<Shard>>, mailbox: &Mailbox) {
         if let Some(end) = shard.step(batch) {
             return slot.take().map_or((), |shard| shard.end(end));
         }
-        let commit = shard.begin_commit();
+        let sync = shard.begin_sync();
         timeout = shard.env.clock.until(shard.next_tick);
         drop(slot);
-        mailbox.end_turn(commit.is_some());
-        completion = commit.map(Commit::run);
+        mailbox.end_turn(sync.is_some());
+        completion = sync.map(JournalSync::run);
     }
 }

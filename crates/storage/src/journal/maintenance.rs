@@ -25,7 +25,7 @@ const SPARE_FILES: usize = 2;
 const FREE_SPACE_FILES: u64 = 32;
 /// Maximum number of segments that one step syncs, or starts to write back.
 const STEP_SEGMENTS: usize = 8;
-/// Zeros are written in pieces of this size, so that commits do not wait long for the disk.
+/// Zeros are written in pieces of this size, so that syncs do not wait long for the disk.
 const ZEROS_BYTES: usize = 256 << 10;
 
 impl Journal {
@@ -134,7 +134,7 @@ impl Journal {
         erased
     }
 
-    /// Adds a file. Writing it in full now spares commits the file system's metadata updates.
+    /// Adds a file. Writing it in full now spares syncs the file system's metadata updates.
     fn grow(&self) -> Result<bool, DiskError> {
         let (dir, size) = (&self.dir, self.config.file_bytes);
         let state = self.state.lock();

@@ -13,9 +13,9 @@ use crate::journal::{Journal, JournalStats};
 use crate::log::{FlushDone, FlushJob};
 use crate::names;
 
-/// The result of [`LogDir::commit`].
+/// The result of [`LogDir::sync_journal`].
 #[derive(Debug)]
-pub struct Committed<T> {
+pub struct Synced<T> {
     /// The flushes that the journal has completed.
     pub done: Vec<(T, FlushDone)>,
     /// The flushes that the caller must complete with [`FlushJob::run`].
@@ -39,17 +39,17 @@ impl LogDir {
     /// Completes the flushes of many logs with one sync of the journal. Each job should have been
     /// created while [`crate::Log::can_journal`] was true. `T` identifies it for the caller.
     #[must_use]
-    pub fn commit<T>(&self, mut jobs: Vec<(T, FlushJob)>, now: MonotonicMs) -> Committed<T> {
+    pub fn sync_journal<T>(&self, mut jobs: Vec<(T, FlushJob)>, now: MonotonicMs) -> Synced<T> {
         let entries: Vec<_> = jobs
             .iter()
             .map_while(|(_, job)| job.journal_entry())
             .collect();
         // After a fatal error the directory is offline, which the remaining jobs then report.
-        let count = self.journal.commit(&entries, now).unwrap_or(0);
+        let count = self.journal.write_and_sync(&entries, now).unwrap_or(0);
         let done = jobs
             .drain(..count)
             .map(|(id, job)| (id, job.complete(Ok(()))));
-        Committed {
+        Synced {
             done: done.collect(),
             remaining: jobs,
             needs_maintenance: self.journal.take_maintenance_request(),

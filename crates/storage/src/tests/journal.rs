@@ -77,7 +77,7 @@ fn one_sync_covers_many_logs() {
         jobs.push(((), log.begin_flush().unwrap()));
     }
     let syncs = rig.files.syncs();
-    assert_eq!(rig.dir.commit(jobs, MonotonicMs(0)).done.len(), 20);
+    assert_eq!(rig.dir.sync_journal(jobs, MonotonicMs(0)).done.len(), 20);
     assert_eq!(rig.files.syncs(), syncs + 1);
     let rig = rig.power_cut(1);
     assert!((0..20).all(|n| open(&rig.dir, n).log_end_offset() == offset(2)));
