@@ -1,6 +1,9 @@
 //! The serving side of the call streams between brokers.
 
-use futures::{StreamExt, stream::BoxStream};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
 use tonic::{Request, Response, Status, Streaming, service::Routes};
 
 use ottla_rpc::peer::{
@@ -16,12 +19,20 @@ use crate::{
     transactions::TransactionsHandle,
 };
 
+/// Serves an encoded statistics query, and returns the encoded report.
+pub type ServeStatistics = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
+
 /// Returns the gRPC service that must be served on the inter-broker listener.
 #[must_use]
-pub fn peer_routes(groups: GroupsHandle, transactions: TransactionsHandle) -> Routes {
+pub fn peer_routes(
+    groups: GroupsHandle,
+    transactions: TransactionsHandle,
+    statistics: ServeStatistics,
+) -> Routes {
     let server = PeerServer::new(PeerService {
         groups,
         transactions,
+        statistics,
     });
     Routes::new(server.max_decoding_message_size(CALL_BYTES_MAX))
 }
@@ -30,6 +41,7 @@ pub fn peer_routes(groups: GroupsHandle, transactions: TransactionsHandle) -> Ro
 struct PeerService {
     groups: GroupsHandle,
     transactions: TransactionsHandle,
+    statistics: ServeStatistics,
 }
 
 #[tonic::async_trait]
@@ -63,9 +75,11 @@ impl PeerService {
             Body::WriteMarkers(message) => self.transactions.serve_markers(&message).await,
             Body::Share(request) => {
                 let broker = &self.transactions.peers.broker;
-                reply.share = share::serve_encoded(broker, &self.groups, &request)
-                    .await
-                    .unwrap_or_default();
+                reply.encoded = share::serve_encoded(broker, &self.groups, &request).await;
+                return Ok(reply);
+            }
+            Body::Statistics(query) => {
+                reply.encoded = (self.statistics)(query).await;
                 return Ok(reply);
             }
         };

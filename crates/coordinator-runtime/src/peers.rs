@@ -1,10 +1,11 @@
-//! The calling side of the streams that carry transaction and share group calls between brokers.
+//! The calling side of the streams between brokers, for transactions, share groups and statistics.
 //!
 //! A stream is opened by the first call to a peer. When it breaks, its calls fail and the next call
 //! opens a new one. The callers own retries and backoff.
 
 use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -22,8 +23,8 @@ use ottla_types::BrokerId;
 
 /// Maximum number of unanswered calls on one stream.
 pub(crate) const CALLS_MAX: usize = 8_192;
-/// Maximum size of one call or reply. It fits the markers for 200,000 partitions on one broker.
-pub(crate) const CALL_BYTES_MAX: usize = 16 << 20;
+/// Maximum size of one call or reply. It fits the lag of half a million committed offsets.
+pub(crate) const CALL_BYTES_MAX: usize = 64 << 20;
 /// The connect timeout, and the interval and timeout of HTTP/2 pings.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -37,7 +38,7 @@ struct Stream {
     last_id: u64,
 }
 
-/// This broker's streams to the other brokers.
+/// One stream to each other broker. Bulk calls use a set of their own, to delay no transaction.
 pub struct PeerStreams {
     pub(crate) broker: BrokerHandle,
     pub(crate) stop: CancellationToken,
@@ -87,8 +88,19 @@ impl PeerStreams {
             .unwrap_or_else(|| vec![Outcome::Retry; count])
     }
 
+    /// Sends a call with an encoded body immediately. The future yields `None` if the call failed,
+    /// and has no timeout.
+    pub fn call_encoded(
+        &self,
+        peer: BrokerId,
+        body: Body,
+    ) -> impl Future<Output = Option<Bytes>> + use<> {
+        let reply = self.send(peer, body);
+        async { reply?.await.ok()?.encoded }
+    }
+
     /// Sends a call. The receiver fails if the stream breaks.
-    pub(crate) fn send(&self, peer: BrokerId, body: Body) -> Option<oneshot::Receiver<Reply>> {
+    fn send(&self, peer: BrokerId, body: Body) -> Option<oneshot::Receiver<Reply>> {
         let image = self.broker.image();
         let broker = image.broker(peer)?;
         let address = &broker.replication_address;

@@ -11,7 +11,6 @@
 mod clock;
 mod groups;
 mod monitor;
-mod peers;
 mod positions;
 mod protocol;
 mod traffic;

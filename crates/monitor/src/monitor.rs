@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::{
     FutureExt as _,
     future::{BoxFuture, join_all},
@@ -16,42 +17,42 @@ use futures::{
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
-use tonic::{Request, Response, Status, service::Routes};
 use tracing::debug;
 
 use ottla_broker::BrokerHandle;
-use ottla_coordinator_runtime::groups::{GroupError, GroupsHandle};
-use ottla_rpc::monitor::{
-    Payload,
-    monitor_server::{self, MonitorServer},
+use ottla_coordinator_runtime::{
+    PeerStreams, ServeStatistics,
+    groups::{GroupError, GroupsHandle},
 };
+use ottla_rpc::peer::call::Body;
 use ottla_stats::{GroupLag, TopicStats};
-use ottla_types::{BrokerId, PartitionId};
+use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
     clock::wall_ms,
     groups::{self, Groups},
-    peers::{MESSAGE_BYTES_MAX, Peers, QueryError},
     positions::Positions,
-    protocol::{GroupRow, Offsets, Query, Report},
+    protocol::{Offsets, Query, QueryError, Report},
     traffic::{Meter, Throughput},
 };
 
 /// How long a coordinator waits for a partition leader.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long to wait for a broker, which may itself wait for partition leaders.
+const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cloneable handle to a broker's statistics. [`Monitor::run`] keeps them current.
 #[derive(Clone)]
 pub struct Monitor {
     broker: BrokerHandle,
     coordinator: GroupsHandle,
+    peers: Arc<PeerStreams>,
     runtime: Handle,
     state: Arc<State>,
 }
 
 #[derive(Default)]
 struct State {
-    peers: Peers,
     positions: Positions,
     groups: Mutex<Groups>,
     topics: Mutex<BTreeMap<Arc<str>, Meter>>,
@@ -63,6 +64,7 @@ impl Monitor {
     #[must_use]
     pub fn new(broker: BrokerHandle, coordinator: GroupsHandle, runtime: Handle) -> Monitor {
         Monitor {
+            peers: Arc::new(PeerStreams::new(broker.clone())),
             broker,
             coordinator,
             runtime,
@@ -70,43 +72,30 @@ impl Monitor {
         }
     }
 
-    /// Adds the monitor's gRPC service to those of the inter-broker listener.
+    /// Returns the function that serves the queries of other brokers.
     #[must_use]
-    pub fn add_to(&self, routes: Routes) -> Routes {
-        routes.add_service(
-            MonitorServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
-        )
+    pub fn server(&self) -> ServeStatistics {
+        let monitor = self.clone();
+        Arc::new(move |query| {
+            let task = monitor.runtime.spawn(monitor.clone().serve(query));
+            let task = AbortOnDropHandle::new(task);
+            task.map(|report| report.ok().flatten()).boxed()
+        })
+    }
+
+    /// Gives up when the caller has, because a stream does not cancel single calls.
+    async fn serve(self, query: Bytes) -> Option<Bytes> {
+        let (own, query) = (self.broker.broker_id(), Query::decode(query).ok()?);
+        Some(self.query(own, query, GATHER_TIMEOUT).await?.encode())
     }
 
     /// Returns the current watermarks of the partitions that this broker leads, and the last sample
     /// of the groups that it coordinates, without history.
     #[must_use]
     pub fn local_offsets(&self) -> Offsets {
-        let watermarks = self
-            .broker
-            .all_replica_gauges()
-            .into_iter()
-            .filter(|replica| replica.is_leader)
-            .map(|replica| {
-                (
-                    replica.id,
-                    (replica.log_start_offset, replica.high_watermark),
-                )
-            });
-        let copy = |id: &str, group: &GroupLag| {
-            let group = GroupLag {
-                kind: group.kind.clone(),
-                state: group.state.clone(),
-                topics: group.topics.clone(),
-                partitions: group.partitions.clone(),
-                history: Vec::new(),
-                ..*group
-            };
-            (id.to_owned(), group)
-        };
         Offsets {
-            watermarks: watermarks.collect(),
-            groups: self.sampled_groups(copy).into_iter().collect(),
+            watermarks: self.watermarks().into_iter().collect(),
+            groups: self.sampled_groups(true).into_iter().collect(),
         }
     }
 
@@ -120,10 +109,12 @@ impl Monitor {
     ) -> BoxFuture<'_, Option<Report>> {
         let report = async move {
             if peer == self.broker.broker_id() {
-                self.respond(query).await
-            } else {
-                self.state.peers.query(&self.broker, peer, &query).await
+                return self.respond(query).await;
             }
+            let reply = self
+                .peers
+                .call_encoded(peer, Body::Statistics(query.encode()));
+            Report::decode(reply.await.ok_or("the call failed")?)
         };
         async move {
             let error: QueryError = match timeout(limit, report).await {
@@ -132,7 +123,6 @@ impl Monitor {
                 Err(elapsed) => elapsed.into(),
             };
             debug!(%peer, %error, "statistics query failed");
-            self.state.peers.disconnect(peer);
             None
         }
         .boxed()
@@ -151,21 +141,24 @@ impl Monitor {
                     .after(self.broker.broker_id(), after_ms);
             }
             Query::Topics(names) => report.topics = self.local_topics(names),
-            Query::Groups => report.groups = self.sampled_groups(GroupRow::new),
+            Query::Groups => report.groups = self.sampled_groups(false),
             Query::GroupDetails(ids) => {
-                report.offsets.groups = self.measure(Some(ids.iter().cloned().collect())).await?;
+                let mut measured = self.measure(Some(ids.iter().cloned().collect())).await?;
                 let mut sampled = state.groups.lock();
                 for id in &ids {
-                    if !report.offsets.groups.contains_key(id) {
+                    if !measured.contains_key(id) {
                         sampled.remove(id);
                     }
                 }
-                for (id, group) in &mut report.offsets.groups {
+                for (id, group) in &mut measured {
                     let earlier = sampled.get(id).map(|group| group.history.clone());
                     groups::extend_history(group, earlier.unwrap_or_default(), wall_ms());
                 }
+                report.groups = measured.into_iter().collect();
             }
-            Query::Offsets => report.offsets = self.local_offsets(),
+            Query::Offsets => {
+                (report.watermarks, report.groups) = (self.watermarks(), self.sampled_groups(true));
+            }
         }
         Ok(report)
     }
@@ -195,17 +188,40 @@ impl Monitor {
         Ok(groups)
     }
 
-    /// Copies from the last sample of each group that this broker still coordinates.
-    fn sampled_groups<T>(&self, copy: impl Fn(&str, &GroupLag) -> T) -> Vec<T> {
+    fn watermarks(&self) -> Vec<(PartitionId, (Offset, Offset))> {
+        let replicas = self.broker.all_replica_gauges().into_iter();
+        let led = replicas.filter(|replica| replica.is_leader);
+        led.map(|replica| {
+            (
+                replica.id,
+                (replica.log_start_offset, replica.high_watermark),
+            )
+        })
+        .collect()
+    }
+
+    /// Copies the last sample of each group that this broker still coordinates, without history.
+    fn sampled_groups(&self, with_partitions: bool) -> Vec<(String, GroupLag)> {
         let (image, sampled) = (self.broker.image(), self.state.groups.lock());
         let local = sampled.iter().filter(|(id, _)| {
             let partition = self.coordinator.topic().partition_for(&image, id);
             partition.is_some_and(|(_, record)| record.leader == Some(self.broker.broker_id()))
         });
-        local.map(|(id, group)| copy(id, group)).collect()
+        let copy = |group: &GroupLag| GroupLag {
+            kind: group.kind.clone(),
+            state: group.state.clone(),
+            topics: group.topics.clone(),
+            partitions: match with_partitions {
+                true => group.partitions.clone(),
+                false => Vec::new(),
+            },
+            history: Vec::new(),
+            ..*group
+        };
+        local.map(|(id, group)| (id.clone(), copy(group))).collect()
     }
 
-    fn local_topics(&self, names: Option<Vec<String>>) -> BTreeMap<String, TopicStats> {
+    fn local_topics(&self, names: Option<Vec<String>>) -> Vec<(String, TopicStats)> {
         let image = self.broker.image();
         let names = names.unwrap_or_else(|| image.topic_ids.keys().cloned().collect());
         let stats = |name: String| {
@@ -231,20 +247,5 @@ impl Monitor {
             Some((name, stats))
         };
         names.into_iter().filter_map(stats).collect()
-    }
-}
-
-#[tonic::async_trait]
-impl monitor_server::Monitor for Monitor {
-    async fn query(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let monitor = self.clone();
-        let task = AbortOnDropHandle::new(self.runtime.spawn(async move {
-            let query = ottla_metadata::decode(&request.get_ref().body)?;
-            Ok::<_, QueryError>(ottla_metadata::encode(&monitor.respond(query).await?))
-        }));
-        match task.await.unwrap_or_else(|error| Err(error.into())) {
-            Ok(body) => Ok(Response::new(Payload { body: body.into() })),
-            Err(error) => Err(Status::unavailable(error.to_string())),
-        }
     }
 }

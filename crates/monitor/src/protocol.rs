@@ -1,17 +1,25 @@
-//! The queries and reports that brokers exchange.
+//! The queries and reports that brokers exchange, and their messages in `proto/monitor.proto`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, error::Error};
 
-use serde::{Deserialize, Serialize};
+use bytes::Bytes;
+use prost::Message as _;
 
-use ottla_stats::{GroupLag, Lag, Rates, TopicStats};
+use ottla_rpc::{
+    convert::{Malformed, partition_id, uuid_bytes},
+    monitor::{self as proto, query::Kind},
+};
+use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag, Rates, TopicStats};
 use ottla_types::{Offset, PartitionId};
 
 /// An offset in a partition.
 pub(crate) type Position = (PartitionId, Offset);
 
+/// Why a broker sent no report. The reason is only logged.
+pub(crate) type QueryError = Box<dyn Error + Send + Sync>;
+
 /// A request for one broker's share of the statistics.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Query {
     /// The backlog behind each position.
     Backlogs(Vec<Position>),
@@ -27,63 +35,19 @@ pub(crate) enum Query {
     Offsets,
 }
 
-/// The response to a [`Query`]. Only the requested field is filled.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+/// The response to a [`Query`]. Only the requested fields are filled.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Report {
     /// One entry per position; `None` if the broker does not lead it or could not read it in time.
     pub(crate) backlogs: Vec<Option<Backlog>>,
     pub(crate) throughput: Vec<(i64, Rates)>,
-    pub(crate) topics: BTreeMap<String, TopicStats>,
-    pub(crate) groups: Vec<GroupRow>,
-    pub(crate) offsets: Offsets,
-}
-
-/// A group's id and its [`GroupLag`] without partitions and history. A tuple is encoded without
-/// field names, which would be most of a long list.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct GroupRow(
-    String,
-    String,
-    String,
-    usize,
-    Vec<Arc<str>>,
-    u64,
-    f64,
-    usize,
-);
-
-impl GroupRow {
-    pub(crate) fn new(id: &str, group: &GroupLag) -> GroupRow {
-        GroupRow(
-            id.to_owned(),
-            group.kind.clone(),
-            group.state.clone(),
-            group.members,
-            group.topics.clone(),
-            group.lag.records,
-            group.lag.seconds,
-            group.unknown_partitions,
-        )
-    }
-
-    pub(crate) fn into_group(self) -> (String, GroupLag) {
-        let GroupRow(id, kind, state, members, topics, records, seconds, unknown_partitions) = self;
-        let group = GroupLag {
-            kind,
-            state,
-            members,
-            topics,
-            lag: Lag { records, seconds },
-            unknown_partitions,
-            ..GroupLag::default()
-        };
-        (id, group)
-    }
+    pub(crate) topics: Vec<(String, TopicStats)>,
+    pub(crate) groups: Vec<(String, GroupLag)>,
+    pub(crate) watermarks: Vec<(PartitionId, (Offset, Offset))>,
 }
 
 /// The records from a position to the end of its partition.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Backlog {
     pub(crate) high_watermark: Offset,
     /// The timestamp of the first batch with records, or `None` if there is none.
@@ -91,9 +55,238 @@ pub(crate) struct Backlog {
 }
 
 /// The offsets of partitions and groups, of one broker or of all.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default)]
 pub struct Offsets {
     /// The log start offset and the high watermark on each partition's leader.
     pub watermarks: BTreeMap<PartitionId, (Offset, Offset)>,
     pub groups: BTreeMap<String, GroupLag>,
+}
+
+impl Query {
+    pub(crate) fn encode(self) -> Bytes {
+        let kind = Some(match self {
+            Query::Backlogs(positions) => Kind::Backlogs(proto::Positions {
+                positions: map(positions, |(id, offset)| proto::Position {
+                    topic_id: uuid_bytes(id.topic_id.uuid()),
+                    partition: id.partition.get(),
+                    offset: offset.get(),
+                }),
+            }),
+            Query::Throughput(after_ms) => Kind::ThroughputAfterMs(after_ms),
+            Query::Topics(Some(names)) => Kind::Topics(proto::Names { names }),
+            Query::Topics(None) => Kind::AllTopics(proto::Everything {}),
+            Query::Groups => Kind::Groups(proto::Everything {}),
+            Query::GroupDetails(names) => Kind::GroupDetails(proto::Names { names }),
+            Query::Offsets => Kind::Offsets(proto::Everything {}),
+        });
+        proto::Query { kind }.encode_to_vec().into()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Query, QueryError> {
+        let position = |it: proto::Position| -> Result<Position, Malformed> {
+            Ok((
+                partition_id(&it.topic_id, it.partition)?,
+                Offset::saturating(it.offset),
+            ))
+        };
+        let kind = proto::Query::decode(bytes)?.kind;
+        Ok(match kind.ok_or(Malformed("kind"))? {
+            Kind::Backlogs(proto::Positions { positions }) => {
+                let positions = positions.into_iter().map(position);
+                Query::Backlogs(positions.collect::<Result<_, _>>()?)
+            }
+            Kind::ThroughputAfterMs(after_ms) => Query::Throughput(after_ms),
+            Kind::Topics(topics) => Query::Topics(Some(topics.names)),
+            Kind::AllTopics(_) => Query::Topics(None),
+            Kind::Groups(_) => Query::Groups,
+            Kind::GroupDetails(groups) => Query::GroupDetails(groups.names),
+            Kind::Offsets(_) => Query::Offsets,
+        })
+    }
+}
+
+impl Report {
+    pub(crate) fn encode(self) -> Bytes {
+        let rates = |it: Rates| proto::Rates {
+            records_in: it.records_in,
+            bytes_in: it.bytes_in,
+            bytes_out: it.bytes_out,
+        };
+        let report = proto::Report {
+            backlogs: map(self.backlogs, |it| proto::Backlog {
+                high_watermark: it.map(|it| it.high_watermark.get()),
+                timestamp: it.and_then(|it| it.timestamp),
+            }),
+            throughput: map(self.throughput, |(time_ms, it)| proto::Throughput {
+                time_ms,
+                rates: Some(rates(it)),
+            }),
+            topics: map(self.topics, |(name, it)| proto::Topic {
+                name,
+                records: it.records,
+                size_bytes: it.size_bytes,
+                rates: Some(rates(it.rates)),
+            }),
+            groups: map(self.groups, encode_group),
+            watermarks: map(self.watermarks, |(id, (start, end))| proto::Watermarks {
+                topic_id: uuid_bytes(id.topic_id.uuid()),
+                partition: id.partition.get(),
+                log_start_offset: start.get(),
+                high_watermark: end.get(),
+            }),
+        };
+        report.encode_to_vec().into()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Report, QueryError> {
+        let report = proto::Report::decode(bytes)?;
+        let rates = |it: Option<proto::Rates>| {
+            it.map_or_else(Rates::default, |it| Rates {
+                records_in: it.records_in,
+                bytes_in: it.bytes_in,
+                bytes_out: it.bytes_out,
+            })
+        };
+        let watermarks = report.watermarks.into_iter().map(|it| {
+            let offsets = (
+                Offset::saturating(it.log_start_offset),
+                Offset::saturating(it.high_watermark),
+            );
+            partition_id(&it.topic_id, it.partition).map(|id| (id, offsets))
+        });
+        Ok(Report {
+            backlogs: map(report.backlogs, |it| {
+                it.high_watermark.map(|offset| Backlog {
+                    high_watermark: Offset::saturating(offset),
+                    timestamp: it.timestamp,
+                })
+            }),
+            throughput: map(report.throughput, |it| (it.time_ms, rates(it.rates))),
+            topics: map(report.topics, |it| {
+                let stats = TopicStats {
+                    records: it.records,
+                    size_bytes: it.size_bytes,
+                    rates: rates(it.rates),
+                };
+                (it.name, stats)
+            }),
+            groups: map(report.groups, decode_group),
+            watermarks: watermarks.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
+    let lag = |Lag { records, seconds }| proto::Lag { records, seconds };
+    proto::Group {
+        id,
+        kind: group.kind,
+        state: group.state,
+        members: group.members as u64,
+        topics: map(group.topics, |topic| topic.as_ref().into()),
+        lag: Some(lag(group.lag)),
+        unknown_partitions: group.unknown_partitions as u64,
+        partitions: map(group.partitions, |it| proto::PartitionLag {
+            topic: it.topic.as_ref().into(),
+            partition: it.partition,
+            committed: it.committed,
+            high_watermark: it.high_watermark,
+            lag: it.lag.map(lag),
+        }),
+        history: map(group.history, |it| proto::LagSample {
+            time_ms: it.time_ms,
+            lag: Some(lag(it.lag)),
+        }),
+    }
+}
+
+fn decode_group(group: proto::Group) -> (String, GroupLag) {
+    let lag = |proto::Lag { records, seconds }| Lag { records, seconds };
+    let decoded = GroupLag {
+        kind: group.kind,
+        state: group.state,
+        members: group.members.try_into().unwrap_or(usize::MAX),
+        topics: map(group.topics, Into::into),
+        lag: lag(group.lag.unwrap_or_default()),
+        unknown_partitions: group.unknown_partitions.try_into().unwrap_or(usize::MAX),
+        partitions: map(group.partitions, |it| PartitionLag {
+            topic: it.topic.into(),
+            partition: it.partition,
+            committed: it.committed,
+            high_watermark: it.high_watermark,
+            lag: it.lag.map(lag),
+        }),
+        history: map(group.history, |it| LagSample {
+            time_ms: it.time_ms,
+            lag: lag(it.lag.unwrap_or_default()),
+        }),
+    };
+    (group.id, decoded)
+}
+
+fn map<A, B>(items: Vec<A>, convert: impl FnMut(A) -> B) -> Vec<B> {
+    items.into_iter().map(convert).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_and_reports_survive_encoding() {
+        let id = partition_id(&[7; 16], 3).unwrap();
+        for query in [
+            Query::Backlogs(vec![(id, Offset::saturating(5))]),
+            Query::Throughput(0),
+            Query::Topics(None),
+            Query::Topics(Some(Vec::new())),
+            Query::Groups,
+            Query::GroupDetails(vec!["g".into()]),
+            Query::Offsets,
+        ] {
+            assert_eq!(Query::decode(query.clone().encode()).unwrap(), query);
+        }
+        let (records, seconds) = (1, 2.0);
+        let lag = Lag { records, seconds };
+        let rates = Rates {
+            records_in: 3.0,
+            bytes_in: 4.0,
+            bytes_out: 5.0,
+        };
+        // An unknown value must not turn into zero, nor zero into unknown.
+        let partition = |known: bool| PartitionLag {
+            topic: "t".into(),
+            partition: 6,
+            committed: 7,
+            high_watermark: known.then_some(0),
+            lag: known.then(Lag::default),
+        };
+        let backlog = |timestamp| Backlog {
+            high_watermark: Offset::saturating(0),
+            timestamp,
+        };
+        let group = GroupLag {
+            kind: "share".into(),
+            state: "Stable".into(),
+            members: 8,
+            topics: vec!["t".into()],
+            lag,
+            unknown_partitions: 9,
+            partitions: vec![partition(true), partition(false)],
+            history: vec![LagSample { time_ms: 10, lag }],
+        };
+        let topic = TopicStats {
+            records: 11,
+            size_bytes: 12,
+            rates,
+        };
+        let report = Report {
+            backlogs: vec![None, Some(backlog(None)), Some(backlog(Some(0)))],
+            throughput: vec![(13, rates)],
+            topics: vec![("t".into(), topic)],
+            groups: vec![("g".into(), group)],
+            watermarks: vec![(id, (Offset::saturating(14), Offset::saturating(15)))],
+        };
+        assert_eq!(Report::decode(report.clone().encode()).unwrap(), report);
+    }
 }

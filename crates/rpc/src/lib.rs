@@ -50,7 +50,7 @@ pub mod controller {
     reason = "generated"
 )]
 pub mod monitor {
-    //! The service for statistics between brokers.
+    //! The statistics that brokers exchange.
     tonic::include_proto!("ottla.monitor.v1");
 }
 

@@ -263,7 +263,7 @@ impl Node {
         let monitor = self.start_monitor(broker.handle(), groups.handle(), control);
         broker.serve_peers(
             gate.accept_shared(Box::pin(followers)),
-            monitor.add_to(peer_routes(groups.handle(), transactions.handle())),
+            peer_routes(groups.handle(), transactions.handle(), monitor.server()),
         );
         self.start_registry(broker.handle());
         let gateway = start_gateway(

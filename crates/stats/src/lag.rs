@@ -2,10 +2,8 @@
 
 use std::{iter::Sum, sync::Arc};
 
-use serde::{Deserialize, Serialize};
-
 /// How far committed offsets are behind. A sum adds the records and keeps the highest age.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Lag {
     /// The offsets from the committed offset to the high watermark.
     pub records: u64,
@@ -23,7 +21,7 @@ impl Sum for Lag {
 }
 
 /// A group's total lag at one time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LagSample {
     /// Unix milliseconds on the group's coordinator.
     pub time_ms: i64,
@@ -32,7 +30,7 @@ pub struct LagSample {
 }
 
 /// A group's position in one partition.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionLag {
     pub topic: Arc<str>,
     pub partition: i32,
@@ -43,7 +41,7 @@ pub struct PartitionLag {
     pub lag: Option<Lag>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupLag {
     /// The type as in ListGroups, such as `classic`.
     pub kind: String,

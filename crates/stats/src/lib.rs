@@ -1,8 +1,7 @@
 //! Cluster statistics as plain data: throughput, topic sizes and consumer lag.
 //!
 //! `ottla-monitor` implements [`ClusterStats`]. This crate lets the console read the statistics
-//! without depending on the broker. Brokers exchange these types as MessagePack with field names,
-//! so a new field needs `#[serde(default)]`.
+//! without depending on the broker. Brokers exchange them as the messages of `proto/monitor.proto`.
 
 mod lag;
 mod source;

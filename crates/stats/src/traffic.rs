@@ -2,13 +2,11 @@
 
 use std::ops::AddAssign;
 
-use serde::{Deserialize, Serialize};
-
 /// The time between two throughput samples.
 pub const THROUGHPUT_INTERVAL_MS: i64 = 2_000;
 
 /// Client traffic per second, without replication.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rates {
     /// Records produced per second.
     pub records_in: f64,
@@ -36,7 +34,7 @@ pub struct ThroughputSample {
 }
 
 /// The size and recent traffic of a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TopicStats {
     /// The offsets from log start to high watermark. Compaction and transaction markers make this
     /// more than the number of records.

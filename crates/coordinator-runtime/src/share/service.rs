@@ -55,8 +55,8 @@ impl ShareHost for TokioHost {
         }
         let reply = self
             .peers
-            .send(broker, Body::Share(encode(&request).into()));
-        async { decode(&reply?.await.ok()?.share).ok() }.boxed()
+            .call_encoded(broker, Body::Share(encode(&request).into()));
+        async { decode(&reply.await?).ok() }.boxed()
     }
 }
 

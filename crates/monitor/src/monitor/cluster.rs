@@ -1,28 +1,25 @@
 //! Gathers and combines the reports of all live brokers.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use futures::future::join_all;
 
 use ottla_stats::{ClusterStats, Gathered, GroupLag, ThroughputSample, TopicStats};
 use ottla_types::BrokerId;
 
-use super::Monitor;
+use super::{GATHER_TIMEOUT, Monitor};
 use crate::{
     clock::wall_ms,
     groups::Groups,
-    protocol::{GroupRow, Offsets, Query, Report},
+    protocol::{Offsets, Query, Report},
 };
-
-/// How long to wait for a broker, which may itself wait for partition leaders.
-const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Monitor {
     /// Returns the union of every live broker's [`Monitor::local_offsets`].
     pub async fn cluster_offsets(&self) -> Gathered<Offsets> {
         let merge = |all: &mut Offsets, _, report: Report| {
-            all.watermarks.extend(report.offsets.watermarks);
-            all.groups.extend(report.offsets.groups);
+            all.watermarks.extend(report.watermarks);
+            all.groups.extend(report.groups);
         };
         self.gather(|_| Query::Offsets, merge).await
     }
@@ -54,7 +51,7 @@ impl Monitor {
     }
 }
 
-#[tonic::async_trait]
+#[async_trait::async_trait]
 impl ClusterStats for Monitor {
     async fn throughput(&self) -> Gathered<Vec<ThroughputSample>> {
         let (history, now_ms) = (&self.state.throughput, wall_ms());
@@ -77,14 +74,12 @@ impl ClusterStats for Monitor {
     }
 
     async fn groups(&self) -> Gathered<Vec<(String, GroupLag)>> {
-        let merge = |all: &mut Vec<_>, _, report: Report| {
-            all.extend(report.groups.into_iter().map(GroupRow::into_group));
-        };
+        let merge = |all: &mut Vec<_>, _, report: Report| all.extend(report.groups);
         self.gather(|_| Query::Groups, merge).await
     }
 
     async fn group_details(&self, ids: Vec<String>) -> Gathered<Groups> {
-        let merge = |all: &mut Groups, _, report: Report| all.extend(report.offsets.groups);
+        let merge = |all: &mut Groups, _, report: Report| all.extend(report.groups);
         self.gather(|_| Query::GroupDetails(ids.clone()), merge)
             .await
     }
