@@ -21,7 +21,7 @@ use crate::{
     connection::Response,
     fetch_session::FetchSessions,
     limits::Connections,
-    metrics::{CountErrors, GatewayMetrics},
+    metrics::GatewayMetrics,
     outbox::File,
     peer::Peer,
     quotas::{QuotaManager, Throttle},
@@ -150,7 +150,7 @@ impl RequestContext {
     }
 
     /// Encodes a response and records the request in the metrics.
-    pub(crate) fn respond<R: Message + CountErrors>(&self, response: &R) -> Response<File> {
+    pub(crate) fn respond<R: Message>(&self, response: &R) -> Response<File> {
         let RequestHeader {
             api,
             version,

@@ -24,7 +24,6 @@ use crate::{
     forwarding,
     limits::ConnectionSlot,
     login::LoginGate,
-    metrics::CountErrors,
     offload::Offload,
     outbox::File,
     peer::Peer,
@@ -193,11 +192,6 @@ pub(crate) static ROUTES: &[Route] = routes! {
 
 fn route(api: Api) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.api == api)
-}
-
-/// Returns the number of non-zero error codes.
-fn count(codes: impl IntoIterator<Item = i16>) -> usize {
-    codes.into_iter().filter(|code| *code != 0).count()
 }
 
 /// Dispatches one connection's requests to the API handlers.

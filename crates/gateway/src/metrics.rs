@@ -30,12 +30,6 @@ use logins::LoginMetrics;
 use requests::ApiMetrics;
 pub use requests::{ApiSnapshot, LATENCY_BUCKETS_SECONDS, LatencyBuckets, Stage};
 
-/// A response whose error codes can be counted for the request metrics.
-pub(crate) trait CountErrors {
-    /// Returns the number of non-zero error codes at all levels of the response.
-    fn count_errors(&self) -> usize;
-}
-
 /// The gateway's live request and connection counters.
 #[derive(Debug)]
 pub struct GatewayMetrics {

@@ -38,6 +38,7 @@ fn module(structs: &[Struct]) -> String {
     let (name, module, (min, max)) = (head.name, head.name.to_snake_case(), head.versions());
     let flexible = head.option("flexible").expect("a first flexible version");
     let definitions: String = structs.iter().map(definition).collect();
+    let errors = error_count("self", &structs[0], structs).unwrap_or_else(|| "0".to_owned());
     format!(
         "pub use {module}::{name};
         pub mod {module} {{
@@ -48,10 +49,26 @@ fn module(structs: &[Struct]) -> String {
                     first_flexible: {flexible},
                     schema: {name}::SCHEMA,
                 }};
+                fn count_errors(&self) -> usize {{ {errors} }}
             }}
             {definitions}
         }}\n"
     )
+}
+
+/// Returns an expression that counts the error codes in `value`, or `None` if it can have none.
+fn error_count(value: &str, of: &Struct, structs: &[Struct]) -> Option<String> {
+    let terms = of.fields.iter().filter_map(|field| {
+        let path = format!("{value}.{}", field.name.to_snake_case());
+        if matches!(field.name, "ErrorCode" | "PartitionErrorCode") {
+            return Some(format!("usize::from({path} != 0)"));
+        }
+        let element = field.kind.strip_prefix("[]")?;
+        let row = structs.iter().find(|row| row.head.name == element)?;
+        let count = error_count("row", row, structs)?;
+        Some(format!("{path}.iter().map(|row| {count}).sum::<usize>()"))
+    });
+    terms.reduce(|sum, term| format!("{sum} + {term}"))
 }
 
 fn definition(Struct { head, fields }: &Struct) -> String {

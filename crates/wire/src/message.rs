@@ -20,6 +20,9 @@ pub trait Message: Value + Default + Debug {
     fn encode(&self, buf: &mut BytesMut, version: i16) -> Result<(), InvalidMessage> {
         Self::SPEC.encode(self, buf, version)
     }
+
+    /// Returns the number of non-zero error codes at all levels of the message.
+    fn count_errors(&self) -> usize;
 }
 
 /// The reason a message cannot be encoded.

@@ -6,7 +6,7 @@ use ottla_wire::{
     messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse},
 };
 
-use super::{CountErrors, add_partitions_to_txn::add, count};
+use super::add_partitions_to_txn::add;
 use crate::context::RequestContext;
 
 pub(super) async fn handle(
@@ -28,10 +28,4 @@ pub(super) async fn handle(
         None => ErrorCode::CoordinatorLoadInProgress,
     };
     AddOffsetsToTxnResponse::default().with_error_code(code.code())
-}
-
-impl CountErrors for AddOffsetsToTxnResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

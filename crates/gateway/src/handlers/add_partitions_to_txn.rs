@@ -14,7 +14,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count, denied::Deny};
+use super::denied::Deny;
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
@@ -106,13 +106,5 @@ pub(super) async fn add(
 impl Deny for AddPartitionsToTxnRequest {
     fn deny(self, _: i16, code: ErrorCode) -> AddPartitionsToTxnResponse {
         respond(&self, |_, _| code)
-    }
-}
-
-impl CountErrors for AddPartitionsToTxnResponse {
-    fn count_errors(&self) -> usize {
-        let topics = self.results_by_topic_v3_and_below.iter();
-        let partitions = topics.flat_map(|topic| &topic.results_by_partition);
-        count(partitions.map(|partition| partition.partition_error_code))
     }
 }

@@ -8,9 +8,8 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     controller_call::{Rejection, reject},
-    count, voter_change,
+    voter_change,
 };
 use crate::context::RequestContext;
 
@@ -45,10 +44,4 @@ async fn add(cx: &RequestContext, request: &AddRaftVoterRequest) -> Result<(), R
     let deadline = cx.controller_deadline(request.timeout_ms);
     let cluster_id = request.cluster_id.as_deref();
     voter_change::execute(cx, cluster_id, command, deadline, is_complete).await
-}
-
-impl CountErrors for AddRaftVoterResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

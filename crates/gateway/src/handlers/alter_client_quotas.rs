@@ -14,9 +14,7 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     controller_call::{Call, Rejection, denial, execute, find_duplicates, merge_results, reject},
-    count,
     denied::Deny,
 };
 use crate::context::RequestContext;
@@ -125,11 +123,5 @@ impl Deny for AlterClientQuotasRequest {
             .into_iter()
             .map(|entry| row(entry, Some(denial(code))));
         AlterClientQuotasResponse::default().with_entries(rows.collect())
-    }
-}
-
-impl CountErrors for AlterClientQuotasResponse {
-    fn count_errors(&self) -> usize {
-        count(self.entries.iter().map(|entry| entry.error_code))
     }
 }

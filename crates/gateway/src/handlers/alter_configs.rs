@@ -13,10 +13,8 @@ use ottla_wire::messages::{
 };
 
 use super::{
-    CountErrors,
     config_changes::{acl_resource, alter, alteration, set, value},
     controller_call::Rejection,
-    count,
 };
 use crate::{context::RequestContext, error_code};
 
@@ -83,10 +81,4 @@ fn replacement(
     let removed = current.filter(|(name, _)| !kept.contains(name.as_str()));
     ops.extend(removed.map(|(name, _)| (name.clone(), AlterConfigOp::Delete)));
     Ok(ConfigAlteration { resource, ops })
-}
-
-impl CountErrors for AlterConfigsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.responses.iter().map(|response| response.error_code))
-    }
 }

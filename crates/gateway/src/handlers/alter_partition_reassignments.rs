@@ -10,11 +10,7 @@ use ottla_wire::messages::{
     },
 };
 
-use super::{
-    CountErrors,
-    controller_call::{Call, Rejection, execute},
-    count,
-};
+use super::controller_call::{Call, Rejection, execute};
 use crate::context::RequestContext;
 
 pub(super) async fn handle(
@@ -68,13 +64,5 @@ fn row(partition: i32, result: Result<(), Rejection>) -> ReassignablePartitionRe
         Err((code, message)) => row
             .with_error_code(code.code())
             .with_error_message(Some(message.into())),
-    }
-}
-
-impl CountErrors for AlterPartitionReassignmentsResponse {
-    fn count_errors(&self) -> usize {
-        let topics = self.responses.iter();
-        let rows = topics.flat_map(|topic| &topic.partitions);
-        count(rows.map(|row| row.error_code).chain([self.error_code]))
     }
 }

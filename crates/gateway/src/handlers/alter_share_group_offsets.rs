@@ -15,7 +15,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
@@ -55,12 +54,5 @@ pub(super) async fn handle(
         Err(error) => response
             .with_error_code(error_code::group(&error).code())
             .with_error_message(Some(error.to_string().into())),
-    }
-}
-
-impl CountErrors for AlterShareGroupOffsetsResponse {
-    fn count_errors(&self) -> usize {
-        let rows = self.responses.iter().flat_map(|topic| &topic.partitions);
-        count(rows.map(|row| row.error_code).chain([self.error_code]))
     }
 }

@@ -15,9 +15,7 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     controller_call::{Call, Rejection, execute, merge_results, reject},
-    count,
     denied::Deny,
 };
 use crate::{access::DENIED, context::RequestContext};
@@ -153,11 +151,5 @@ impl Deny for AlterUserScramCredentialsRequest {
                 .with_error_message(Some(DENIED.into()))
         });
         AlterUserScramCredentialsResponse::default().with_results(rows.collect())
-    }
-}
-
-impl CountErrors for AlterUserScramCredentialsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.results.iter().map(|result| result.error_code))
     }
 }

@@ -9,7 +9,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, File, ROUTES, Route, count, route};
+use super::{File, ROUTES, Route, route};
 use crate::{connection::Response, context::RequestContext};
 
 /// The supported features, each with its minimum and maximum level.
@@ -101,12 +101,6 @@ fn is_software_name(name: &str) -> bool {
     bytes.first().is_some_and(outer)
         && bytes.last().is_some_and(outer)
         && bytes.iter().copied().all(inner)
-}
-
-impl CountErrors for ApiVersionsResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }
 
 #[cfg(test)]

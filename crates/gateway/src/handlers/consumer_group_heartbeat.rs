@@ -17,7 +17,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, controller_call::Rejection, count, membership};
+use super::{controller_call::Rejection, membership};
 use crate::{context::RequestContext, pattern};
 
 /// Maximum number of partitions that a member may report, which bounds the memory for their set.
@@ -170,10 +170,4 @@ async fn resolve(cx: &RequestContext, regex: String) -> Result<Pattern, Rejectio
         matches: Arc::new(names.cloned().collect()),
         metadata_index: image.index,
     })
-}
-
-impl CountErrors for Response {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

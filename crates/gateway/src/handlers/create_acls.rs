@@ -11,10 +11,8 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     acls::{concrete, require_authorizer},
     controller_call::{Call, Rejection, denial, execute, merge_results},
-    count,
     denied::Deny,
 };
 use crate::context::RequestContext;
@@ -75,11 +73,5 @@ fn failed((code, message): Rejection) -> AclCreationResult {
 impl Deny for CreateAclsRequest {
     fn deny(self, _: i16, code: ErrorCode) -> CreateAclsResponse {
         CreateAclsResponse::default().with_results(vec![failed(denial(code)); self.creations.len()])
-    }
-}
-
-impl CountErrors for CreateAclsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.results.iter().map(|result| result.error_code))
     }
 }

@@ -13,9 +13,8 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     controller_call::{Call, Rejection, denial, find_duplicates, merge_results, reject},
-    count, mutation_quota,
+    mutation_quota,
 };
 use crate::context::RequestContext;
 
@@ -104,11 +103,5 @@ fn command(topic: &CreatePartitionsTopic) -> CreatePartitions {
         count: topic.count,
         assignments: assignments.collect(),
         seed: rand::random(),
-    }
-}
-
-impl CountErrors for CreatePartitionsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.results.iter().map(|result| result.error_code))
     }
 }

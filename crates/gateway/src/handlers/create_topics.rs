@@ -16,10 +16,9 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     configs::source,
     controller_call::{Call, Rejection, denial, find_duplicates, merge_results, reject},
-    count, mutation_quota,
+    mutation_quota,
 };
 use crate::{
     auto_create::{default_size, fresh_topic_id},
@@ -276,10 +275,4 @@ fn failed(row: CreatableTopicResult, (code, message): Rejection) -> CreatableTop
         .with_num_partitions(-1)
         .with_replication_factor(-1)
         .with_configs(Some(Vec::new()))
-}
-
-impl CountErrors for CreateTopicsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.topics.iter().map(|topic| topic.error_code))
-    }
 }

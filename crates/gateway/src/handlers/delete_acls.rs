@@ -11,10 +11,8 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     acls::parse_filter,
     controller_call::{Call, Rejection, denial, execute, merge_results},
-    count,
     denied::Deny,
 };
 use crate::context::RequestContext;
@@ -70,11 +68,5 @@ impl Deny for DeleteAclsRequest {
     fn deny(self, _: i16, code: ErrorCode) -> DeleteAclsResponse {
         DeleteAclsResponse::default()
             .with_filter_results(vec![failed(denial(code)); self.filters.len()])
-    }
-}
-
-impl CountErrors for DeleteAclsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.filter_results.iter().map(|result| result.error_code))
     }
 }

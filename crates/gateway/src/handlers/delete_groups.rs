@@ -9,7 +9,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
@@ -44,10 +43,4 @@ pub(super) async fn handle(
             .with_error_code(code.code())
     });
     DeleteGroupsResponse::default().with_results(rows.collect())
-}
-
-impl CountErrors for DeleteGroupsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.results.iter().map(|result| result.error_code))
-    }
 }

@@ -16,7 +16,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{config_layers::topic_config, context::RequestContext, error_code, lookup};
 
 /// The sentinel offset that deletes all records below the high watermark.
@@ -105,11 +104,4 @@ fn policy_deletes(cx: &RequestContext, image: &Image, topic: &TopicImage) -> boo
     let (broker_id, server) = (cx.broker().broker_id(), &cx.config().server);
     let policy = topic_config(image, broker_id, server, &topic.name).cleanup_policy;
     policy.delete || !policy.compact
-}
-
-impl CountErrors for DeleteRecordsResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count(partitions.map(|partition| partition.error_code))
-    }
 }

@@ -9,7 +9,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
@@ -58,15 +57,4 @@ pub(super) async fn handle(
             }
         });
     response.with_responses(rows.collect())
-}
-
-impl CountErrors for DeleteShareGroupOffsetsResponse {
-    fn count_errors(&self) -> usize {
-        count(
-            self.responses
-                .iter()
-                .map(|topic| topic.error_code)
-                .chain([self.error_code]),
-        )
-    }
 }

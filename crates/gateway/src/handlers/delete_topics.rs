@@ -17,9 +17,8 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     controller_call::{Call, Rejection, denial, execute, find_duplicates, merge_results, reject},
-    count, mutation_quota,
+    mutation_quota,
 };
 use crate::{config_layers::topic_config, context::RequestContext};
 
@@ -188,11 +187,5 @@ fn row(
                 row
             }
         }
-    }
-}
-
-impl CountErrors for DeleteTopicsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.responses.iter().map(|response| response.error_code))
     }
 }

@@ -7,7 +7,7 @@ use ottla_wire::messages::{
     describe_acls_response::{AclDescription, DescribeAclsResource},
 };
 
-use super::{CountErrors, acls::parse_filter, count};
+use super::acls::parse_filter;
 use crate::context::RequestContext;
 
 pub(super) async fn handle(
@@ -54,10 +54,4 @@ fn resource(acls: &[&Acl]) -> Option<DescribeAclsResource> {
         .with_resource_name(first.resource_name.clone().into())
         .with_pattern_type(first.pattern_type.code());
     Some(resource.with_acls(rows.collect()))
-}
-
-impl CountErrors for DescribeAclsResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

@@ -11,11 +11,7 @@ use ottla_wire::{
     },
 };
 
-use super::{
-    CountErrors,
-    controller_call::{Rejection, find_duplicates, reject},
-    count,
-};
+use super::controller_call::{Rejection, find_duplicates, reject};
 use crate::context::RequestContext;
 
 // Wire codes of a filter component's match type.
@@ -95,10 +91,4 @@ fn matches(wanted: &ComponentData, kind: &str, name: Option<&str>) -> bool {
         && (wanted.match_type == ANY
             || exact == name
             || (kind == "ip" && address(exact) == address(name)))
-}
-
-impl CountErrors for DescribeClientQuotasResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

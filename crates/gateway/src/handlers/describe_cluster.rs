@@ -9,7 +9,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{
     context::RequestContext,
     endpoints::{controller_id, endpoint},
@@ -62,10 +61,4 @@ pub(super) async fn handle(
         )))
         .with_brokers(brokers.collect())
         .with_cluster_authorized_operations(operations)
-}
-
-impl CountErrors for DescribeClusterResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

@@ -18,11 +18,9 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     config_changes::{acl_resource, check_local_broker},
     configs::{kind, resource, source},
     controller_call::{Rejection, denial},
-    count,
 };
 use crate::{
     config_layers::{self, DynamicLayers},
@@ -187,10 +185,4 @@ fn row(entry: ConfigEntry, request: &DescribeConfigsRequest) -> DescribeConfigsR
         .with_synonyms(synonyms.collect())
         .with_config_type(kind(entry.kind))
         .with_documentation(documentation)
-}
-
-impl CountErrors for DescribeConfigsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.results.iter().map(|result| result.error_code))
-    }
 }

@@ -9,7 +9,6 @@ use ottla_wire::messages::{
     describe_groups_response::{DescribedGroup, DescribedGroupMember},
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
@@ -93,11 +92,5 @@ fn state_for_error(error: &GroupError) -> &'static str {
         "Dead"
     } else {
         ""
-    }
-}
-
-impl CountErrors for DescribeGroupsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.groups.iter().map(|group| group.error_code))
     }
 }

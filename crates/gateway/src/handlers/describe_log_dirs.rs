@@ -15,7 +15,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, lookup};
 
 pub(super) async fn handle(
@@ -84,10 +83,4 @@ fn partition(index: PartitionIndex, status: &ReplicaStatus) -> DescribeLogDirsPa
         .with_partition_index(index.get())
         .with_partition_size(i64::try_from(status.size_bytes).unwrap_or(i64::MAX))
         .with_offset_lag(lag)
-}
-
-impl CountErrors for DescribeLogDirsResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code]) + count(self.results.iter().map(|result| result.error_code))
-    }
 }

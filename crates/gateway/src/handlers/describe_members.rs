@@ -6,7 +6,7 @@ use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{Assignor, GroupType, Membership, Units};
 use ottla_wire::messages;
 
-use super::{CountErrors, controller_call::Rejection, count, membership};
+use super::{controller_call::Rejection, membership};
 use crate::context::RequestContext;
 
 /// Defines `handle` and `assignment` in a module that has the message types and a `member` function.
@@ -59,12 +59,6 @@ macro_rules! handler {
                     .with_partitions(partitions)
             });
             Ok(Assignment::default().with_topic_partitions(rows?))
-        }
-
-        impl CountErrors for messages::$response {
-            fn count_errors(&self) -> usize {
-                count(self.groups.iter().map(|group| group.error_code))
-            }
         }
     };
 }

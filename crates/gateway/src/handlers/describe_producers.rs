@@ -12,11 +12,7 @@ use ottla_wire::{
     },
 };
 
-use super::{
-    CountErrors,
-    controller_call::{Rejection, denial, reject},
-    count,
-};
+use super::controller_call::{Rejection, denial, reject};
 use crate::{context::RequestContext, error_code, lookup};
 
 /// Describes the partitions sequentially, to limit the load on the shard threads. Each is listed
@@ -71,11 +67,4 @@ fn state(producer: &ActiveProducer) -> ProducerState {
         .with_last_timestamp(producer.last_timestamp)
         .with_coordinator_epoch(producer.coordinator_epoch.unwrap_or(-1))
         .with_current_txn_start_offset(producer.transaction_start_offset.map_or(-1, Offset::get))
-}
-
-impl CountErrors for DescribeProducersResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count(partitions.map(|partition| partition.error_code))
-    }
 }

@@ -11,7 +11,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code, topic_names::METADATA_TOPIC};
 
 pub(super) async fn handle(
@@ -94,11 +93,4 @@ fn state(replica: &QuorumReplica, version: i16, now: WallClockMs) -> ReplicaStat
 
 fn index(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
-}
-
-impl CountErrors for DescribeQuorumResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count([self.error_code]) + count(partitions.map(|partition| partition.error_code))
-    }
 }

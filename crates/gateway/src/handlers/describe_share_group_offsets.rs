@@ -19,7 +19,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
@@ -103,16 +102,4 @@ fn visible_topics(cx: &RequestContext, image: &Image, ids: &[PartitionId]) -> Ve
             })
         });
     topics.collect()
-}
-
-impl CountErrors for DescribeShareGroupOffsetsResponse {
-    fn count_errors(&self) -> usize {
-        let topics = self.groups.iter().flat_map(|group| &group.topics);
-        count(self.groups.iter().map(|group| group.error_code))
-            + count(
-                topics
-                    .flat_map(|topic| &topic.partitions)
-                    .map(|row| row.error_code),
-            )
-    }
 }

@@ -16,7 +16,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{
     context::RequestContext,
     lookup::{self, wire_ids},
@@ -161,14 +160,6 @@ fn partition(
         .with_eligible_leader_replicas(Some(wire_ids(&state.elr)))
         .with_last_known_elr(Some(wire_ids(&state.last_known_elr)))
         .with_offline_replicas(lookup::offline_replicas(image, state))
-}
-
-impl CountErrors for DescribeTopicPartitionsResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count(self.topics.iter().map(|topic| topic.error_code))
-            + count(partitions.map(|partition| partition.error_code))
-    }
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
@@ -59,10 +58,4 @@ fn row(txn: TxnMetadata) -> TransactionState {
         .with_producer_id(ProducerId(txn.producer.id.get()))
         .with_producer_epoch(txn.producer.epoch.get())
         .with_topics(topics.collect())
-}
-
-impl CountErrors for DescribeTransactionsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.transaction_states.iter().map(|row| row.error_code))
-    }
 }

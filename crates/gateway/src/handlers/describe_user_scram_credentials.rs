@@ -12,7 +12,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, controller_call::find_duplicates, count};
+use super::controller_call::find_duplicates;
 use crate::context::RequestContext;
 
 pub(super) async fn handle(
@@ -66,15 +66,4 @@ pub(super) async fn handle(
     DescribeUserScramCredentialsResponse::default()
         .with_error_message(None)
         .with_results(results.collect())
-}
-
-impl CountErrors for DescribeUserScramCredentialsResponse {
-    fn count_errors(&self) -> usize {
-        count(
-            self.results
-                .iter()
-                .map(|result| result.error_code)
-                .chain([self.error_code]),
-        )
-    }
 }

@@ -16,9 +16,7 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     controller_call::{Rejection, denial, execute_one, find_duplicates, item_result, reject},
-    count,
     denied::Deny,
 };
 use crate::context::RequestContext;
@@ -132,13 +130,5 @@ impl Deny for ElectLeadersRequest {
     fn deny(self, version: i16, code: ErrorCode) -> ElectLeadersResponse {
         let requested = self.topic_partitions.as_deref().map(flatten_partitions);
         failed(version, requested, &denial(code))
-    }
-}
-
-impl CountErrors for ElectLeadersResponse {
-    fn count_errors(&self) -> usize {
-        let topics = self.replica_election_results.iter();
-        let rows = topics.flat_map(|topic| &topic.partition_result);
-        count(rows.map(|row| row.error_code).chain([self.error_code]))
     }
 }

@@ -7,7 +7,6 @@ use ottla_wire::{
     messages::{EndTxnRequest, EndTxnResponse, ProducerId},
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(cx: &RequestContext, request: EndTxnRequest) -> EndTxnResponse {
@@ -31,11 +30,5 @@ pub(super) async fn handle(cx: &RequestContext, request: EndTxnRequest) -> EndTx
             response.with_error_code(ErrorCode::InvalidProducerEpoch.code())
         }
         Err(error) => response.with_error_code(error_code::transaction(error).code()),
-    }
-}
-
-impl CountErrors for EndTxnResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
     }
 }

@@ -13,7 +13,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{access::DENIED, context::RequestContext, endpoints::live_endpoint};
 
 const GROUP: i8 = 0;
@@ -125,11 +124,5 @@ fn coordinator(key: StrBytes, found: Result<Found, Rejection>) -> Coordinator {
             .with_port(-1)
             .with_error_code(code.code())
             .with_error_message(Some(message.into())),
-    }
-}
-
-impl CountErrors for FindCoordinatorResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code]) + count(self.coordinators.iter().map(|row| row.error_code))
     }
 }

@@ -6,7 +6,6 @@ use ottla_wire::{
     messages::{HeartbeatRequest, HeartbeatResponse},
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> HeartbeatResponse {
@@ -19,10 +18,4 @@ pub(super) async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> He
     let result = cx.groups().call(heartbeat).await;
     let code = result.map_or_else(|error| error_code::group(&error), |()| ErrorCode::None);
     HeartbeatResponse::default().with_error_code(code.code())
-}
-
-impl CountErrors for HeartbeatResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

@@ -13,11 +13,10 @@ use ottla_wire::{
 };
 
 use super::{
-    CountErrors,
     config_changes::{alter, alteration, check, set, value},
     configs::{APPEND, DELETE, SET, SUBTRACT, resource},
     controller_call::{Rejection, reject},
-    count, logger_changes,
+    logger_changes,
 };
 use crate::{config_layers::DynamicLayers, context::RequestContext, error_code};
 
@@ -113,11 +112,5 @@ fn list_base_of(
             let key = broker_key(name).filter(|key| key.kind == Kind::List)?;
             Some(key.default_text().unwrap_or_default().to_owned())
         }
-    }
-}
-
-impl CountErrors for IncrementalAlterConfigsResponse {
-    fn count_errors(&self) -> usize {
-        count(self.responses.iter().map(|response| response.error_code))
     }
 }

@@ -9,7 +9,6 @@ use ottla_wire::{
     messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId},
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
@@ -59,11 +58,5 @@ async fn init(cx: &RequestContext, request: InitProducerIdRequest) -> Result<Pro
     {
         Err(TxnError::ProducerFenced) if cx.version() < 4 => Err(ErrorCode::InvalidProducerEpoch),
         result => result.map_err(error_code::transaction),
-    }
-}
-
-impl CountErrors for InitProducerIdResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
     }
 }

@@ -8,7 +8,7 @@ use ottla_wire::{
     messages::{JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember},
 };
 
-use super::{CountErrors, count, denied::Deny, non_empty};
+use super::{denied::Deny, non_empty};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
@@ -88,11 +88,5 @@ fn failed(version: i16, member_id: StrBytes, code: ErrorCode) -> JoinGroupRespon
 impl Deny for JoinGroupRequest {
     fn deny(self, version: i16, code: ErrorCode) -> JoinGroupResponse {
         failed(version, StrBytes::new(), code)
-    }
-}
-
-impl CountErrors for JoinGroupResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
     }
 }

@@ -9,7 +9,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count, non_empty};
+use super::non_empty;
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: LeaveGroupRequest) -> LeaveGroupResponse {
@@ -47,11 +47,5 @@ fn leaving(member: &MemberIdentity) -> LeavingMember {
     LeavingMember {
         member_id: non_empty(&member.member_id),
         group_instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
-    }
-}
-
-impl CountErrors for LeaveGroupResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code]) + count(self.members.iter().map(|member| member.error_code))
     }
 }

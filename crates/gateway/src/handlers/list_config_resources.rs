@@ -11,7 +11,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, configs::resource, count};
+use super::configs::resource;
 use crate::context::RequestContext;
 
 /// The resource types that ListConfigResources supports.
@@ -71,12 +71,6 @@ fn names(image: &Image, kind: i8) -> Vec<String> {
             .collect(),
         // Client metrics are unsupported, so there are no subscriptions to list.
         _ => Vec::new(),
-    }
-}
-
-impl CountErrors for ListConfigResourcesResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
     }
 }
 

@@ -6,7 +6,6 @@ use ottla_wire::{
     messages::{GroupId, ListGroupsRequest, ListGroupsResponse, list_groups_response::ListedGroup},
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
@@ -48,10 +47,4 @@ fn matches_filter(filter: &[StrBytes], value: &str) -> bool {
         || filter
             .iter()
             .any(|wanted| wanted.eq_ignore_ascii_case(value))
-}
-
-impl CountErrors for ListGroupsResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

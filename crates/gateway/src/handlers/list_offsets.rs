@@ -16,7 +16,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, controller_call::find_duplicates, count};
+use super::controller_call::find_duplicates;
 use crate::{context::RequestContext, error_code, lookup};
 
 /// Timeout shared by all offset lookups of one request.
@@ -210,13 +210,6 @@ fn error_row(
         row.with_leader_epoch(-1)
     } else {
         row
-    }
-}
-
-impl CountErrors for ListOffsetsResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count(partitions.map(|partition| partition.error_code))
     }
 }
 

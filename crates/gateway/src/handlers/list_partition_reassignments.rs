@@ -10,7 +10,6 @@ use ottla_wire::messages::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, lookup::wire_ids};
 
 pub(super) async fn handle(
@@ -52,10 +51,4 @@ fn ongoing(topic: &TopicImage, wanted: Option<&BTreeSet<i32>>) -> Option<Ongoing
     let name = TopicName(topic.name.clone().into());
     let topic = OngoingTopicReassignment::default().with_name(name);
     (!rows.is_empty()).then(|| topic.with_partitions(rows))
-}
-
-impl CountErrors for ListPartitionReassignmentsResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

@@ -17,7 +17,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code, pattern::matching};
 
 /// Transient states of Kafka's coordinator. They are valid filters and match nothing.
@@ -107,10 +106,4 @@ fn row(transactional_id: String, txn: &Summary) -> TransactionState {
         .with_transactional_id(TransactionalId(transactional_id.into()))
         .with_producer_id(ProducerId(txn.producer_id))
         .with_transaction_state(txn.state.as_str().into())
-}
-
-impl CountErrors for ListTransactionsResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

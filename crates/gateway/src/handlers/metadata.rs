@@ -19,7 +19,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{
     auto_create,
     context::RequestContext,
@@ -334,14 +333,6 @@ fn partition(
         .with_replica_nodes(visible(&state.replicas))
         .with_isr_nodes(visible(&state.isr))
         .with_offline_replicas(lookup::offline_replicas(image, state))
-}
-
-impl CountErrors for MetadataResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count(self.topics.iter().map(|topic| topic.error_code))
-            + count(partitions.map(|partition| partition.error_code))
-    }
 }
 
 #[cfg(test)]

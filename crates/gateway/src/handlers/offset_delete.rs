@@ -13,7 +13,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(
@@ -84,11 +83,4 @@ pub(super) async fn handle(
             .with_partitions(rows)
     });
     OffsetDeleteResponse::default().with_topics(topics.collect())
-}
-
-impl CountErrors for OffsetDeleteResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count([self.error_code]) + count(partitions.map(|partition| partition.error_code))
-    }
 }

@@ -22,7 +22,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
@@ -272,18 +271,6 @@ fn failed_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -> OffsetFetc
     OffsetFetchResponseTopic::default()
         .with_name(topic.name.clone())
         .with_partitions(rows.collect())
-}
-
-impl CountErrors for OffsetFetchResponse {
-    fn count_errors(&self) -> usize {
-        let old = self.topics.iter().flat_map(|topic| &topic.partitions);
-        let new = self.groups.iter().flat_map(|group| &group.topics);
-        let new = new.flat_map(|topic| &topic.partitions);
-        count([self.error_code])
-            + count(self.groups.iter().map(|group| group.error_code))
-            + count(old.map(|partition| partition.error_code))
-            + count(new.map(|partition| partition.error_code))
-    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
@@ -68,12 +67,5 @@ async fn epoch_end_offset(
             .with_leader_epoch(epoch.get())
             .with_end_offset(end.get()),
         Err(error) => row.with_error_code(error_code::list_offsets(&error, i16::MAX).code()),
-    }
-}
-
-impl CountErrors for OffsetForLeaderEpochResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count(partitions.map(|partition| partition.error_code))
     }
 }

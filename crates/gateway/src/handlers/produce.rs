@@ -16,7 +16,7 @@ use ottla_metadata::{Image, TopicImage};
 use ottla_records::{BatchHeader, InvalidBatch};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
-    DecodeError, ErrorCode, NodeEndpoint, ProduceRequest, StrBytes, TopicKey,
+    DecodeError, ErrorCode, Message as _, NodeEndpoint, ProduceRequest, StrBytes, TopicKey,
     messages::{
         BrokerId, ProduceResponse, TopicName,
         produce_response::{
@@ -26,12 +26,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, File, count};
-mod schemas;
-mod topics;
-mod transaction;
-mod validate;
-
+use super::File;
 use crate::{
     connection::{Admitted, Call, MemoryPermit, Response},
     context::RequestContext,
@@ -40,6 +35,12 @@ use crate::{
     lookup, topic_names,
     topic_rules::TopicRules,
 };
+
+mod schemas;
+mod topics;
+mod transaction;
+mod validate;
+
 use topics::{Topics, is_denial, wait_for_metadata};
 use validate::{Validation, run_with_permit};
 
@@ -270,7 +271,7 @@ impl ResolvedRequest {
 }
 
 /// Reports a batch for an unknown topic or partition to the broker. The partition may appear before
-/// the producer's next batch arrives, and that batch must not overtake this one (P-8).
+/// the producer's next batch arrives, and that batch must not overtake this one (P-9).
 fn record_unknown(cx: &RequestContext, topic: &TopicKey, index: i32, records: &[u8]) {
     let (Ok(header), Some(partition)) = (BatchHeader::parse(records), PartitionIndex::new(index))
     else {
@@ -314,7 +315,7 @@ struct ValidatedRequest {
     slots: Vec<(usize, i32, Result<PartitionId, Rejection>)>,
     entries: Vec<ProduceEntry>,
     /// Batches rejected with a retriable error. The producer's later batches must not overtake them
-    /// (P-8).
+    /// (P-9).
     retriable: Vec<(PartitionId, BatchHeader)>,
     /// The batches that still need schema validation.
     schema_checks: Vec<schemas::Pending>,
@@ -474,14 +475,4 @@ fn node_endpoint(endpoint: NodeEndpoint) -> produce_response::NodeEndpoint {
         .with_host(endpoint.host)
         .with_port(endpoint.port)
         .with_rack(endpoint.rack)
-}
-
-impl CountErrors for ProduceResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self
-            .responses
-            .iter()
-            .flat_map(|topic| &topic.partition_responses);
-        count(partitions.map(|partition| partition.error_code))
-    }
 }

@@ -7,7 +7,7 @@ use ottla_wire::{
     messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse},
 };
 
-use super::{CountErrors, count, voter_change};
+use super::voter_change;
 use crate::context::RequestContext;
 
 /// The controller timeout for RemoveRaftVoter, whose request has no timeout field.
@@ -30,10 +30,4 @@ pub(super) async fn handle(
     RemoveRaftVoterResponse::default()
         .with_error_code(code.map_or(0, ErrorCode::code))
         .with_error_message(message.map(Into::into))
-}
-
-impl CountErrors for RemoveRaftVoterResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

@@ -5,7 +5,6 @@ use ottla_wire::{
     messages::{SaslAuthenticateRequest, SaslAuthenticateResponse},
 };
 
-use super::{CountErrors, count};
 use crate::context::RequestContext;
 
 pub(super) async fn handle(
@@ -17,10 +16,4 @@ pub(super) async fn handle(
         .with_error_message(Some(
             "no SASL exchange is in progress on this connection".into(),
         ))
-}
-
-impl CountErrors for SaslAuthenticateResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

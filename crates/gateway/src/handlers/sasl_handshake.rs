@@ -5,15 +5,8 @@ use ottla_wire::{
     messages::{SaslHandshakeRequest, SaslHandshakeResponse},
 };
 
-use super::{CountErrors, count};
 use crate::context::RequestContext;
 
 pub(super) async fn handle(_: &RequestContext, _: SaslHandshakeRequest) -> SaslHandshakeResponse {
     SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
-}
-
-impl CountErrors for SaslHandshakeResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

@@ -13,7 +13,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count, share_fetch};
+use super::share_fetch;
 use crate::{context::RequestContext, outbox::File};
 
 pub(super) async fn handle(
@@ -76,11 +76,4 @@ fn row(row: SharePartitionResponse<File>) -> PartitionData {
         .with_error_code(code.map_or(0, ErrorCode::code))
         .with_error_message(message.map(Into::into))
         .with_current_leader(leader)
-}
-
-impl CountErrors for ShareAcknowledgeResponse {
-    fn count_errors(&self) -> usize {
-        let rows = self.responses.iter().flat_map(|topic| &topic.partitions);
-        count(rows.map(|row| row.error_code).chain([self.error_code]))
-    }
 }

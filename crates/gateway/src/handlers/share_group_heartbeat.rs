@@ -10,7 +10,7 @@ use ottla_wire::messages::{
     share_group_heartbeat_response::{Assignment, TopicPartitions},
 };
 
-use super::{CountErrors, controller_call::Rejection, count, membership};
+use super::{controller_call::Rejection, membership};
 use crate::context::RequestContext;
 
 pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
@@ -66,10 +66,4 @@ async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Reject
         .with_member_epoch(assigned.epoch)
         .with_heartbeat_interval_ms(if epoch == LEAVE_EPOCH { 0 } else { interval_ms })
         .with_assignment(rows.map(|rows| Assignment::default().with_topic_partitions(rows))))
-}
-
-impl CountErrors for Response {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

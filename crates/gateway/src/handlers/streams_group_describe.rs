@@ -14,9 +14,8 @@ use ottla_wire::messages::{
 };
 
 use super::{
-    CountErrors,
     controller_call::{Rejection, denial},
-    count, membership,
+    membership,
 };
 use crate::context::RequestContext;
 
@@ -123,10 +122,4 @@ fn key_values(map: &BTreeMap<String, String>) -> Vec<wire::KeyValue> {
                 .with_value(value.into())
         })
         .collect()
-}
-
-impl CountErrors for Response {
-    fn count_errors(&self) -> usize {
-        count(self.groups.iter().map(|group| group.error_code))
-    }
 }

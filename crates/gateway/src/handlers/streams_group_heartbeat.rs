@@ -19,7 +19,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, controller_call::Rejection, count, create_topics, membership};
+use super::{controller_call::Rejection, create_topics, membership};
 use crate::{config_layers::group_settings, context::RequestContext};
 
 /// Maximum number of tasks that a member may report, which bounds the memory for their set.
@@ -252,10 +252,4 @@ fn endpoint_row(
         .with_user_endpoint(address)
         .with_active_partitions(active)
         .with_standby_partitions(standby)
-}
-
-impl CountErrors for Response {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use ottla_coordinator_runtime::groups::{GenerationId, GroupError, SyncRequest};
 use ottla_wire::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use super::{CountErrors, count};
 use crate::{context::RequestContext, error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> SyncGroupResponse {
@@ -41,11 +40,5 @@ pub(super) async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> Sy
             }
         }
         Err(error) => response.with_error_code(error_code::sync_group(&error).code()),
-    }
-}
-
-impl CountErrors for SyncGroupResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
     }
 }

@@ -20,7 +20,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, count, denied::Deny, non_empty};
+use super::{denied::Deny, non_empty};
 use crate::{context::RequestContext, error_code, lookup};
 
 pub(super) async fn handle(
@@ -184,12 +184,5 @@ impl Deny for TxnOffsetCommitRequest {
     fn deny(self, _: i16, code: ErrorCode) -> TxnOffsetCommitResponse {
         let topics = self.topics.iter().map(|topic| failed_topic(topic, code));
         TxnOffsetCommitResponse::default().with_topics(topics.collect())
-    }
-}
-
-impl CountErrors for TxnOffsetCommitResponse {
-    fn count_errors(&self) -> usize {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        count(partitions.map(|partition| partition.error_code))
     }
 }

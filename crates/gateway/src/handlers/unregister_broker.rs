@@ -4,7 +4,7 @@ use ottla_metadata::{Command, Outcome};
 use ottla_types::BrokerId;
 use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use super::{CountErrors, controller_call::execute_one, count};
+use super::controller_call::execute_one;
 use crate::context::RequestContext;
 
 /// The controller timeout for UnregisterBroker, whose request has no timeout field.
@@ -28,10 +28,4 @@ pub(super) async fn handle(
     UnregisterBrokerResponse::default()
         .with_error_code(code.code())
         .with_error_message(Some(message.into()))
-}
-
-impl CountErrors for UnregisterBrokerResponse {
-    fn count_errors(&self) -> usize {
-        count([self.error_code])
-    }
 }

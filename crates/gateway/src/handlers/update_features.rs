@@ -13,7 +13,7 @@ use ottla_wire::{
     },
 };
 
-use super::{CountErrors, api_versions::supported_levels, controller_call::Rejection, count};
+use super::{api_versions::supported_levels, controller_call::Rejection};
 use crate::context::RequestContext;
 
 /// The wire code for a feature upgrade. Codes 2 and 3 are a safe and an unsafe downgrade.
@@ -94,17 +94,6 @@ fn row(update: &FeatureUpdateKey, result: Result<(), Rejection>) -> UpdatableFea
         Err((code, reason)) => row
             .with_error_code(code.code())
             .with_error_message(Some(reason.into())),
-    }
-}
-
-impl CountErrors for UpdateFeaturesResponse {
-    fn count_errors(&self) -> usize {
-        count(
-            self.results
-                .iter()
-                .map(|row| row.error_code)
-                .chain([self.error_code]),
-        )
     }
 }
 
