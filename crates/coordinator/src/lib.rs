@@ -13,6 +13,7 @@
 //! machine of a classic group, and `membership.rs`, that of consumer, share and streams groups.
 
 mod assignor;
+mod codec;
 mod committed;
 mod config;
 mod coordinator;
@@ -32,6 +33,7 @@ mod subscription;
 mod topics;
 pub mod transaction;
 
+pub use codec::{DecodeError, EncodeError};
 pub use committed::{CommittedGroup, CommittedOffset, CommittedState};
 pub use config::{Assignor, ConsumerRules, GroupRules};
 pub use coordinator::{Coordinator, check_group_id};
@@ -48,8 +50,7 @@ pub use memory::StateBudget;
 pub use outbox::{DeletedOffset, Reply};
 pub use placement::partition_for_group;
 pub use record::{
-    DecodeError, EncodeError, GroupMetadataValue, GroupOwner, MemberMetadata, MembershipKey,
-    OffsetCommitValue, OffsetsRecord,
+    GroupMetadataValue, GroupOwner, MemberMetadata, MembershipKey, OffsetCommitValue, OffsetsRecord,
 };
 pub use request::{
     CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedTopic, DescribedMember,

@@ -6,9 +6,8 @@
 mod group_metadata;
 mod offset_commit;
 mod owner;
-pub(crate) mod wire;
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
 use ottla_types::PartitionIndex;
 
@@ -18,8 +17,10 @@ pub use self::{
     owner::GroupOwner,
 };
 
-use self::wire::{Reader, put_string};
-use crate::share::ShareRecord;
+use crate::{
+    codec::{DecodeError, EncodeError, ReadOwned, Reader, put_string},
+    share::ShareRecord,
+};
 
 const OFFSET_COMMIT_LEGACY: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
@@ -29,37 +30,6 @@ const MEMBERSHIP_HEADER: i16 = 1_000;
 const MEMBER_PROFILE: i16 = 1_001;
 const MEMBER_ASSIGNMENT: i16 = 1_002;
 const GROUP_OWNER: i16 = 1_003;
-
-/// An error in decoding a record of an internal topic.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
-    /// The key or value is truncated.
-    #[error("record ends too early")]
-    Short,
-    /// The named field has an invalid value.
-    #[error("malformed {0}")]
-    Malformed(&'static str),
-    /// Bytes are left over after the last field.
-    #[error("{0} bytes after the last field")]
-    Trailing(usize),
-    /// The value's schema version is not supported.
-    #[error("version {version} of {value} is newer than {newest}")]
-    UnsupportedVersion {
-        value: &'static str,
-        /// The schema version found in the record.
-        version: i16,
-        /// The newest supported schema version.
-        newest: i16,
-    },
-}
-
-/// An encoding error: a string or byte array exceeds the schema's length limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a field of {bytes} bytes does not fit the record's schema")]
-pub struct EncodeError {
-    /// The length of the oversized field.
-    pub bytes: usize,
-}
 
 /// Identifies a record within a consumer, share or streams group. A write has them in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -175,12 +145,12 @@ impl OffsetsRecord {
 
     /// Decodes a record. Returns `None` for an unknown key type.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<OffsetsRecord>, DecodeError> {
-        let mut reader = Reader::new(key);
-        let record = match reader.i16()? {
+        let mut reader = Reader::new(key, false);
+        let record = match reader.buf.try_get_i16()? {
             OFFSET_COMMIT_LEGACY | OFFSET_COMMIT => OffsetsRecord::Offset {
                 group_id: reader.string()?,
                 topic: reader.string()?,
-                partition: PartitionIndex::new(reader.i32()?)
+                partition: PartitionIndex::new(reader.buf.try_get_i32()?)
                     .ok_or(DecodeError::Malformed("partition"))?,
                 value: value.map(OffsetCommitValue::decode).transpose()?,
             },
@@ -204,7 +174,7 @@ impl OffsetsRecord {
             ShareRecord::KEY_TYPE => OffsetsRecord::Share(ShareRecord::decode(&mut reader, value)?),
             _ => return Ok(None),
         };
-        match reader.remaining() {
+        match reader.buf.len() {
             0 => Ok(Some(record)),
             trailing => Err(DecodeError::Trailing(trailing)),
         }

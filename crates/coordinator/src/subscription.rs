@@ -4,12 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
-use crate::{
-    DecodeError,
-    record::wire::{Reader, put_string},
-};
+use crate::codec::{DecodeError, ReadOwned, Reader, put_string};
 
 /// The protocol type of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
@@ -27,7 +24,7 @@ pub(crate) struct ClassicSubscription {
 
 impl ClassicSubscription {
     pub(crate) fn decode(metadata: &[u8]) -> Option<ClassicSubscription> {
-        let mut reader = Reader::new(metadata);
+        let mut reader = Reader::new(metadata, false);
         let version = version(&mut reader)?;
         let topics = array(&mut reader, Reader::string).ok()?;
         let mut subscription = ClassicSubscription {
@@ -35,11 +32,11 @@ impl ClassicSubscription {
             ..ClassicSubscription::default()
         };
         if version >= 1 {
-            let _user_data: Vec<i8> = array(&mut reader, Reader::i8).ok()?;
+            let _user_data: Vec<i8> = array(&mut reader, |it| Ok(it.buf.try_get_i8()?)).ok()?;
             subscription.owned = partitions(&mut reader)?;
         }
         if version >= 3 {
-            let _generation = reader.i32().ok()?;
+            let _generation = reader.buf.try_get_i32().ok()?;
             subscription.rack_id = reader
                 .nullable_string()
                 .ok()?
@@ -53,7 +50,7 @@ impl ClassicSubscription {
 /// names), or `None` if it cannot be parsed.
 #[must_use]
 pub fn subscribed_topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
-    let mut reader = Reader::new(metadata);
+    let mut reader = Reader::new(metadata, false);
     version(&mut reader)?;
     array(&mut reader, Reader::string).ok()
 }
@@ -63,9 +60,14 @@ pub(crate) fn decode_assignment(assignment: &[u8]) -> Option<Partitions> {
     if assignment.is_empty() {
         return Some(Partitions::new());
     }
-    let mut reader = Reader::new(assignment);
+    let mut reader = Reader::new(assignment, false);
     version(&mut reader)?;
-    partitions(&mut reader).filter(|_| reader.i32().is_ok_and(|user_bytes| user_bytes <= 0))
+    partitions(&mut reader).filter(|_| {
+        reader
+            .buf
+            .try_get_i32()
+            .is_ok_and(|user_bytes| user_bytes <= 0)
+    })
 }
 
 /// Encodes an assignment as version 0; later versions have the same fields.
@@ -82,12 +84,19 @@ pub(crate) fn encode_assignment(partitions: &Partitions) -> Option<Bytes> {
 }
 
 fn version(reader: &mut Reader<'_>) -> Option<i16> {
-    reader.i16().ok().filter(|version| *version >= 0)
+    reader
+        .buf
+        .try_get_i16()
+        .ok()
+        .filter(|version| *version >= 0)
 }
 
 fn partitions(reader: &mut Reader<'_>) -> Option<Partitions> {
     array(reader, |reader| {
-        Ok((reader.string()?, array(reader, Reader::i32)?))
+        Ok((
+            reader.string()?,
+            array(reader, |it| Ok(it.buf.try_get_i32()?))?,
+        ))
     })
     .ok()
 }
@@ -97,7 +106,9 @@ fn array<'a, T, C: FromIterator<T>>(
     reader: &mut Reader<'a>,
     item: impl Fn(&mut Reader<'a>) -> Result<T, DecodeError>,
 ) -> Result<C, DecodeError> {
-    (0..reader.i32()?).map(|_| item(reader)).collect()
+    (0..reader.buf.try_get_i32()?)
+        .map(|_| item(reader))
+        .collect()
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ mod compression;
 mod control;
 mod decode;
 mod header;
+mod primitives;
 mod recode;
 mod record;
 mod stamp;
@@ -42,6 +43,7 @@ pub use decode::{OwnedHeader, OwnedRecord, decode_records};
 pub use header::{
     Attributes, BATCH_OVERHEAD, BatchError, BatchHeader, Codec, TimestampType, next_sequence,
 };
+pub use primitives::{FormatError, Reader};
 pub use recode::first_record_since;
 pub use record::{Header, Record, RecordIter};
 pub use stamp::{stamp, stamp_log_append_time, stamp_max_timestamp};

@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn an_oversized_string_or_frame_fails_to_encode() {
         let mut writer = Writer::<()>::new(0, false);
-        writer.string(Some(&"x".repeat(STRING_BYTES_MAX + 1)));
+        writer.string(Some(&"x".repeat(0x7fff + 1)));
         assert!(writer.finish().is_err());
 
         let (mut writer, bytes) = (Writer::new(0, true), 1 << 31);

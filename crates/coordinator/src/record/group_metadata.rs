@@ -1,14 +1,13 @@
 //! The value of a classic group's metadata, versions 0 to 4.
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
 use ottla_types::WallClockMs;
 
 use crate::GenerationId;
 
-use super::{
-    DecodeError, EncodeError,
-    wire::{Reader, put_bytes, put_nullable_string, put_string},
+use crate::codec::{
+    DecodeError, EncodeError, ReadOwned, Reader, put_bytes, put_nullable_string, put_string,
 };
 
 const NEWEST: i16 = 4;
@@ -79,8 +78,8 @@ impl GroupMetadataValue {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<GroupMetadataValue, DecodeError> {
-        let mut reader = Reader::new(bytes);
-        let version = reader.i16()?;
+        let mut reader = Reader::new(bytes, false);
+        let version = reader.buf.try_get_i16()?;
         if !(0..=NEWEST).contains(&version) {
             return Err(DecodeError::UnsupportedVersion {
                 value: "GroupMetadataValue",
@@ -88,39 +87,25 @@ impl GroupMetadataValue {
                 newest: NEWEST,
             });
         }
-        let flexible = version >= 4;
-        let string = if flexible {
-            Reader::compact_string
-        } else {
-            Reader::string
-        };
-        let nullable = if flexible {
-            Reader::compact_nullable_string
-        } else {
-            Reader::nullable_string
-        };
-        let protocol_type = string(&mut reader)?;
-        let generation = GenerationId(reader.i32()?);
-        let protocol = nullable(&mut reader)?;
-        let leader = nullable(&mut reader)?;
+        reader.flexible = version >= 4;
+        let protocol_type = reader.string()?;
+        let generation = GenerationId(reader.buf.try_get_i32()?);
+        let protocol = reader.nullable_string()?;
+        let leader = reader.nullable_string()?;
         let current_state_timestamp = match version {
             0 | 1 => None,
-            _ => Some(reader.i64()?).filter(|at| *at >= 0).map(WallClockMs),
+            _ => Some(reader.buf.try_get_i64()?)
+                .filter(|at| *at >= 0)
+                .map(WallClockMs),
         };
-        let count = if flexible {
-            reader.compact_array_length()?
-        } else {
-            reader.array_length()?
-        };
+        let count = reader.array_length()?;
         // Bound the allocation by the record's size, because the member count is untrusted.
-        let mut members = Vec::with_capacity(count.min(reader.remaining() / 16));
+        let mut members = Vec::with_capacity(count.min(reader.buf.len() / 16));
         for _ in 0..count {
             members.push(MemberMetadata::decode(&mut reader, version)?);
         }
-        if flexible {
-            reader.tagged_fields(|_, _| Ok(()))?;
-        }
-        match reader.remaining() {
+        reader.skip_tags()?;
+        match reader.buf.len() {
             0 => Ok(GroupMetadataValue {
                 protocol_type,
                 generation,
@@ -136,41 +121,23 @@ impl GroupMetadataValue {
 
 impl MemberMetadata {
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<MemberMetadata, DecodeError> {
-        let flexible = version >= 4;
-        let string = if flexible {
-            Reader::compact_string
-        } else {
-            Reader::string
-        };
-        let nullable = if flexible {
-            Reader::compact_nullable_string
-        } else {
-            Reader::nullable_string
-        };
-        let bytes = if flexible {
-            Reader::compact_bytes
-        } else {
-            Reader::bytes
-        };
-        let member_id = string(reader)?;
+        let member_id = reader.string()?;
         let group_instance_id = if version >= 3 {
-            nullable(reader)?
+            reader.nullable_string()?
         } else {
             None
         };
-        let client_id = string(reader)?;
-        let client_host = string(reader)?;
+        let client_id = reader.string()?;
+        let client_host = reader.string()?;
         let rebalance_timeout_ms = if version >= 1 {
-            Some(reader.i32()?)
+            Some(reader.buf.try_get_i32()?)
         } else {
             None
         };
-        let session_timeout_ms = reader.i32()?;
-        let subscription = bytes(reader)?;
-        let assignment = bytes(reader)?;
-        if flexible {
-            reader.tagged_fields(|_, _| Ok(()))?;
-        }
+        let session_timeout_ms = reader.buf.try_get_i32()?;
+        let subscription = reader.bytes()?;
+        let assignment = reader.bytes()?;
+        reader.skip_tags()?;
         Ok(MemberMetadata {
             member_id,
             group_instance_id,

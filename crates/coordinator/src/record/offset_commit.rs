@@ -1,13 +1,13 @@
 //! The value of an offset commit, versions 0 to 4.
 
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 use uuid::Uuid;
 
 use ottla_types::{LeaderEpoch, TopicId, WallClockMs};
 
-use super::{
-    DecodeError, EncodeError,
-    wire::{Reader, put_compact_string, put_string, put_uvarint},
+use crate::codec::{
+    DecodeError, EncodeError, ReadOwned, Reader, put_compact_string, put_string, put_uvarint,
+    read_tags,
 };
 
 const NEWEST: i16 = 4;
@@ -63,8 +63,8 @@ impl OffsetCommitValue {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<OffsetCommitValue, DecodeError> {
-        let mut reader = Reader::new(bytes);
-        let version = reader.i16()?;
+        let mut reader = Reader::new(bytes, false);
+        let version = reader.buf.try_get_i16()?;
         if !(0..=NEWEST).contains(&version) {
             return Err(DecodeError::UnsupportedVersion {
                 value: "OffsetCommitValue",
@@ -72,32 +72,29 @@ impl OffsetCommitValue {
                 newest: NEWEST,
             });
         }
-        let offset = reader.i64()?;
+        let offset = reader.buf.try_get_i64()?;
         let leader_epoch = if version >= 3 {
-            LeaderEpoch::new(reader.i32()?)
+            LeaderEpoch::new(reader.buf.try_get_i32()?)
         } else {
             None
         };
-        let metadata = if version >= 4 {
-            reader.compact_string()?
-        } else {
-            reader.string()?
-        };
-        let commit_timestamp = WallClockMs(reader.i64()?);
+        reader.flexible = version >= 4;
+        let metadata = reader.string()?;
+        let commit_timestamp = WallClockMs(reader.buf.try_get_i64()?);
         let expire_timestamp = match version {
-            1 => Some(reader.i64()?).filter(|at| *at >= 0).map(WallClockMs),
+            1 => Some(reader.buf.try_get_i64()?)
+                .filter(|at| *at >= 0)
+                .map(WallClockMs),
             _ => None,
         };
         let mut topic_id = None;
-        if version >= 4 {
-            reader.tagged_fields(|tag, mut field| {
-                if tag == TAG_TOPIC_ID {
-                    topic_id = TopicId::new(Uuid::from_u128(field.u128()?));
-                }
-                Ok(())
-            })?;
-        }
-        match reader.remaining() {
+        read_tags(&mut reader, |tag, mut field| {
+            if tag == TAG_TOPIC_ID {
+                topic_id = TopicId::new(Uuid::from_u128(field.try_get_u128()?));
+            }
+            Ok(())
+        })?;
+        match reader.buf.len() {
             0 => Ok(OffsetCommitValue {
                 offset,
                 leader_epoch,

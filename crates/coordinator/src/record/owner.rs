@@ -1,13 +1,10 @@
 //! The value of the record that names a group's owner.
 
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 
 use ottla_budget::Tenant;
 
-use super::{
-    DecodeError, EncodeError,
-    wire::{Reader, put_bytes},
-};
+use crate::codec::{DecodeError, EncodeError, ReadOwned, Reader, put_bytes};
 
 /// Who is charged for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,11 +26,12 @@ impl GroupOwner {
 
     /// Later versions may append fields.
     pub(super) fn decode(bytes: &[u8]) -> Result<GroupOwner, DecodeError> {
-        let mut reader = Reader::new(bytes);
-        reader.i16()?;
+        let mut reader = Reader::new(bytes, false);
+        reader.buf.try_get_i16()?;
         Ok(GroupOwner {
             tenant: Tenant::named(&String::from_utf8_lossy(&reader.bytes()?)),
-            member_bytes: reader.array_length()?,
+            member_bytes: usize::try_from(reader.buf.try_get_i32()?)
+                .map_err(|_| DecodeError::Malformed("member bytes"))?,
         })
     }
 }

@@ -166,7 +166,10 @@ fn keys_of_other_kinds_of_groups_are_skipped() {
         Ok(None)
     );
     assert_eq!(OffsetsRecord::decode(&hex("7fff"), None), Ok(None));
-    assert_eq!(OffsetsRecord::decode(&[], None), Err(DecodeError::Short));
+    assert_eq!(
+        OffsetsRecord::decode(&[], None),
+        Err(ottla_records::FormatError::Truncated.into())
+    );
 }
 
 #[test]

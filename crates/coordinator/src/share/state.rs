@@ -1,17 +1,14 @@
 //! The durable state of a share partition, its record in `__consumer_offsets`, and the call with
 //! which partition leaders load and store it.
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 
 use super::window::{RecordState, Window};
-use crate::record::{
-    DecodeError, EncodeError,
-    wire::{Reader, put_bytes, put_string},
-};
+use crate::codec::{DecodeError, EncodeError, ReadOwned, Reader, put_bytes, put_string};
 
 /// The identity of a share partition between two offset resets: the coordinator's leader epoch
 /// and a counter within it. It is never reused, not even after the group was deleted.
@@ -123,9 +120,9 @@ impl ShareRecord {
         Ok(ShareRecord {
             group_id: key.string()?,
             partition: PartitionId {
-                topic_id: TopicId::new(Uuid::from_u128(key.u128()?))
+                topic_id: TopicId::new(Uuid::from_u128(key.buf.try_get_u128()?))
                     .ok_or(DecodeError::Malformed("topic id"))?,
-                partition: PartitionIndex(key.i32()?),
+                partition: PartitionIndex(key.buf.try_get_i32()?),
             },
             value: value.map(decode_state).transpose()?,
         })
@@ -133,8 +130,8 @@ impl ShareRecord {
 }
 
 fn decode_state(value: &[u8]) -> Result<ShareState, DecodeError> {
-    let mut value = Reader::new(value);
-    let version = value.i16()?;
+    let mut value = Reader::new(value, false);
+    let version = value.buf.try_get_i16()?;
     if version != 0 {
         return Err(DecodeError::UnsupportedVersion {
             value: "ShareState",
@@ -143,11 +140,14 @@ fn decode_state(value: &[u8]) -> Result<ShareState, DecodeError> {
         });
     }
     Ok(ShareState {
-        state_epoch: StateEpoch(LeaderEpoch::saturating(value.i32()?), value.i64()?),
-        leader_epoch: LeaderEpoch::saturating(value.i32()?),
-        version: value.i64()?,
-        start_offset: Offset::saturating(value.i64()?),
+        state_epoch: StateEpoch(
+            LeaderEpoch::saturating(value.buf.try_get_i32()?),
+            value.buf.try_get_i64()?,
+        ),
+        leader_epoch: LeaderEpoch::saturating(value.buf.try_get_i32()?),
+        version: value.buf.try_get_i64()?,
+        start_offset: Offset::saturating(value.buf.try_get_i64()?),
         runs: value.bytes()?,
-        first_partition_count: value.i32().unwrap_or(0),
+        first_partition_count: value.buf.try_get_i32().unwrap_or(0),
     })
 }

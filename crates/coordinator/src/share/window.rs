@@ -7,12 +7,12 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use ottla_types::{MonotonicMs, Offset};
 
 use super::api::{DeadLetterCause, SessionId};
-use crate::record::wire::{Reader, put_uvarint};
+use crate::codec::{Reader, put_uvarint};
 
 /// The end of the last run.
 pub(super) const UNBOUNDED: Offset = Offset::saturating(i64::MAX);
@@ -109,8 +109,8 @@ impl Window {
     /// so they are delivered again and not lost.
     pub(super) fn decode(mut start: Offset, runs: &[u8]) -> Window {
         let mut window = Window(BTreeMap::from([(start, RecordState::Available(0))]));
-        let mut reader = Reader::new(runs);
-        while let (Ok(length @ 1..), Ok(state)) = (reader.uvarint(), reader.i16()) {
+        let mut reader = Reader::new(runs, false);
+        while let (Ok(length @ 1..), Ok(state)) = (reader.varint(), reader.buf.try_get_i16()) {
             let state = match state.to_be_bytes() {
                 [1, _] => RecordState::Finished,
                 [2, count] => RecordState::Archiving(count, DeadLetterCause::Rejected),

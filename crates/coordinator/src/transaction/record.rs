@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
 use ottla_budget::Tenant;
 use ottla_types::{PartitionIndex, ProducerId, WallClockMs};
 
-use crate::record::{
-    DecodeError, EncodeError,
-    wire::{Reader, put_compact_string, put_string, put_uvarint},
+use crate::codec::{
+    DecodeError, EncodeError, ReadOwned, Reader, put_compact_string, put_string, put_uvarint,
+    read_tags,
 };
 
 use super::metadata::{Producer, TxnMetadata, TxnState};
@@ -47,8 +47,8 @@ impl TxnRecord {
 
     /// Decodes a record. Returns `None` for an unknown key type.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<TxnRecord>, DecodeError> {
-        let mut reader = Reader::new(key);
-        if reader.i16()? != KEY_TYPE {
+        let mut reader = Reader::new(key, false);
+        if reader.buf.try_get_i16()? != KEY_TYPE {
             return Ok(None);
         }
         Ok(Some(TxnRecord {
@@ -125,8 +125,8 @@ fn put_length(out: &mut Vec<u8>, length: usize) -> Result<(), EncodeError> {
 }
 
 fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
-    let mut reader = Reader::new(bytes);
-    let version = reader.i16()?;
+    let mut reader = Reader::new(bytes, true);
+    let version = reader.buf.try_get_i16()?;
     if version != VERSION {
         return Err(DecodeError::UnsupportedVersion {
             value: "TransactionLogValue",
@@ -134,34 +134,34 @@ fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
             newest: VERSION,
         });
     }
-    let producer = Producer::new(reader.i64()?, reader.i16()?);
-    let (timeout_ms, code) = (reader.i32()?, reader.i8()?);
+    let producer = Producer::new(reader.buf.try_get_i64()?, reader.buf.try_get_i16()?);
+    let (timeout_ms, code) = (reader.buf.try_get_i32()?, reader.buf.try_get_i8()?);
     let state = TxnState::ALL.into_iter().find(|state| *state as i8 == code);
     let mut partitions = BTreeMap::new();
-    for _ in 0..reader.uvarint()?.saturating_sub(1) {
-        let indexes: &mut BTreeSet<_> = partitions.entry(reader.compact_string()?).or_default();
-        for _ in 0..reader.compact_array_length()? {
-            let index = PartitionIndex::new(reader.i32()?);
+    for _ in 0..reader.length()?.unwrap_or(0) {
+        let indexes: &mut BTreeSet<_> = partitions.entry(reader.string()?).or_default();
+        for _ in 0..reader.array_length()? {
+            let index = PartitionIndex::new(reader.buf.try_get_i32()?);
             indexes.insert(index.ok_or(DecodeError::Malformed("partition"))?);
         }
-        reader.tagged_fields(|_, _| Ok(()))?;
+        reader.skip_tags()?;
     }
-    let (updated_at, started_at) = (reader.i64()?, reader.i64()?);
+    let (updated_at, started_at) = (reader.buf.try_get_i64()?, reader.buf.try_get_i64()?);
     let (mut previous_id, mut previous_epoch, mut next_id, mut client_version) = (-1, -1, -1, 0);
     let mut tenant = None;
-    reader.tagged_fields(|tag, mut field| {
+    read_tags(&mut reader, |tag, mut field| {
         match tag {
-            TAG_PREVIOUS_PRODUCER_ID => previous_id = field.i64()?,
-            TAG_NEXT_PRODUCER_ID => next_id = field.i64()?,
-            TAG_CLIENT_VERSION => client_version = field.i16()?,
-            TAG_PREVIOUS_EPOCH => previous_epoch = field.i16()?,
-            TAG_TENANT => tenant = Some(Tenant::named(&String::from_utf8_lossy(field.rest()))),
+            TAG_PREVIOUS_PRODUCER_ID => previous_id = field.try_get_i64()?,
+            TAG_NEXT_PRODUCER_ID => next_id = field.try_get_i64()?,
+            TAG_CLIENT_VERSION => client_version = field.try_get_i16()?,
+            TAG_PREVIOUS_EPOCH => previous_epoch = field.try_get_i16()?,
+            TAG_TENANT => tenant = Some(Tenant::named(&String::from_utf8_lossy(field))),
             _ => {}
         }
         Ok(())
     })?;
-    if reader.remaining() > 0 {
-        return Err(DecodeError::Trailing(reader.remaining()));
+    if !reader.buf.is_empty() {
+        return Err(DecodeError::Trailing(reader.buf.len()));
     }
     Ok(TxnMetadata {
         producer: producer.ok_or(DecodeError::Malformed("producer"))?,
