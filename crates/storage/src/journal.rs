@@ -84,7 +84,7 @@ struct State {
 
 #[derive(Debug)]
 struct JournalFile {
-    /// Each commit in progress holds another reference.
+    /// Each sync in progress holds another reference.
     file: Arc<dyn File>,
     /// Increases each time that a file is taken into use.
     sequence: u64,

@@ -81,7 +81,7 @@ impl Journal {
         // The disk writes all of them concurrently, and the first sync commits the metadata of all.
         due.iter().for_each(|(_, file)| file.start_writeback());
         for (link, _) in &due {
-            // Remove the entry first: a commit during the sync must mark the segment dirty again.
+            // Remove the entry first: a journal write during the sync must mark the segment dirty again.
             let dirty = self.state.lock().dirty.remove(link);
             if let Some(dirty) = dirty.filter(|_| !active(Mutant::JournalReusedEarly))
                 && let Err(error) = self

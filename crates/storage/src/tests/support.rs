@@ -145,10 +145,10 @@ impl TestLog {
 
     /// Runs a flush through the journal if possible.
     pub(super) fn complete_flush(&mut self, job: crate::FlushJob) -> Result<(), crate::LogError> {
-        let mut synced = self.dir.sync_journal(vec![((), job)], MonotonicMs(0));
-        let synced = synced.remaining.pop().map(|((), job)| job.run());
+        let mut journaled = self.dir.sync_journal(vec![((), job)], MonotonicMs(0));
+        let synced = journaled.remaining.pop().map(|((), job)| job.run());
         self.log
-            .on_flushed(synced.unwrap_or_else(|| synced.done.remove(0).1))
+            .on_flushed(synced.unwrap_or_else(|| journaled.done.remove(0).1))
     }
 
     /// Does all of the journal's background work that is due `ms` after the flushes.
