@@ -28,41 +28,13 @@ use bytes::Bytes;
 use ottla_types::{MonotonicMs, PartitionIndex, WallClockMs};
 
 use crate::{
-    GenerationId, GroupError, GroupMetadataValue, Membership, MembershipKey, Now, outbox::Outbox,
+    GenerationId, GroupError, GroupMetadataValue, GroupState, Membership, MembershipKey, Now,
+    outbox::Outbox,
 };
 
 pub(crate) use self::{commit::accepted, size_limit::check_size};
 
 use self::{member::Member, rebalance::JoinTimer, writes::Writes};
-
-/// The state of a classic consumer group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GroupState {
-    /// The group has no members but may have committed offsets.
-    Empty,
-    /// Waiting for members to join the next generation.
-    PreparingRebalance,
-    /// The join phase has ended, and the group waits for the leader's assignment.
-    CompletingRebalance,
-    /// The assignment is committed and available to every member.
-    Stable,
-    /// The group is being deleted.
-    Dead,
-}
-
-impl GroupState {
-    /// Returns the state's name as used in DescribeGroups and ListGroups responses.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            GroupState::Empty => "Empty",
-            GroupState::PreparingRebalance => "PreparingRebalance",
-            GroupState::CompletingRebalance => "CompletingRebalance",
-            GroupState::Stable => "Stable",
-            GroupState::Dead => "Dead",
-        }
-    }
-}
 
 /// The in-memory state of a group on the active coordinator.
 #[derive(Debug)]

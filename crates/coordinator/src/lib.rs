@@ -21,8 +21,10 @@ mod effect;
 mod error;
 mod generation;
 mod group;
+mod group_type;
 mod membership;
 mod memory;
+mod offset;
 mod outbox;
 mod pending;
 mod placement;
@@ -34,19 +36,20 @@ mod topics;
 pub mod transaction;
 
 pub use codec::{DecodeError, EncodeError};
-pub use committed::{CommittedGroup, CommittedOffset, CommittedState};
+pub use committed::{CommittedGroup, CommittedState};
 pub use config::{Assignor, ConsumerRules, GroupRules};
 pub use coordinator::{Coordinator, check_group_id};
 pub use effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken};
 pub use error::GroupError;
 pub use generation::GenerationId;
-pub use group::GroupState;
+pub use group_type::{GroupState, GroupType};
 pub use membership::{
-    Assigned, ClassicProfile, GroupType, Header, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberHeartbeat,
+    Assigned, ClassicProfile, Header, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberHeartbeat,
     MemberSettings, Membership, Pattern, Profile, Role, STATIC_LEAVE_EPOCH, Subscription,
     TopicHeartbeat, Unit, Units, streams,
 };
 pub use memory::StateBudget;
+pub use offset::CommittedOffset;
 pub use outbox::{DeletedOffset, Reply};
 pub use placement::partition_for_group;
 pub use record::{

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::{MonotonicMs, WallClockMs};
 
-use crate::{GroupError, GroupRules, MembershipKey, Now, memory::Allowance};
+use crate::{GroupError, GroupRules, GroupType, MembershipKey, Now, memory::Allowance};
 
 pub use self::{
     heartbeat::{Assigned, MemberHeartbeat, MemberSettings, Pattern, Subscription, TopicHeartbeat},
@@ -48,33 +48,6 @@ pub const JOIN_EPOCH: i32 = 0;
 pub const LEAVE_EPOCH: i32 = -1;
 /// The member epoch of a static member that has left and will come back.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
-
-/// The protocol of a group. A group id has one type at a time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum GroupType {
-    /// JoinGroup and SyncGroup; one member computes the assignment.
-    #[default]
-    Classic,
-    /// KIP-848.
-    Consumer,
-    /// KIP-932.
-    Share,
-    /// KIP-1071.
-    Streams,
-}
-
-impl GroupType {
-    /// Returns the name that ListGroups reports.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            GroupType::Classic => "classic",
-            GroupType::Consumer => "consumer",
-            GroupType::Share => "share",
-            GroupType::Streams => "streams",
-        }
-    }
-}
 
 /// The stored state of the group as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

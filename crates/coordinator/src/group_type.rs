@@ -1,0 +1,59 @@
+//! The types of groups, and the states of a classic group.
+
+use serde::{Deserialize, Serialize};
+
+/// The protocol of a group. A group id has one type at a time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum GroupType {
+    /// JoinGroup and SyncGroup; one member computes the assignment.
+    #[default]
+    Classic,
+    /// KIP-848.
+    Consumer,
+    /// KIP-932.
+    Share,
+    /// KIP-1071.
+    Streams,
+}
+
+impl GroupType {
+    /// Returns the name that ListGroups reports.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            GroupType::Classic => "classic",
+            GroupType::Consumer => "consumer",
+            GroupType::Share => "share",
+            GroupType::Streams => "streams",
+        }
+    }
+}
+
+/// The state of a classic consumer group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupState {
+    /// The group has no members but may have committed offsets.
+    Empty,
+    /// Waiting for members to join the next generation.
+    PreparingRebalance,
+    /// The join phase has ended, and the group waits for the leader's assignment.
+    CompletingRebalance,
+    /// The assignment is committed and available to every member.
+    Stable,
+    /// The group is being deleted.
+    Dead,
+}
+
+impl GroupState {
+    /// Returns the state's name as used in DescribeGroups and ListGroups responses.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            GroupState::Empty => "Empty",
+            GroupState::PreparingRebalance => "PreparingRebalance",
+            GroupState::CompletingRebalance => "CompletingRebalance",
+            GroupState::Stable => "Stable",
+            GroupState::Dead => "Dead",
+        }
+    }
+}
