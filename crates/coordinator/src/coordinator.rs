@@ -20,7 +20,7 @@ use ottla_types::{MonotonicMs, ProducerId};
 use crate::{
     CommittedState, Effect, GroupError, GroupRules, Now, OffsetsRecord, PersistToken, Reply,
     StateBudget, Topics,
-    group::{Group, accepted},
+    classic::{Group, accepted},
     outbox::{Outbox, Purpose},
     share::store::ShareWrites,
 };

@@ -13,6 +13,7 @@
 //! machine of a classic group, and `membership.rs`, that of consumer, share and streams groups.
 
 mod assignor;
+mod classic;
 mod codec;
 mod committed;
 mod config;
@@ -20,7 +21,6 @@ mod coordinator;
 mod effect;
 mod error;
 mod generation;
-mod group;
 mod group_type;
 mod membership;
 mod memory;

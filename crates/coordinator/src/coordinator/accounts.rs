@@ -10,8 +10,8 @@ use ottla_budget::Tenant;
 
 use crate::{
     GroupError, GroupOwner, GroupState, OffsetsRecord, PersistToken, StateBudget,
+    classic::Group,
     committed::CommittedGroup,
-    group::Group,
     memory::{Allowance, Charges, Cost, entry, heap},
     outbox::Purpose,
 };

@@ -6,7 +6,7 @@ use ottla_types::PartitionIndex;
 
 use crate::{
     GroupDescription, GroupError, GroupListing, GroupState, Now, OffsetsRecord, Reply, ReplyToken,
-    group::Group,
+    classic::Group,
     outbox::{DeletedOffset, Purpose},
 };
 

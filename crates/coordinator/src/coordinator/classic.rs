@@ -3,8 +3,8 @@
 use crate::{
     GroupError, GroupState, GroupType, HeartbeatRequest, JoinRequest, LeaveRequest, Now, Reply,
     ReplyToken, SyncRequest, Topics,
+    classic::{Group, check_size},
     committed::costs,
-    group::{Group, check_size},
     memory::Cost,
 };
 

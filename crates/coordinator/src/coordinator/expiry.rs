@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use ottla_types::{CLOCK_TOLERANCE_MS, MonotonicMs, PartitionIndex, WallClockMs, restart_grace_ms};
 
 use crate::{
-    CommittedGroup, CommittedOffset, GroupState, Now, OffsetsRecord, group::Group, outbox::Purpose,
+    CommittedGroup, CommittedOffset, GroupState, Now, OffsetsRecord, classic::Group,
+    outbox::Purpose,
 };
 
 use super::{Coordinator, Topics, admin::tombstone};

@@ -2,7 +2,7 @@
 
 use crate::{
     GroupError, GroupState, GroupType, JOIN_EPOCH, JoinRequest, MemberHeartbeat, Membership,
-    MembershipKey, Now, Reply, ReplyToken, TopicHeartbeat, assignor::assign, group::Group,
+    MembershipKey, Now, Reply, ReplyToken, TopicHeartbeat, assignor::assign, classic::Group,
     memory::Cost, streams::StreamsRequest,
 };
 

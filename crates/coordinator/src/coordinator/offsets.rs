@@ -11,7 +11,7 @@ use ottla_types::{PartitionIndex, WallClockMs};
 use crate::{
     CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedGroup, CommittedTopic,
     FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError, Now, OffsetCommitValue,
-    OffsetsRecord, Reply, ReplyToken, committed::costs, group::Group, memory::Cost,
+    OffsetsRecord, Reply, ReplyToken, classic::Group, committed::costs, memory::Cost,
     outbox::Purpose, pending::pending_bytes,
 };
 
