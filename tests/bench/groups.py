@@ -16,10 +16,9 @@ from statistics import median
 
 from bench import page
 from bench.workloads import MODES
-from features.security.access import requests
-from features.security.access.protocol import Client, errors
 from features.transactions.brokers import GROUP, Brokers
-from harness import target, topics
+from harness import requests, target, topics
+from harness.codec import Client, errors
 from harness.console import Console
 from harness.kafka import KafkaNodes, kafka_home
 from harness.local import LocalCluster

@@ -13,13 +13,12 @@ from urllib.request import Request, urlopen
 
 from bench import page
 from features.registry.rest import Rest
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
-from features.security.access.protocol import Client
-from features.security.access.requests import Kind, Op, acl
-from harness import target
+from harness import requests, target
+from harness.codec import Client
 from harness.console import Console
 from harness.ports import free_block
+from harness.requests import Kind, Op, acl
 from harness.waiting import until
 from protocol.hostile import attacker, tenant
 

@@ -15,10 +15,10 @@ from examples import clients
 from examples.applications import EXAMPLES, Applications
 from examples.exactly_once import run_with_crashes
 from examples.flights.data import FLIGHTS, manufacturers
-from features.security.access.protocol import Client, Message, errors
-from features.security.access.requests import set_config
 from harness import topics
 from harness.cluster import Cluster
+from harness.codec import Client, Message, errors
+from harness.requests import set_config
 from protocol.contract.streams import tasks
 
 pytestmark = [pytest.mark.kafka_home, pytest.mark.timeout(900)]

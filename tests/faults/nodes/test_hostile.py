@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from faults.nodes import hostile_client
 from faults.nodes.cases import World
 from faults.nodes.flow import flows, slowest, warm_up
 from faults.nodes.verify import FAILOVER_LIMIT_S, verify
@@ -15,6 +14,7 @@ from harness import http, topics
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
+from protocol.hostile import noise
 
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
@@ -37,7 +37,7 @@ def test_hostile(world: World) -> None:
             connections = _open_connections(cluster)
             peak = dict(before)
             began = time.monotonic()
-            for attack in hostile_client.ATTACKS:
+            for attack in noise.ATTACKS:
                 _attack(world, cluster, attack, peak)
             flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
             world.check(flowing is not None, "under attack", "produce stalled")
@@ -61,7 +61,7 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
     ]
     began = time.monotonic()
     client = subprocess.Popen(
-        [sys.executable, "-m", "faults.nodes.hostile_client", attack, *ports], stdout=subprocess.PIPE, text=True
+        [sys.executable, "-m", "protocol.hostile.noise", attack, *ports], stdout=subprocess.PIPE, text=True
     )
     try:
         while client.poll() is None:

@@ -8,9 +8,8 @@ from collections.abc import Iterable
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from features.security.access import requests
-from features.security.access.protocol import Client
-from harness import http, topics
+from harness import http, requests, topics
+from harness.codec import Client
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 

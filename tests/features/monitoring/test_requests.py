@@ -5,8 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from features.monitoring.scraping import connect, expect, set_quota, values
-from features.security.access import requests
-from harness import topics
+from harness import requests, topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 

@@ -11,10 +11,10 @@ import pytest
 import requests
 
 from features.security import grpc
-from features.security.access.protocol import Client
 from features.security.generated import Cli, settings, spawned
 from features.security.identity_provider import AUDIENCE, IdentityProvider
 from harness import containers, http
+from harness.codec import Client
 from harness.credentials import Credentials
 from harness.ottla import OttlaProcesses
 from harness.ports import free_block

@@ -12,10 +12,10 @@ from confluent_kafka import Producer
 
 from features.security.listeners import PASSWORD, Listeners, Session
 from harness import http
+from harness.configs import BROKER, DELETE, SET, ConfigRequests
 from harness.ottla import OttlaProcesses
 from harness.security import Identity, Pki, for_listener, openssl
 from harness.waiting import until
-from protocol.compat.by_hand.requests import BROKER, DELETE, SET, ConfigRequests
 
 Start = Callable[..., tuple[Listeners, OttlaProcesses]]
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import Any
 
-from features.security.access.protocol import Client, Message, errors
 from features.transactions import brokers
 from features.transactions.brokers import GROUP, LIMIT_S, unique
 from features.transactions.partition import Partition
+from harness.codec import Client, Message, errors
 from harness.waiting import until
 from protocol.contract.members import indexes
 

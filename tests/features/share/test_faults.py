@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.protocol import errors
 from features.share import queues
 from features.share.queues import ACCEPT, DEAD_LETTERS, REJECT, RELEASE, Error, Member, Queue, alter_configs
 from features.transactions.brokers import GROUP, LIMIT_S, Brokers
 from features.transactions.partition import COMPACT, Partition
 from harness import http, topics
+from harness.codec import errors
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 

@@ -10,9 +10,9 @@ from confluent_kafka.admin import NewTopic
 
 from harness import http, topics
 from harness.cluster import Violation
+from harness.configs import BROKER, DELETE, SET, TOPIC, ConfigRequests, Resource
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from protocol.compat.by_hand.requests import BROKER, DELETE, SET, TOPIC, ConfigRequests, Resource
 from protocol.compat.cases import fresh
 
 _KEYS = Path(__file__).parents[3] / "crates/config/src/keys"

@@ -5,11 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.protocol import Client, errors
-from harness.ottla import OttlaProcesses
-from harness.plugins.failures import running
-from harness.waiting import until
-from protocol.compat.by_hand.requests import (
+from harness.codec import Client, errors
+from harness.configs import (
     BROKER,
     BROKER_LOGGER,
     DELETE,
@@ -19,6 +16,9 @@ from protocol.compat.by_hand.requests import (
     ConfigRequests,
     Resource,
 )
+from harness.ottla import OttlaProcesses
+from harness.plugins.failures import running
+from harness.waiting import until
 from protocol.configs.bench import rows
 from protocol.contract.client import Group
 from protocol.contract.members import Member

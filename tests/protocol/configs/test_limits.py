@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from harness.configs import BROKER, DELETE, SET, ConfigRequests
 from harness.ottla import OttlaProcesses
-from protocol.compat.by_hand.requests import BROKER, DELETE, SET, ConfigRequests
 from protocol.configs.bench import Bench, check
 
 _MANY = 20

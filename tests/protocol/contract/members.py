@@ -3,7 +3,7 @@
 import uuid
 from typing import Any
 
-from features.security.access.protocol import Client, Message, errors
+from harness.codec import Client, Message, errors
 
 #: The heartbeat fields with which a member reports no change.
 UNCHANGED = dict(

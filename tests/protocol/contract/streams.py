@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from features.security.access import requests
-from features.security.access.protocol import Client, Message
+from harness import requests
+from harness.codec import Client, Message
 from harness.waiting import until
 
 #: Tasks as (subtopology id, partition).

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
-from features.security.access.protocol import Message, errors
-from features.security.access.requests import Kind, Op, acl
+from harness import requests
+from harness.codec import Message, errors
 from harness.plugins.failures import running
+from harness.requests import Kind, Op, acl
 from harness.waiting import until
 from protocol.contract.client import subscription
 from protocol.contract.members import JOIN, Member, indexes

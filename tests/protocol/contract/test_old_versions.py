@@ -8,9 +8,9 @@ import pytest
 from kafka.protocol import admin, commit, list_offsets, offset_for_leader_epoch
 from kafka.protocol.parser import KafkaProtocol
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
 from features.transactions.partition import batch
+from harness import requests
 from harness.plugins.failures import running
 from harness.waiting import until
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
-from features.security.access.protocol import errors
-from features.security.access.requests import DENIED, INVALID_REQUEST, Kind, Op, acl
+from harness import requests
+from harness.codec import errors
 from harness.plugins.failures import running
+from harness.requests import DENIED, INVALID_REQUEST, Kind, Op, acl
 from harness.waiting import until
 from protocol.contract.streams import Application, Member, tasks
 

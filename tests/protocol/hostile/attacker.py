@@ -15,9 +15,8 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import cache
 
-from faults.nodes import hostile_client
 from harness.raw import text
-from protocol.hostile import wire
+from protocol.hostile import noise, wire
 
 Address = tuple[str, int]
 _ADDRESS = "127.0.0.66"
@@ -54,7 +53,7 @@ def _come_from(address: str) -> None:
 def _frames(targets: list[Address], _: float) -> int:
     """Sends random bytes and invalid lengths (X-1, X-2)."""
     for attack in ("random-bytes", "absurd-lengths"):
-        hostile_client.ATTACKS[attack](targets)
+        noise.ATTACKS[attack](targets)
     return 1
 
 

@@ -14,10 +14,10 @@ from http.client import HTTPException
 from itertools import count
 
 from features.registry.rest import Rest
-from features.security.access import requests
-from features.security.access.protocol import Client, Message, encode, errors
-from features.security.access.requests import Kind, Op, acl
+from harness import requests
+from harness.codec import Client, Message, encode, errors
 from harness.raw import text
+from harness.requests import Kind, Op, acl
 from protocol.hostile import wire
 
 USER, SOURCE = "bob", "127.0.0.66"

@@ -5,9 +5,8 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from features.security.access import requests
-from features.security.access.protocol import Client, Message, errors
-from harness import kafka
+from harness import kafka, requests
+from harness.codec import Client, Message, errors
 from harness.local import LocalCluster, run_directory
 from harness.ports import free_block
 from harness.process import Process

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode, SetQuota
-from features.security.access.requests import Kind, Op, acl
+from harness import requests
 from harness.plugins.failures import running
+from harness.requests import Kind, Op, acl
 
 
 @pytest.fixture(scope="package")

@@ -5,11 +5,11 @@ from collections.abc import Callable
 
 import pytest
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
-from features.security.access.protocol import Client, errors
-from features.security.access.requests import CLUSTER, DENIED, INVALID_REQUEST, UNKNOWN_TOPIC, Kind, Op, acl
+from harness import requests
+from harness.codec import Client, errors
 from harness.ottla import OttlaProcesses
+from harness.requests import CLUSTER, DENIED, INVALID_REQUEST, UNKNOWN_TOPIC, Kind, Op, acl
 from harness.waiting import until
 
 also_on_kafka = pytest.mark.targets("kafka")

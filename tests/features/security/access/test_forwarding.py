@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
-from features.security.access.protocol import Client, Message, errors
-from features.security.access.requests import Kind, Op
 from features.security.generated import settings
+from harness import requests
+from harness.codec import Client, Message, errors
 from harness.credentials import Credentials
+from harness.requests import Kind, Op
 
 _TAG, _TOPIC_AUTHORIZATION_FAILED = 20_309, requests.DENIED[Kind.TOPIC]
 _ALICE = {"User": {"name": "alice", "address": "192.0.2.7"}}

@@ -7,10 +7,10 @@ from itertools import islice
 
 import pytest
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
-from features.security.access.protocol import Client, errors
-from features.security.access.requests import INVALID_REQUEST
+from harness import requests
+from harness.codec import Client, errors
+from harness.requests import INVALID_REQUEST
 from harness.waiting import until
 from protocol.hostile import tenant
 

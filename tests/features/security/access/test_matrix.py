@@ -5,10 +5,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
-from features.security.access.protocol import Message, errors
-from features.security.access.requests import CLUSTER, DENIED, Kind, Op, acl
+from harness import requests
+from harness.codec import Message, errors
+from harness.requests import CLUSTER, DENIED, Kind, Op, acl
 
 pytestmark = pytest.mark.targets("kafka")
 

@@ -5,10 +5,10 @@ import time
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode, SetQuota
-from features.security.access.protocol import errors
-from features.security.access.requests import INVALID_REQUEST
+from harness import requests
+from harness.codec import errors
+from harness.requests import INVALID_REQUEST
 from harness.waiting import until
 
 also_on_kafka = pytest.mark.targets("kafka")

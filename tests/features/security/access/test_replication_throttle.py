@@ -4,9 +4,8 @@ import time
 
 import pytest
 
-from features.security.access import requests
-from features.security.access.protocol import Client
-from harness import http
+from harness import http, requests
+from harness.codec import Client
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 

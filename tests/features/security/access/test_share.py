@@ -2,10 +2,10 @@
 
 import pytest
 
-from features.security.access import requests
 from features.security.access.authorized import AuthorizedNode
-from features.security.access.protocol import errors
-from features.security.access.requests import DENIED, Kind, Op, acl
+from harness import requests
+from harness.codec import errors
+from harness.requests import DENIED, Kind, Op, acl
 from harness.waiting import until
 
 pytestmark = pytest.mark.full

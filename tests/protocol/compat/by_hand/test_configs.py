@@ -10,11 +10,7 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from harness import topics
-from harness.kafka import KafkaNodes
-from harness.local import LocalCluster
-from harness.waiting import until
-from protocol.compat.by_hand.one_kafka import OneKafka
-from protocol.compat.by_hand.requests import (
+from harness.configs import (
     APPEND,
     BROKER,
     BROKER_LOGGER,
@@ -34,6 +30,10 @@ from protocol.compat.by_hand.requests import (
     Entry,
     Resource,
 )
+from harness.kafka import KafkaNodes
+from harness.local import LocalCluster
+from harness.waiting import until
+from protocol.compat.by_hand.one_kafka import OneKafka
 from protocol.compat.cases import World, equal, fresh
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]

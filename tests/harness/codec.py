@@ -32,7 +32,7 @@ class Schema:
 @cache
 def schemas() -> dict[str, Schema]:
     """Returns the schemas by API name."""
-    text = (Path(__file__).parents[4] / "crates/wire/schemas.in").read_text()
+    text = (Path(__file__).parents[2] / "crates/wire/schemas.in").read_text()
     messages = {}
     for name, options, body in re.findall(r"(?ms)^message (\w+)(.*?):(.*?)(?=^message|\Z)", text):
         structs = dict(re.findall(r"struct (\w+):([^;]*)", body))

@@ -4,7 +4,7 @@ from enum import IntEnum
 
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
-from features.security.access.protocol import Message
+from harness.codec import Message
 
 Kind = IntEnum("Kind", "TOPIC GROUP CLUSTER TRANSACTIONAL_ID", start=2)
 Op = IntEnum(

@@ -1,4 +1,4 @@
-"""Sends abusive traffic and prints a summary: `python -m faults.nodes.hostile_client ATTACK HOST:PORT...`."""
+"""Sends abusive traffic and prints a summary: `python -m protocol.hostile.noise ATTACK HOST:PORT...`."""
 
 import itertools
 import random
