@@ -67,7 +67,7 @@ pub(crate) fn declared(peer: &Peer, header: &RequestHeader) {
 
 /// An administrative change in progress. It is logged when dropped, so a client cannot avoid the
 /// entry by disconnecting before the result is known.
-pub(crate) struct AuditedChange {
+pub struct AuditedChange {
     peer: Arc<Peer>,
     header: Arc<RequestHeader>,
     change: String,
@@ -91,7 +91,7 @@ impl AuditedChange {
     }
 
     /// Logs the change with its error, or as successful if there is none.
-    pub(crate) fn finish(mut self, error: Option<ErrorCode>) {
+    pub fn finish(mut self, error: Option<ErrorCode>) {
         self.result = Some(error.unwrap_or(ErrorCode::None));
     }
 }

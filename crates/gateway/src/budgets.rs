@@ -31,7 +31,7 @@ pub(crate) struct Budgets {
     /// Admin requests for any number of groups, transactions or configs that are being answered.
     bulk_requests: Budget,
     /// Calls that the controller has not answered. It accepts 256 from all brokers together.
-    controller_calls: Budget,
+    pub(crate) controller_calls: Budget,
     /// Lookups by timestamp that are queued for the broker's I/O threads.
     pub(crate) offset_lookups: Budget,
     /// Produce requests that wait for a metadata update.
@@ -74,19 +74,9 @@ impl Budgets {
             _ => is_bulk_description(api).then_some(&self.bulk_requests),
         }
     }
-
-    /// Runs a call that writes to the metadata log in one of the tenant's slots.
-    pub(crate) async fn call_controller<T>(
-        &self,
-        tenant: &Tenant,
-        deadline: Instant,
-        call: impl Future<Output = Result<T, ControllerError>>,
-    ) -> Result<T, ControllerError> {
-        in_slot(&self.controller_calls, tenant, deadline, call).await
-    }
 }
 
-async fn in_slot<T>(
+pub(crate) async fn in_slot<T>(
     slots: &Budget,
     tenant: &Tenant,
     deadline: Instant,

@@ -1,14 +1,10 @@
 //! Configuration passed to the gateway at startup.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use ottla_config::ServerConfig;
-use ottla_types::{ScramMechanism, ScramUser};
 
-use crate::{
-    loggers::{FixedLoggers, Loggers},
-    schema_source::SchemaSource,
-};
+use crate::schema_source::SchemaSource;
 
 /// The gateway's settings: the node configuration plus internal limits that have no config key.
 #[derive(Clone, Debug)]
@@ -25,14 +21,8 @@ pub struct GatewayConfig {
     pub drain_limit: Duration,
     /// Minimum time that a request waits for the controller, even if its own timeout is shorter.
     pub controller_wait_min: Duration,
-    /// Reads and changes the log levels of the process.
-    pub loggers: Arc<dyn Loggers>,
     /// The schemas for topics that validate their records. Without it, such topics reject all batches.
     pub schemas: Option<Arc<dyn SchemaSource>>,
-    /// SCRAM users that are stored in the metadata before the listeners open.
-    pub initial_users: BTreeMap<String, ScramUser>,
-    /// The SCRAM users and mechanisms with which this node logs in to other nodes.
-    pub own_credentials: Vec<(String, ScramMechanism)>,
 }
 
 impl GatewayConfig {
@@ -46,10 +36,7 @@ impl GatewayConfig {
             stall_limit: Duration::from_secs(60),
             drain_limit: Duration::from_secs(2),
             controller_wait_min: Duration::from_secs(1),
-            loggers: Arc::new(FixedLoggers),
             schemas: None,
-            initial_users: BTreeMap::new(),
-            own_credentials: Vec::new(),
         }
     }
 }

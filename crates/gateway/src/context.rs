@@ -1,25 +1,27 @@
 //! The context passed to request handlers: broker handle, configuration and client identity.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+mod access;
+mod route;
 
-use parking_lot::Mutex;
+use std::{any::Any, sync::Arc, time::Duration};
+
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
-use ottla_broker::BrokerHandle;
+use ottla_broker::{BrokerHandle, ControllerError};
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
+use ottla_fetch_session::FetchSessions;
 use ottla_metadata::Image;
 use ottla_wire::{Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
     audit::AuditedChange,
-    budgets::Budgets,
+    budgets::{Budgets, in_slot},
     connection::Response,
-    fetch_session::FetchSessions,
     limits::Connections,
     metrics::GatewayMetrics,
     outbox::File,
@@ -30,6 +32,9 @@ use crate::{
     share_connection::ShareConnection,
     topic_rules::TopicRulesCache,
 };
+
+pub(crate) use route::Routes;
+pub use route::{Administration, Route};
 
 /// Maximum time to retry a controller command, regardless of the client's timeout.
 const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -44,8 +49,8 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<GatewayMetrics>,
     pub(crate) sessions: FetchSessions,
     pub(crate) rules: TopicRulesCache,
-    /// The names of the topics that are being created automatically.
-    pub(crate) auto_creating: Mutex<BTreeSet<String>>,
+    pub(crate) routes: Routes,
+    pub(crate) admin: Box<dyn Administration>,
     pub(crate) rejections: RejectionLog,
     pub(crate) revocations: Revocations,
     pub(crate) quotas: Arc<QuotaManager>,
@@ -56,10 +61,10 @@ pub(crate) struct Shared {
 
 /// The header, client and shared gateway state of one request.
 #[derive(Clone)]
-pub(crate) struct RequestContext {
+pub struct RequestContext {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) peer: Arc<Peer>,
-    pub(crate) header: Arc<RequestHeader>,
+    pub peer: Arc<Peer>,
+    pub header: Arc<RequestHeader>,
     /// The time at which the complete request was dispatched.
     pub(crate) arrived: Instant,
     /// Size of the request frame, which stays in memory until the response is ready.
@@ -67,39 +72,36 @@ pub(crate) struct RequestContext {
     /// The `each` rule of the request's route, if it has one.
     pub(crate) item_rule: Option<&'static ItemRule>,
     /// The client's quotas, or `None` if it has none.
-    pub(crate) throttle: Option<Arc<Throttle>>,
+    pub throttle: Option<Arc<Throttle>>,
     /// The connection of a ShareFetch or ShareAcknowledge request.
     pub(crate) share_connection: Option<Arc<ShareConnection>>,
 }
 
 /// The permission that an API requires on each item of a request.
-pub(crate) struct ItemRule {
-    pub(crate) operation: Operation,
-    pub(crate) kinds: &'static [ResourceType],
-}
+pub(crate) type ItemRule = (Operation, &'static [ResourceType]);
 
 impl RequestContext {
-    pub(crate) fn broker(&self) -> &BrokerHandle {
+    pub fn broker(&self) -> &BrokerHandle {
         &self.shared.broker
     }
 
-    pub(crate) fn groups(&self) -> &GroupsHandle {
+    pub fn groups(&self) -> &GroupsHandle {
         &self.shared.groups
     }
 
-    pub(crate) fn transactions(&self) -> &TransactionsHandle {
+    pub fn transactions(&self) -> &TransactionsHandle {
         &self.shared.transactions
     }
 
-    pub(crate) fn image(&self) -> Arc<Image> {
+    pub fn image(&self) -> Arc<Image> {
         self.shared.broker.image()
     }
 
-    pub(crate) fn config(&self) -> &GatewayConfig {
+    pub fn config(&self) -> &GatewayConfig {
         &self.shared.config
     }
 
-    pub(crate) fn version(&self) -> i16 {
+    pub fn version(&self) -> i16 {
         self.header.version
     }
 
@@ -114,43 +116,54 @@ impl RequestContext {
     }
 
     /// Returns the request's arrival time plus `timeout_ms`. A negative timeout counts as zero.
-    pub(crate) fn deadline(&self, timeout_ms: i32) -> Instant {
+    pub fn deadline(&self, timeout_ms: i32) -> Instant {
         self.arrived + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
     }
 
     /// Returns the deadline for a controller command. The timeout is clamped: the controller needs
     /// time to respond, and retries continue even after the client disconnects.
-    pub(crate) fn controller_deadline(&self, timeout_ms: i32) -> Instant {
+    pub fn controller_deadline(&self, timeout_ms: i32) -> Instant {
         self.deadline(timeout_ms)
             .min(self.arrived + CONTROLLER_WAIT_MAX)
             .max(self.arrived + self.config().controller_wait_min)
     }
 
     /// Returns the deadline for a request without a timeout field, based on `request.timeout.ms`.
-    pub(crate) fn default_deadline(&self) -> Instant {
+    pub fn default_deadline(&self) -> Instant {
         self.arrived + Duration::from_millis(self.config().server.network.request_timeout_ms)
     }
 
-    /// Returns the tenant that is charged for a new topic. Internal topics belong to none.
-    pub(crate) fn topic_owner(&self, name: &str) -> String {
-        match self.image().internal_topics.contains_key(name) {
-            true => String::new(),
-            false => self.peer.tenant.to_string(),
-        }
+    /// Returns the [`Administration`] that the gateway was started with.
+    pub fn admin(&self) -> &dyn Any {
+        &*self.shared.admin
+    }
+
+    pub fn shares(&self) -> &ShareHandle {
+        &self.shared.shares
+    }
+
+    /// Runs a call that writes to the metadata log in one of the tenant's slots.
+    pub async fn call_controller<T>(
+        &self,
+        deadline: Instant,
+        call: impl Future<Output = Result<T, ControllerError>>,
+    ) -> Result<T, ControllerError> {
+        let slots = &self.shared.budgets.controller_calls;
+        in_slot(slots, &self.peer.tenant, deadline, call).await
     }
 
     /// Starts the audit log entry of an administrative change.
-    pub(crate) fn audit(&self, change: String) -> AuditedChange {
+    pub fn audit(&self, change: String) -> AuditedChange {
         AuditedChange::new(&self.peer, &self.header, change)
     }
 
     /// Mutes the connection if the client is over a quota, and returns `throttle_time_ms`.
-    pub(crate) fn apply_throttle(&self) -> i32 {
+    pub fn apply_throttle(&self) -> i32 {
         self.throttle.as_deref().map_or(0, Throttle::finish)
     }
 
     /// Encodes a response and records the request in the metrics.
-    pub(crate) fn respond<R: Message>(&self, response: &R) -> Response<File> {
+    pub fn respond<R: Message>(&self, response: &R) -> Response<File> {
         let RequestHeader {
             api,
             version,

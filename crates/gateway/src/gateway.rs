@@ -23,28 +23,27 @@ use ottla_config::{ConnectionLimits, ListenerLimits};
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
+use ottla_fetch_session::FetchSessions;
 use ottla_security::{
     AuthError, ListenerSecurity, Principal, SecurityProtocol, Stream, audit_login,
 };
+use ottla_translate::{config_layers::DynamicLayers, share_config::start_shares};
 
 use crate::{
     GatewayConfig,
     budgets::Budgets,
-    config_layers::DynamicLayers,
     connection::{Closed, Connection, ConnectionSettings},
-    context::Shared,
-    fetch_session::FetchSessions,
+    context::{Administration, Routes, Shared},
     handlers::{Handlers, ROUTES},
-    initial_users,
     limits::{ConnectionRate, ConnectionSlot, Connections},
     metrics::GatewayMetrics,
     peer::Peer,
     quotas::QuotaManager,
     rejection_log::RejectionLog,
-    share_config::start_shares,
     shared_port::{self, OverLimit, Protocol},
     topic_rules::TopicRulesCache,
 };
+
 use socket::{set_buffer_sizes, set_tcp_options};
 
 /// Back-off after a failed `accept`, for example when file descriptors are exhausted.
@@ -83,6 +82,7 @@ impl Gateway {
         broker: BrokerHandle,
         groups: GroupsHandle,
         transactions: TransactionsHandle,
+        admin: Box<dyn Administration>,
         config: GatewayConfig,
         listeners: Vec<GatewayListener>,
         shutdown: CancellationToken,
@@ -90,7 +90,8 @@ impl Gateway {
         let network = &config.server.network;
         let slots = network.max_incremental_fetch_session_cache_slots;
         let budgets = Budgets::new(network);
-        let apis = ROUTES.iter().map(|route| route.api);
+        let routes = Routes::join([ROUTES, admin.routes()]);
+        let apis = routes.0.iter().map(|route| route.api);
         let names = listeners.iter().map(|listener| listener.name.clone());
         let metrics = Arc::new(GatewayMetrics::new(names.collect(), apis));
         let quotas = Arc::new(QuotaManager::new(
@@ -113,7 +114,8 @@ impl Gateway {
             revocations,
             sessions: FetchSessions::new(slots),
             rules: TopicRulesCache::default(),
-            auto_creating: parking_lot::Mutex::default(),
+            routes,
+            admin,
             rejections: RejectionLog::default(),
             tasks: TaskTracker::new(),
             connections: Arc::new(Connections::new(open_files_max())),
@@ -188,7 +190,7 @@ impl Acceptor {
     async fn run(self: Arc<Self>, socket: std::net::TcpListener) {
         let opened = async {
             self.shared.broker.wait_live().await;
-            initial_users::store(&self.shared).await;
+            self.shared.admin.prepare(&self.shared.broker).await;
             self.open(socket).await
         };
         let Some(listener) = self.shutdown.run_until_cancelled(opened).await else {

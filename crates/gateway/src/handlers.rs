@@ -1,4 +1,4 @@
-//! The route table: the APIs and versions that the broker serves, and the handler of each.
+//! The gateway's rows of the route table, and the dispatch of a connection's requests.
 //!
 //! To serve another API, add a module with `async fn handle(&RequestContext, Request) -> Response`
 //! and a row in the table. ApiVersions, request validation and metrics all derive from the table.
@@ -16,11 +16,11 @@ use tokio::time::Instant;
 use ottla_access::{Operation, Resource, ResourceType};
 use ottla_budget::{Budget, Tenant};
 use ottla_security::ListenerSecurity;
-use ottla_wire::{Api, HeaderError, HeaderSummary, Versions, decoded_bytes_of_frame, take_header};
+use ottla_wire::{Api, HeaderError, HeaderSummary, decoded_bytes_of_frame, take_header};
 
 use crate::{
     connection::{Call, Response, Service},
-    context::{ItemRule, RequestContext, Shared},
+    context::{RequestContext, Route, Shared},
     forwarding,
     limits::ConnectionSlot,
     login::LoginGate,
@@ -28,92 +28,40 @@ use crate::{
     outbox::File,
     peer::Peer,
     quotas::{ConnectionThrottle, Throttle, timed_call},
+    routes,
     share_connection::ShareConnection,
 };
 
-mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
-mod add_raft_voter;
-mod alter_client_quotas;
-mod alter_configs;
-mod alter_partition_reassignments;
-mod alter_share_group_offsets;
-mod alter_user_scram_credentials;
-mod api_versions;
-mod change_summary;
-mod config_changes;
-mod configs;
+pub(crate) mod api_versions;
 mod consumer_group_heartbeat;
-mod controller_call;
-mod create_acls;
-mod create_partitions;
-mod create_topics;
-mod delete_acls;
-mod delete_groups;
-mod delete_records;
-mod delete_share_group_offsets;
-mod delete_topics;
 mod denied;
-mod describe_acls;
-mod describe_client_quotas;
-mod describe_cluster;
-mod describe_configs;
-mod describe_groups;
-mod describe_log_dirs;
-mod describe_members;
-mod describe_producers;
-mod describe_quorum;
-mod describe_share_group_offsets;
-mod describe_topic_partitions;
-mod describe_transactions;
-mod describe_user_scram_credentials;
-mod elect_leaders;
 mod end_txn;
 mod fetch;
 mod find_coordinator;
 mod heartbeat;
-mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
 mod large;
 mod leave_group;
-mod list_config_resources;
-mod list_groups;
 mod list_offsets;
-mod list_partition_reassignments;
-mod list_transactions;
-mod logger_changes;
 mod membership;
 mod metadata;
-mod mutation_quota;
 mod offset_commit;
-mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
-mod remove_raft_voter;
-mod route;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
 mod share_fetch;
 mod share_group_heartbeat;
-mod strays;
-mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
-mod undelete;
-mod unregister_broker;
-mod update_features;
-mod voter_change;
-mod write_txn_markers;
 
-use describe_members::{consumer_group_describe, share_group_describe};
-use route::{Route, routes};
-
-/// The served APIs, sorted by key. Any other API or version closes the connection.
+/// The data, transaction and group APIs. The [`Administration`](crate::Administration) adds its rows.
 pub(crate) static ROUTES: &[Route] = routes! {
     Produce 3..=13 => produce::admit [each Write Topic | TransactionalId];
     Fetch 4..=18 => fetch::admit [each Read Topic];
@@ -126,13 +74,8 @@ pub(crate) static ROUTES: &[Route] = routes! {
     Heartbeat 0..=4 => heartbeat [Read Group(group_id)];
     LeaveGroup 0..=5 => leave_group [Read Group(group_id)];
     SyncGroup 0..=5 => sync_group [Read Group(group_id)];
-    DescribeGroups 0..=6 => describe_groups [each Describe Group];
-    ListGroups 0..=5 => list_groups [each Describe Group | Cluster];
     SaslHandshake 0..=1 => sasl_handshake [open] no_throttle_field;
     ApiVersions 0..=4 => api_versions [open];
-    CreateTopics 0..=7 => create_topics [each Create Topic | Cluster];
-    DeleteTopics 0..=6 => delete_topics [each Delete Topic | Cluster];
-    DeleteRecords 0..=2 => delete_records [each Delete Topic];
     InitProducerId 0..=5 => init_producer_id [each Write TransactionalId];
     OffsetForLeaderEpoch 0..=4 => offset_for_leader_epoch [each Describe Topic];
     AddPartitionsToTxn 0..=3 => add_partitions_to_txn
@@ -140,59 +83,17 @@ pub(crate) static ROUTES: &[Route] = routes! {
     AddOffsetsToTxn 0..=4 => add_offsets_to_txn
         [Write TransactionalId(transactional_id), Read Group(group_id)];
     EndTxn 0..=5 => end_txn [Write TransactionalId(transactional_id)];
-    WriteTxnMarkers 1..=2 => write_txn_markers [each ClusterAction Cluster] no_throttle_field;
     TxnOffsetCommit 0..=5 => txn_offset_commit
         [Write TransactionalId(transactional_id), Read Group(group_id), each Read Topic];
-    DescribeAcls 0..=3 => describe_acls [Describe Cluster];
-    CreateAcls 0..=3 => create_acls [Alter Cluster];
-    DeleteAcls 0..=3 => delete_acls [Alter Cluster];
-    DescribeConfigs 0..=4 => describe_configs [each DescribeConfigs Topic | Group | Cluster];
-    AlterConfigs 0..=2 => alter_configs [each AlterConfigs Topic | Group | Cluster];
-    DescribeLogDirs 0..=5 => describe_log_dirs [Describe Cluster];
     SaslAuthenticate 0..=2 => sasl_authenticate [open] no_throttle_field;
-    CreatePartitions 0..=3 => create_partitions [each Alter Topic];
-    DeleteGroups 0..=2 => delete_groups [each Delete Group];
-    ElectLeaders 0..=2 => elect_leaders [Alter Cluster];
-    IncrementalAlterConfigs 0..=1 => incremental_alter_configs
-        [each AlterConfigs Topic | Group | Cluster];
-    AlterPartitionReassignments 0..=1 => alter_partition_reassignments [Alter Cluster];
-    ListPartitionReassignments 0..=0 => list_partition_reassignments [Describe Cluster];
-    OffsetDelete 0..=0 => offset_delete [Delete Group(group_id), each Read Topic];
-    DescribeClientQuotas 0..=1 => describe_client_quotas [DescribeConfigs Cluster];
-    AlterClientQuotas 0..=1 => alter_client_quotas [AlterConfigs Cluster];
-    DescribeUserScramCredentials 0..=0 => describe_user_scram_credentials [Describe Cluster];
-    AlterUserScramCredentials 0..=0 => alter_user_scram_credentials [Alter Cluster];
-    DescribeQuorum 0..=2 => describe_quorum [Describe Cluster] no_throttle_field;
-    UpdateFeatures 0..=2 => update_features [Alter Cluster];
-    DescribeCluster 0..=2 => describe_cluster [open];
-    DescribeProducers 0..=0 => describe_producers [each Read Topic];
-    UnregisterBroker 0..=0 => unregister_broker [Alter Cluster];
-    DescribeTransactions 0..=0 => describe_transactions [each Describe TransactionalId | Topic];
-    ListTransactions 0..=2 => list_transactions [each Describe TransactionalId];
     ConsumerGroupHeartbeat 0..=1 => consumer_group_heartbeat
         [Read Group(group_id), each Describe Topic];
-    ConsumerGroupDescribe 0..=1 => consumer_group_describe [each Describe Group | Topic];
-    ListConfigResources 0..=1 => list_config_resources [DescribeConfigs Cluster];
-    DescribeTopicPartitions 0..=0 => describe_topic_partitions [each Describe Topic];
     ShareGroupHeartbeat 1..=1 => share_group_heartbeat [Read Group(group_id), each Describe Topic];
-    ShareGroupDescribe 1..=1 => share_group_describe [each Describe Group | Topic];
     ShareFetch 1..=2 => share_fetch::admit [each Read Group | Topic];
     ShareAcknowledge 1..=2 => share_acknowledge [each Read Group | Topic];
-    AddRaftVoter 0..=1 => add_raft_voter [Alter Cluster];
-    RemoveRaftVoter 0..=0 => remove_raft_voter [Alter Cluster];
     StreamsGroupHeartbeat 0..=0 => streams_group_heartbeat
         [Read Group(group_id), each Create Topic | Cluster];
-    StreamsGroupDescribe 0..=0 => streams_group_describe [each Describe Group | Topic];
-    DescribeShareGroupOffsets 0..=1 => describe_share_group_offsets [each Describe Group | Topic];
-    AlterShareGroupOffsets 0..=0 => alter_share_group_offsets
-        [Read Group(group_id), each Read Topic];
-    DeleteShareGroupOffsets 0..=0 => delete_share_group_offsets
-        [Delete Group(group_id), each Read Topic];
 };
-
-fn route(api: Api) -> Option<&'static Route> {
-    ROUTES.iter().find(|route| route.api == api)
-}
 
 /// Dispatches one connection's requests to the API handlers.
 pub(crate) struct Handlers {
@@ -269,7 +170,8 @@ impl Handlers {
     }
 
     fn reject(&self, header: Option<&HeaderSummary>, error: &dyn Display) -> Call<File> {
-        let route = header.and_then(|header| route(Api::from_key(header.api_key)?));
+        let route =
+            header.and_then(|header| self.shared.routes.find(Api::from_key(header.api_key)?));
         let supported = route.map(|route| route.versions);
         self.shared
             .rejections
@@ -360,7 +262,11 @@ impl Service for Handlers {
         };
         self.last_api = Some(header.api);
         let summary = || HeaderSummary::from(&*header);
-        let route = route(header.api).filter(|route| route.versions.contains(header.version));
+        let route = self
+            .shared
+            .routes
+            .find(header.api)
+            .filter(|route| route.versions.contains(header.version));
         let Some(route) = route else {
             return self.reject(
                 Some(&summary()),
@@ -377,7 +283,7 @@ impl Service for Handlers {
             header: Arc::clone(&header),
             arrived: Instant::now(),
             frame_bytes,
-            item_rule: route.item_rule,
+            item_rule: route.item_rule.as_ref(),
             throttle: throttle.clone(),
             share_connection: self.share_connection_for(header.api),
         };
@@ -412,22 +318,5 @@ impl From<ottla_wire::EncodeError> for Response<File> {
     fn from(error: ottla_wire::EncodeError) -> Response<File> {
         tracing::error!(%error, "encode response");
         Response::Close
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn routes_are_unique_and_within_the_versions_of_the_codecs() {
-        assert!(ROUTES.is_sorted_by(|first, second| first.api < second.api));
-        for Route { api, versions, .. } in ROUTES {
-            assert!(api.versions().contains(versions.min), "{api:?}");
-            assert!(api.versions().contains(versions.max), "{api:?}");
-        }
-        // `take_header` uses the codec's range to detect an ApiVersions request that is too new.
-        let served = route(Api::ApiVersions).unwrap().versions;
-        assert_eq!(served, Api::ApiVersions.versions());
     }
 }

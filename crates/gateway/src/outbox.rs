@@ -36,7 +36,7 @@ const COPY_BYTES: usize = 64 * 1024;
 
 /// A range of a log segment file to send in a Fetch response.
 #[derive(Clone, Debug)]
-pub(crate) struct File(pub(crate) LogSlice);
+pub struct File(pub(crate) LogSlice);
 
 impl FileSlice for File {
     fn read_exact_at(&self, skip: usize, buffer: &mut [u8]) -> io::Result<()> {

@@ -18,7 +18,7 @@ const MATCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// pattern is malformed or exceeds a limit.
 ///
 /// `items` must yield only what the client may see: the time that a match takes reveals the name.
-pub(crate) async fn matching<T: Send + 'static>(
+pub async fn matching<T: Send + 'static>(
     cx: &RequestContext,
     pattern: String,
     items: impl IntoIterator<Item = T> + Send + 'static,

@@ -7,15 +7,15 @@ use ottla_security::Principal;
 
 /// The client at the other end of a connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Peer {
+pub struct Peer {
     /// Name of the listener that the client connected to. Responses advertise addresses on this
     /// listener.
-    pub(crate) listener: String,
-    pub(crate) address: IpAddr,
+    pub listener: String,
+    pub address: IpAddr,
     /// The identity from the client certificate or the SASL login; otherwise anonymous.
-    pub(crate) principal: Principal,
+    pub principal: Principal,
     /// Who is charged for what the client makes this node hold.
-    pub(crate) tenant: Tenant,
+    pub tenant: Tenant,
     /// Whether this is a node's internal client, to which no ACLs or quotas apply.
     pub(crate) is_node: bool,
     /// The node that opened the connection, if it has declared this identity.

@@ -39,7 +39,7 @@ pub(crate) struct ConnectionThrottle {
 }
 
 /// The quotas that apply to one request, and the throttle time that it has incurred.
-pub(crate) struct Throttle {
+pub struct Throttle {
     manager: Arc<QuotaManager>,
     limits: [Option<(Limit, Arc<Mutex<QuotaUsage>>)>; QuotaKind::ALL.len()],
     connection: Arc<Mutex<ConnectionThrottle>>,
@@ -123,14 +123,14 @@ impl QuotaManager {
 
 impl Throttle {
     /// Records usage, and throttles the client if it is now over its quota. Returns whether it is.
-    pub(crate) fn charge(&self, kind: QuotaKind, amount: f64) -> bool {
+    pub fn charge(&self, kind: QuotaKind, amount: f64) -> bool {
         let delay = self.record(kind, amount);
         self.impose(kind, delay);
         !delay.is_zero()
     }
 
     /// Records usage, or a refund if `amount` is negative. Returns the delay without imposing it.
-    pub(crate) fn record(&self, kind: QuotaKind, amount: f64) -> Duration {
+    pub fn record(&self, kind: QuotaKind, amount: f64) -> Duration {
         let Some((limit, usage)) = &self.limits[kind as usize] else {
             return Duration::ZERO;
         };

@@ -10,9 +10,8 @@ use ottla_config::{
 };
 use ottla_metadata::{Image, TopicImage};
 use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
+use ottla_translate::config_layers::topic_config;
 use ottla_types::{BrokerId, TopicId, WallClockMs};
-
-use crate::config_layers::topic_config;
 
 /// The topic configs that apply when a produced batch is validated.
 #[derive(Clone, Copy, Debug)]

@@ -20,6 +20,7 @@ const LOGGERS: [&str; 28] = [
     "hyper",
     "openraft",
     "ottla",
+    "ottla_admin",
     "ottla_broker",
     "ottla_cli",
     "ottla_client",

@@ -8,6 +8,11 @@ mod state;
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::{runtime::Handle, sync::mpsc};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tracing::info;
+
+use ottla_admin::{Admin, Loggers};
 use ottla_broker::{Broker, BrokerConfig, BrokerHandle};
 use ottla_client::ClientConfig;
 use ottla_config::{QuorumConfig, ServerConfig};
@@ -17,13 +22,10 @@ use ottla_coordinator_runtime::{
     peer_routes,
     transactions::{Transactions, TransactionsHandle},
 };
-use ottla_gateway::{Gateway, GatewayConfig, GatewayListener, Loggers};
+use ottla_gateway::{Gateway, GatewayConfig, GatewayListener};
 use ottla_monitor::Monitor;
 use ottla_security::{Principal, Stream};
 use ottla_storage::{LogDir, OsFiles};
-use tokio::{runtime::Handle, sync::mpsc};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tracing::info;
 
 use crate::{
     access::Role,
@@ -38,6 +40,7 @@ use crate::{
     security::NodeSecurity,
     wiring,
 };
+
 use state::NodeState;
 
 const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -145,10 +148,9 @@ impl Node {
         }
         let config = Arc::clone(&self.config);
         let broker_config = if config.roles.broker {
-            Some(BrokerConfig {
-                connectors: self.peers.connectors.clone(),
-                ..wiring::broker_config(&config, &bound)?
-            })
+            let mut broker_config = wiring::broker_config(&config, &bound)?;
+            broker_config.connectors = self.peers.connectors.clone();
+            Some(broker_config)
         } else {
             None
         };
@@ -412,11 +414,9 @@ fn start_gateway(
         });
     }
     let mut config = GatewayConfig::new(Arc::clone(config));
-    config.loggers = loggers;
-    config
-        .initial_users
-        .clone_from(&state.security.initial_users);
-    config.own_credentials = [&state.security.controller, &state.security.inter_broker]
+    let mut admin = Admin::new(loggers);
+    admin.initial_users = state.security.initial_users.clone();
+    admin.own_credentials = [&state.security.controller, &state.security.inter_broker]
         .into_iter()
         .filter_map(|client| client.scram_credential())
         .collect();
@@ -427,6 +427,7 @@ fn start_gateway(
         broker,
         groups,
         transactions,
+        Box::new(admin),
         config,
         listeners,
         CancellationToken::new(),

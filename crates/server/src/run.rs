@@ -2,21 +2,13 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use ottla_config::{ConfigFile, ServerConfig, Sources};
-use ottla_gateway::Loggers;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::{
-    dev::{DevOptions, dev_sources},
-    exit::ExitReason,
-    hostname,
-    listen::BoundListeners,
-    node::{Node, shutdown_timeout},
-    preflight::Preflight,
-    signals::Signals,
-    threads::{self, Runtimes},
-};
+use ottla_admin::Loggers;
+use ottla_config::{ConfigFile, ServerConfig, Sources};
+
+use crate::{dev::{DevOptions, dev_sources}, exit::ExitReason, hostname, listen::BoundListeners, node::{Node, shutdown_timeout}, preflight::Preflight, signals::Signals, threads::{self, Runtimes}};
 
 /// Runs one node (`ottla server`) until a signal or a fatal error stops it.
 #[must_use]

@@ -115,7 +115,7 @@ impl MemoryBudget {
 
 /// One request's share of the memory budget, released on drop.
 #[derive(Debug, Default)]
-pub(crate) struct MemoryPermit {
+pub struct MemoryPermit {
     /// Covers a large frame, or a read buffer in which one is expected.
     frame: Option<Lease>,
     /// Covers everything else.

@@ -59,7 +59,7 @@ pub(crate) trait Service: Send {
 }
 
 /// The result of passing a request frame to a [`Service`].
-pub(crate) enum Call<F> {
+pub enum Call<F> {
     /// The request is admitted. The future is polled after all earlier requests have completed.
     Admitted(BoxFuture<'static, Response<F>>),
     /// Admission is asynchronous. The connection reads no further request until it finishes.
@@ -74,13 +74,13 @@ pub(crate) type Admission<F> =
     Box<dyn FnOnce(MemoryPermit) -> BoxFuture<'static, Admitted<F>> + Send>;
 
 /// An admitted request: its pending response and its memory permit.
-pub(crate) struct Admitted<F> {
+pub struct Admitted<F> {
     pub(crate) response: BoxFuture<'static, Response<F>>,
     pub(crate) permit: MemoryPermit,
 }
 
 /// The data that the connection writes in response to one request.
-pub(crate) enum Response<F> {
+pub enum Response<F> {
     /// No response is sent, as for a Produce request with acks=0.
     Nothing,
     /// A response frame in a single buffer.

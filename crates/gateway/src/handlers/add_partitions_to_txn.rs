@@ -3,6 +3,7 @@
 //! Versions 4 and later are for calls between Kafka brokers. Ottla's brokers use gRPC for those.
 
 use ottla_coordinator_runtime::transactions::{AddPartitions, TxnError};
+use ottla_translate::{error_code, lookup};
 use ottla_types::PartitionId;
 use ottla_wire::{
     ErrorCode,
@@ -15,7 +16,7 @@ use ottla_wire::{
 };
 
 use super::denied::Deny;
-use crate::{context::RequestContext, error_code, lookup};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(
     cx: &RequestContext,

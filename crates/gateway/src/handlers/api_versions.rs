@@ -9,7 +9,7 @@ use ottla_wire::{
     },
 };
 
-use super::{File, ROUTES, Route, route};
+use super::{File, ROUTES, Route};
 use crate::{connection::Response, context::RequestContext};
 
 /// The supported features, each with its minimum and maximum level.
@@ -24,7 +24,7 @@ const SUPPORTED: [(&str, i16, i16); 7] = [
 ];
 
 /// Returns the minimum and maximum supported level of a feature.
-pub(super) fn supported_levels(feature: &str) -> Option<(i16, i16)> {
+pub fn supported_levels(feature: &str) -> Option<(i16, i16)> {
     let found = SUPPORTED.iter().find(|(name, ..)| *name == feature);
     found.map(|&(_, lowest, highest)| (lowest, highest))
 }
@@ -39,8 +39,15 @@ pub(super) async fn handle(
     if version >= 3 && !named {
         return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
     }
-    let response =
-        ApiVersionsResponse::default().with_api_keys(ROUTES.iter().map(api_version).collect());
+    let response = ApiVersionsResponse::default().with_api_keys(
+        cx.shared
+            .routes
+            .0
+            .iter()
+            .copied()
+            .map(api_version)
+            .collect(),
+    );
     if version < 3 {
         return response;
     }
@@ -76,9 +83,10 @@ pub(super) async fn handle(
 
 /// Returns the response to an unsupported ApiVersions version: a v0 error with the supported range.
 pub(super) fn unsupported(correlation_id: i32) -> Response<File> {
+    let own = ROUTES.iter().find(|route| route.api == Api::ApiVersions);
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
-        .with_api_keys(Vec::from_iter(route(Api::ApiVersions).map(api_version)));
+        .with_api_keys(Vec::from_iter(own.map(api_version)));
     encode_response(Api::ApiVersions, 0, correlation_id, &response)
         .map_or_else(Response::from, Response::Bytes)
 }
@@ -119,7 +127,12 @@ mod tests {
 
     #[test]
     fn produce_is_advertised_from_v0_and_future_versions_get_a_v0_response() {
-        let produce = api_version(route(Api::Produce).unwrap());
+        let produce = api_version(
+            ROUTES
+                .iter()
+                .find(|route| route.api == Api::Produce)
+                .unwrap(),
+        );
         assert_eq!((produce.min_version, produce.max_version), (0, 13));
         let Response::Bytes(frame) = unsupported(9) else {
             panic!("no bytes")

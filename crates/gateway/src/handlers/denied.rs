@@ -1,9 +1,8 @@
 //! Responses to requests that are denied as a whole. An API that repeats the error for each item
 //! implements [`Deny`] in its own module.
 
+use ottla_translate::DENIED;
 use ottla_wire::{ErrorCode, Request, messages};
-
-use crate::access::DENIED;
 
 /// A request whose route requires a permission before the handler runs.
 pub(super) trait Deny: Request {
@@ -25,26 +24,11 @@ macro_rules! top_level_error {
 
 top_level_error! {
     AddOffsetsToTxnRequest,
-    AddRaftVoterRequest with_error_message,
-    AlterPartitionReassignmentsRequest with_error_message,
     ConsumerGroupHeartbeatRequest with_error_message,
-    AlterShareGroupOffsetsRequest with_error_message,
-    DeleteShareGroupOffsetsRequest with_error_message,
-    DescribeAclsRequest with_error_message,
-    DescribeClientQuotasRequest with_error_message,
-    DescribeLogDirsRequest,
-    DescribeQuorumRequest,
-    DescribeUserScramCredentialsRequest with_error_message,
     EndTxnRequest,
     HeartbeatRequest,
     LeaveGroupRequest,
-    ListConfigResourcesRequest,
-    ListPartitionReassignmentsRequest with_error_message,
-    OffsetDeleteRequest,
-    RemoveRaftVoterRequest with_error_message,
     ShareGroupHeartbeatRequest with_error_message,
     StreamsGroupHeartbeatRequest with_error_message,
     SyncGroupRequest,
-    UnregisterBrokerRequest with_error_message,
-    UpdateFeaturesRequest with_error_message,
 }

@@ -2,12 +2,13 @@
 //! follow.
 
 use ottla_coordinator_runtime::transactions::{EndTxn, TxnError};
+use ottla_translate::{error_code, lookup};
 use ottla_wire::{
     ErrorCode,
     messages::{EndTxnRequest, EndTxnResponse, ProducerId},
 };
 
-use crate::{context::RequestContext, error_code, lookup};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(cx: &RequestContext, request: EndTxnRequest) -> EndTxnResponse {
     let bump_epoch = cx.version() >= 5;

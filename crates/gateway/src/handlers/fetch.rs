@@ -9,7 +9,15 @@ use uuid::Uuid;
 use ottla_broker::{
     FetchPartition, FetchResult, FetchedPartition, FetchedRecords, Isolation, Reader,
 };
+use ottla_fetch_session::{
+    FetchContext, FetchParams, PartitionKey, PartitionStatus, SessionRequest,
+};
 use ottla_metadata::Image;
+use ottla_translate::{
+    error_code,
+    leader_hint::{current_leader, node_endpoints},
+    lookup,
+};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use ottla_wire::{
     DecodeError, EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse, FetchTopicResponse,
@@ -20,10 +28,6 @@ use ottla_wire::{
 use crate::{
     connection::{Call, FREE_BYTES, Response},
     context::RequestContext,
-    error_code,
-    fetch_session::{FetchContext, FetchParams, PartitionKey, PartitionStatus, SessionRequest},
-    leader_hint::{current_leader, node_endpoints},
-    lookup,
     outbox::File,
 };
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ottla_access::Resource;
 use ottla_metadata::Image;
+use ottla_translate::{DENIED, endpoints::live_endpoint};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -13,7 +14,7 @@ use ottla_wire::{
     },
 };
 
-use crate::{access::DENIED, context::RequestContext, endpoints::live_endpoint};
+use crate::context::RequestContext;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -1,12 +1,13 @@
 //! Heartbeat: keeps a group member's session alive.
 
 use ottla_coordinator_runtime::groups::{GenerationId, HeartbeatRequest as GroupHeartbeat};
+use ottla_translate::error_code;
 use ottla_wire::{
     ErrorCode,
     messages::{HeartbeatRequest, HeartbeatResponse},
 };
 
-use crate::{context::RequestContext, error_code};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> HeartbeatResponse {
     let heartbeat = GroupHeartbeat {

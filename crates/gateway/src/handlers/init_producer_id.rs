@@ -3,13 +3,14 @@
 
 use ottla_access::{Operation, Resource, ResourceType};
 use ottla_coordinator_runtime::transactions::{InitProducer, Producer, TxnError};
+use ottla_translate::error_code;
 use ottla_types::ProducerEpoch;
 use ottla_wire::{
     ErrorCode,
     messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId},
 };
 
-use crate::{context::RequestContext, error_code};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(
     cx: &RequestContext,

@@ -3,13 +3,14 @@
 use bytes::Bytes;
 
 use ottla_coordinator_runtime::groups::{GroupError, JoinGroup, JoinRequest, Joined, Protocol};
+use ottla_translate::error_code;
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember},
 };
 
 use super::{denied::Deny, non_empty};
-use crate::{context::RequestContext, error_code};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let version = cx.version();

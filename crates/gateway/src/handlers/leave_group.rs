@@ -1,6 +1,7 @@
 //! LeaveGroup: removes members from a group.
 
 use ottla_coordinator_runtime::groups::{LeaveRequest, LeavingMember};
+use ottla_translate::error_code;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -10,7 +11,7 @@ use ottla_wire::{
 };
 
 use super::non_empty;
-use crate::{context::RequestContext, error_code};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(cx: &RequestContext, request: LeaveGroupRequest) -> LeaveGroupResponse {
     let members = if cx.version() >= 3 {

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use ottla_broker::{Isolation, OffsetQuery};
+use ottla_translate::{error_code, find_duplicates, lookup};
 use ottla_types::{LeaderEpoch, PartitionId};
 use ottla_wire::{
     ErrorCode,
@@ -16,8 +17,7 @@ use ottla_wire::{
     },
 };
 
-use super::controller_call::find_duplicates;
-use crate::{context::RequestContext, error_code, lookup};
+use crate::context::RequestContext;
 
 /// Timeout shared by all offset lookups of one request.
 const TIMEOUT: Duration = Duration::from_secs(5);

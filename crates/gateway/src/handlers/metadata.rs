@@ -7,6 +7,10 @@ use uuid::Uuid;
 
 use ottla_access::{Operation, Resource};
 use ottla_metadata::{BrokerRecord, Image, PartitionRecord, TopicImage};
+use ottla_translate::{
+    endpoints::{controller_id, endpoint, live_endpoint},
+    lookup, topic_names,
+};
 use ottla_types::{BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
     ErrorCode, TopicKey,
@@ -19,12 +23,7 @@ use ottla_wire::{
     },
 };
 
-use crate::{
-    auto_create,
-    context::RequestContext,
-    endpoints::{controller_id, endpoint, live_endpoint},
-    lookup, topic_names,
-};
+use crate::context::RequestContext;
 
 /// Delay before checking for dead leaders. A client can notice a broker crash and request metadata
 /// before this broker sees its own replication stream break.
@@ -261,7 +260,15 @@ fn find(
         if !cx.allows(Operation::Create, Resource::CLUSTER) {
             cx.authorize(Operation::Create, Resource::topic(name))?;
         }
-        auto_create::start(cx, name);
+        // The client asks again, so it may be refused a slot.
+        if let Ok(slot) = (cx.shared.budgets.auto_creations).try_acquire(&cx.peer.tenant, 1)
+            && let Some(creation) = cx.shared.admin.auto_create(cx, name)
+        {
+            cx.shared.tasks.spawn(async move {
+                creation.await;
+                drop(slot);
+            });
+        }
     }
     Err(ErrorCode::UnknownTopicOrPartition)
 }
@@ -339,7 +346,7 @@ fn partition(
 mod tests {
     #[test]
     fn the_local_broker_is_listed_when_all_are_fenced() {
-        use crate::endpoints::tests::image_of_brokers;
+        use ottla_translate::testing::image_of_brokers;
         let ids = |image: &Image| -> Vec<i32> {
             let shown = advertised_brokers(image, BrokerId(2), "CLIENTS");
             shown.iter().map(|broker| broker.broker_id.get()).collect()
@@ -352,7 +359,7 @@ mod tests {
     use ottla_types::LeaderEpoch;
 
     use super::*;
-    use crate::endpoints::tests::image_of_brokers;
+    use ottla_translate::testing::image_of_brokers;
 
     fn state(leader: Option<i32>) -> PartitionRecord {
         let replicas: Vec<BrokerId> = [1, 2, 3].map(BrokerId).to_vec();

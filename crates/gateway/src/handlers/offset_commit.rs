@@ -4,6 +4,7 @@ use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId, GroupError,
 };
+use ottla_translate::{error_code, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode, TopicKey,
@@ -15,7 +16,7 @@ use ottla_wire::{
 };
 
 use super::{denied::Deny, non_empty};
-use crate::{context::RequestContext, error_code, lookup};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(
     cx: &RequestContext,

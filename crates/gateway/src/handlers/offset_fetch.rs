@@ -7,6 +7,7 @@ use ottla_coordinator_runtime::groups::{
     FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError,
 };
 use ottla_metadata::Image;
+use ottla_translate::{error_code, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -22,7 +23,7 @@ use ottla_wire::{
     },
 };
 
-use crate::{context::RequestContext, error_code, lookup};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(
     cx: &RequestContext,

@@ -1,6 +1,7 @@
 //! OffsetForLeaderEpoch: returns the end offset of a leader epoch in the leader's log (KIP-320).
 
 use ottla_access::{Operation, Resource};
+use ottla_translate::{error_code, lookup};
 use ottla_types::LeaderEpoch;
 use ottla_wire::{
     ErrorCode,
@@ -11,7 +12,7 @@ use ottla_wire::{
     },
 };
 
-use crate::{context::RequestContext, error_code, lookup};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(
     cx: &RequestContext,

@@ -14,6 +14,11 @@ use ottla_access::QuotaKind;
 use ottla_broker::{Acks, BatchTarget, NotServed, ProduceEntry, ProduceError, Produced};
 use ottla_metadata::{Image, TopicImage};
 use ottla_records::{BatchHeader, InvalidBatch};
+use ottla_translate::{
+    error_code,
+    leader_hint::{current_leader, node_endpoints},
+    lookup, topic_names,
+};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
     DecodeError, ErrorCode, Message as _, NodeEndpoint, ProduceRequest, StrBytes, TopicKey,
@@ -30,9 +35,6 @@ use super::File;
 use crate::{
     connection::{Admitted, Call, MemoryPermit, Response},
     context::RequestContext,
-    error_code,
-    leader_hint::{current_leader, node_endpoints},
-    lookup, topic_names,
     topic_rules::TopicRules,
 };
 

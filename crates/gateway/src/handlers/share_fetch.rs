@@ -5,6 +5,7 @@ mod rows;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use self::rows::Rows;
 use bytes::BytesMut;
 use uuid::Uuid;
 
@@ -14,21 +15,17 @@ use ottla_coordinator_runtime::{
     share::{AcquireLimit, FetchLimits, SessionKey, SessionUpdate, SessionView, ShareRequest},
 };
 use ottla_metadata::Image;
+use ottla_translate::{Rejection, denial, error_code, lookup, reject};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
     Api, DecodeError, ErrorCode, ShareFetchResponse, TopicKey, decode_request,
     messages::ShareFetchRequest,
 };
 
-use self::rows::Rows;
-use super::{
-    controller_call::{Rejection, denial, reject},
-    fetch::{response_bytes_max, wait_deadline},
-};
+use super::fetch::{response_bytes_max, wait_deadline};
 use crate::{
     connection::{Call, Response},
     context::RequestContext,
-    error_code, lookup,
     outbox::File,
     share_connection::ShareConnection,
 };

@@ -9,6 +9,7 @@ use ottla_coordinator_runtime::groups::{
     GroupType, JOIN_EPOCH, Role, STATIC_LEAVE_EPOCH, StreamsHeartbeat,
     streams::{Endpoint, Status, StreamsAssigned, StreamsRequest, TopicPartitions},
 };
+use ottla_translate::{Rejection, config_layers::group_settings};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -19,8 +20,8 @@ use ottla_wire::{
     },
 };
 
-use super::{controller_call::Rejection, create_topics, membership};
-use crate::{config_layers::group_settings, context::RequestContext};
+use super::membership;
+use crate::context::RequestContext;
 
 /// Maximum number of tasks that a member may report, which bounds the memory for their set.
 const TASKS_MAX: usize = 100_000;
@@ -214,7 +215,13 @@ async fn create_internal_topics(
     let request = CreateTopicsRequest::default()
         .with_topics(topics.collect())
         .with_timeout_ms(CREATE_TIMEOUT_MS);
-    let mut rows = create_topics::handle(cx, request).await.topics.into_iter();
+    let mut rows = cx
+        .shared
+        .admin
+        .create_topics(cx, request)
+        .await
+        .topics
+        .into_iter();
     // The heartbeats of several members race to create the same topics.
     let failed =
         rows.find(|row| ![0, ErrorCode::TopicAlreadyExists.code()].contains(&row.error_code))?;

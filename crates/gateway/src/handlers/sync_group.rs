@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use ottla_coordinator_runtime::groups::{GenerationId, GroupError, SyncRequest};
+use ottla_translate::error_code;
 use ottla_wire::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use crate::{context::RequestContext, error_code};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> SyncGroupResponse {
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();

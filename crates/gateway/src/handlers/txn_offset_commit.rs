@@ -8,6 +8,7 @@ use ottla_coordinator_runtime::{
         TxnCommit, check_group_id,
     },
 };
+use ottla_translate::{error_code, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode,
@@ -21,7 +22,7 @@ use ottla_wire::{
 };
 
 use super::{denied::Deny, non_empty};
-use crate::{context::RequestContext, error_code, lookup};
+use crate::context::RequestContext;
 
 pub(super) async fn handle(
     cx: &RequestContext,

@@ -6,10 +6,11 @@ use tokio::time::Instant;
 
 use ottla_access::Resource;
 use ottla_metadata::{Image, TopicImage};
+use ottla_translate::lookup;
 use ottla_types::PartitionId;
 use ottla_wire::{ErrorCode, ProduceRequest, ProduceTopic};
 
-use crate::{context::RequestContext, lookup};
+use crate::context::RequestContext;
 
 /// Maximum time that a Produce request waits for this broker's metadata to catch up with the
 /// client's.

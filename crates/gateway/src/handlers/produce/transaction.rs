@@ -4,11 +4,12 @@
 
 use ottla_broker::{AppendCondition, ProduceEntry};
 use ottla_coordinator_runtime::transactions::{Producer, TxnError};
+use ottla_translate::{error_code, lookup};
 use ottla_types::PartitionId;
 use ottla_wire::ErrorCode;
 
 use super::{Rejection, ValidatedRequest};
-use crate::{context::RequestContext, error_code, lookup};
+use crate::context::RequestContext;
 
 /// The first Produce version whose partitions join the transaction implicitly.
 const IMPLICIT_ADD_VERSION: i16 = 12;

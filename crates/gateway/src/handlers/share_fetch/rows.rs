@@ -5,19 +5,17 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use ottla_coordinator_runtime::share::{Acquired, PartitionError, PartitionOutcome};
+use ottla_translate::{
+    Rejection, error_code,
+    leader_hint::{current_leader, node_endpoints},
+};
 use ottla_types::PartitionId;
 use ottla_wire::{
     ErrorCode, ShareFetchResponse, SharePartitionResponse,
     messages::share_fetch_response::AcquiredRecords,
 };
 
-use crate::{
-    context::RequestContext,
-    error_code,
-    handlers::{controller_call::Rejection, fetch::wire_records},
-    leader_hint::{current_leader, node_endpoints},
-    outbox::File,
-};
+use crate::{context::RequestContext, handlers::fetch::wire_records, outbox::File};
 
 #[derive(Default)]
 pub(super) struct Rows(BTreeMap<Uuid, BTreeMap<i32, SharePartitionResponse<File>>>);

@@ -4,16 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_access::{Operation, Resource};
 use ottla_coordinator_runtime::groups::streams::{InternalTopic, Subtopology, Topology};
+use ottla_translate::{Rejection, denial, reject, topic_names};
 use ottla_wire::{
     ErrorCode,
     messages::{TopicName, streams_group_heartbeat_request as wire},
 };
 
-use crate::{
-    context::RequestContext,
-    handlers::controller_call::{Rejection, denial, reject},
-    topic_names,
-};
+use crate::context::RequestContext;
 
 /// Maximum number of references to topics in one topology.
 const REFERENCES_MAX: usize = 10_000;

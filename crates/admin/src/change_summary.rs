@@ -1,0 +1,124 @@
+//! Describes controller commands for the audit log.
+//!
+//! Commands can hold secrets, so each description selects its fields. Broker config values are
+//! omitted unless the key is known and not sensitive.
+
+use ottla_config::dynamic_key;
+use ottla_metadata::{
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, Deletion, Image, ImportTarget,
+    QuorumCommand, QuotaAlteration, ScramChange, TopicRef,
+};
+
+/// Returns one description per item of a command, in the order of its results.
+pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
+    fn each<T>(items: &[T], describe: impl Fn(&T) -> String) -> Vec<String> {
+        items.iter().map(describe).collect()
+    }
+    match command {
+        Command::CreateTopics { topics, .. } => each(topics, |topic| {
+            let configs = topic.configs.iter();
+            let configs = configs.map(|(key, value)| format!(", {key}={}", quoted(value)));
+            format!("create topic {}{}", topic.name, String::from_iter(configs))
+        }),
+        Command::DeleteTopics { topics } => each(topics, |item| match &item.topic {
+            TopicRef::Name(name) => format!("delete topic {name}"),
+            TopicRef::Id(id) => format!(
+                "delete topic {} with id {id}",
+                image.topic_name(*id).unwrap_or("?")
+            ),
+        }),
+        Command::UndeleteTopic(deletion, _) => {
+            vec![format!("undelete {}", deleted(image, deletion))]
+        }
+        Command::PurgeTopics(all) => each(all, |one| format!("purge {}", deleted(image, one))),
+        Command::CreatePartitions { topics, .. } => each(topics, |topic| {
+            format!("grow topic {} to {} partitions", topic.name, topic.count)
+        }),
+        Command::ImportStrays { target, .. } => {
+            let name = match target {
+                ImportTarget::Topic(topic) => &topic.name,
+                ImportTarget::Partitions(topic) => &topic.name,
+            };
+            vec![format!("import stray partitions into topic {name}")]
+        }
+        Command::AlterConfigs { alterations, .. } => each(alterations, configs),
+        Command::CreateAcls(acls) => each(acls, |acl| format!("create ACL {acl}")),
+        Command::DeleteAcls(filters) => each(filters, |filter| {
+            format!("delete ACLs that match {filter:?}")
+        }),
+        Command::AlterQuotas(alterations) => each(alterations, quotas),
+        Command::AlterScram { changes, .. } => each(changes, |(user, change)| {
+            let verb = if matches!(change, ScramChange::Delete(_)) {
+                "delete"
+            } else {
+                "set"
+            };
+            format!("{verb} a SCRAM credential of user {user}")
+        }),
+        Command::AlterPartitionReassignments { reassignments, .. } => each(reassignments, |item| {
+            let (topic, partition) = (&item.topic, item.partition);
+            match &item.replicas {
+                Some(replicas) => format!(
+                    "reassign {topic}-{partition} to {}",
+                    each(replicas, ToString::to_string).join(",")
+                ),
+                None => format!("cancel the reassignment of {topic}-{partition}"),
+            }
+        }),
+        Command::ElectLeaders { request } => vec![format!("{request:?}")],
+        Command::UnregisterBroker { broker_id } => vec![format!("unregister broker {broker_id}")],
+        Command::Quorum(QuorumCommand::AddVoter {
+            node_id, address, ..
+        }) => vec![format!("add voter {node_id} at {address}")],
+        Command::Quorum(QuorumCommand::RemoveVoter { node_id, .. }) => {
+            vec![format!("remove voter {node_id}")]
+        }
+        _ => vec!["change the cluster metadata".to_owned()],
+    }
+}
+
+fn deleted(image: &Image, deletion: &Deletion) -> String {
+    let name = image.retained(*deletion).map_or("?", |topic| &topic.name);
+    format!("topic {name} with id {}", deletion.topic_id)
+}
+
+fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
+    let ops = (ops.iter()).filter(|(key, _)| key != ottla_metadata::GROUP_CONFIG_OWNER);
+    let changes = ops.map(|(key, op)| {
+        let (sign, value) = match op {
+            AlterConfigOp::Delete => return format!("delete {}", quoted(key)),
+            AlterConfigOp::Set(value) => ("=", value),
+            AlterConfigOp::Append { value, .. } => ("+=", value),
+            AlterConfigOp::Subtract { value, .. } => ("-=", value),
+        };
+        let is_public = matches!(
+            resource,
+            ConfigResource::Topic(_) | ConfigResource::Group(_)
+        ) || dynamic_key(key).is_some_and(|key| !key.is_sensitive());
+        let value = if is_public { value } else { "[hidden]" };
+        format!("{}{sign}{}", quoted(key), quoted(value))
+    });
+    format!(
+        "alter configs of {resource:?}: {}",
+        Vec::from_iter(changes).join(", ")
+    )
+}
+
+/// Quotes text that could pass for several items of a list.
+fn quoted(text: &str) -> String {
+    match text.contains(", ") {
+        true => format!("{text:?}"),
+        false => text.to_owned(),
+    }
+}
+
+fn quotas(QuotaAlteration { entity, values }: &QuotaAlteration) -> String {
+    let changes = values.iter().map(|(kind, value)| match value {
+        Some(value) => format!("{}={}", kind.name(), value.get()),
+        None => format!("delete {}", kind.name()),
+    });
+    format!(
+        "alter quotas of {entity}: {}",
+        Vec::from_iter(changes).join(", ")
+    )
+}

@@ -1,0 +1,10 @@
+//! Brokers, their log directories, the controller quorum and feature levels.
+
+pub(crate) mod add_raft_voter;
+pub(crate) mod describe_cluster;
+pub(crate) mod describe_log_dirs;
+pub(crate) mod describe_quorum;
+pub(crate) mod remove_raft_voter;
+pub(crate) mod unregister_broker;
+pub(crate) mod update_features;
+mod voter_change;

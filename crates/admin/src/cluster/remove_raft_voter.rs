@@ -1,0 +1,33 @@
+//! RemoveRaftVoter: turns a voter into an observer (KIP-853).
+
+use ottla_gateway::RequestContext;
+use ottla_metadata::{Image, QuorumCommand};
+use ottla_types::BrokerId;
+use ottla_wire::{
+    ErrorCode,
+    messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse},
+};
+
+use super::voter_change;
+
+/// The controller timeout for RemoveRaftVoter, whose request has no timeout field.
+const TIMEOUT_MS: i32 = 20_000;
+
+pub(crate) async fn handle(
+    cx: &RequestContext,
+    request: RemoveRaftVoterRequest,
+) -> RemoveRaftVoterResponse {
+    let node_id = BrokerId(request.voter_id);
+    let command = QuorumCommand::RemoveVoter {
+        node_id,
+        directory_id: Some(request.voter_directory_id).filter(|id| !id.is_nil()),
+    };
+    let is_complete = |image: &Image| !image.quorum.voters.contains_key(&node_id);
+    let deadline = cx.controller_deadline(TIMEOUT_MS);
+    let cluster_id = request.cluster_id.as_deref();
+    let removed = voter_change::execute(cx, cluster_id, command, deadline, is_complete).await;
+    let (code, message) = removed.err().unzip();
+    RemoveRaftVoterResponse::default()
+        .with_error_code(code.map_or(0, ErrorCode::code))
+        .with_error_message(message.map(Into::into))
+}

@@ -1,0 +1,35 @@
+//! The part that AddRaftVoter and RemoveRaftVoter share (KIP-853). The active controller validates
+//! and records a request, and then carries it out even if the client has left.
+
+use tokio::time::Instant;
+
+use ottla_gateway::RequestContext;
+use ottla_metadata::{Command, CommandError, Image, Outcome, QuorumCommand};
+use ottla_translate::{Rejection, reject};
+use ottla_wire::ErrorCode;
+
+use crate::controller_call::{execute_one, item_result};
+
+/// Requests the change, and waits until the image satisfies `is_complete`.
+pub(super) async fn execute(
+    cx: &RequestContext,
+    cluster_id: Option<&str>,
+    command: QuorumCommand,
+    deadline: Instant,
+    is_complete: impl FnMut(&Image) -> bool,
+) -> Result<(), Rejection> {
+    let expected = cx.image().cluster_id.clone().unwrap_or_default();
+    if cluster_id.is_some_and(|id| id != expected) {
+        return item_result(Err(CommandError::InconsistentClusterId { expected }));
+    }
+    let done = |outcome| match outcome {
+        Outcome::Done => Ok(()),
+        other => Err(other),
+    };
+    execute_one(cx, Command::Quorum(command), deadline, done).await?;
+    if cx.broker().image_until(is_complete, deadline).await {
+        return Ok(());
+    }
+    let message = "the change is recorded, but has not completed yet";
+    reject(ErrorCode::RequestTimedOut, message)
+}

@@ -1,0 +1,304 @@
+//! Validation and execution shared by AlterConfigs and IncrementalAlterConfigs.
+//!
+//! The gateway validates values and the controller applies them. Each resource succeeds or fails
+//! independently, and the changes to one resource are atomic.
+
+use std::sync::Arc;
+
+use ottla_access::{Operation, Resource};
+use ottla_config::{
+    BrokerScope, Update, check_broker_config, check_group_config, check_topic_config,
+};
+use ottla_gateway::RequestContext;
+use ottla_metadata::{
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, GROUP_CONFIG_OWNER, Outcome,
+};
+use ottla_translate::{
+    Rejection,
+    config_layers::topic_config,
+    denial, error_code, find_duplicates, reject,
+    share_config::{DEAD_LETTER_TOPICS, dead_letter_routes, record_owners},
+};
+use ottla_types::BrokerId;
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+        incremental_alter_configs_response::AlterConfigsResourceResponse,
+    },
+};
+
+use super::resource;
+use crate::controller_call::{Call, execute, missing_result};
+
+/// Returns the ACL resource that protects a config resource.
+pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
+    match kind {
+        resource::TOPIC => Resource::topic(name),
+        resource::GROUP => Resource::group(name),
+        _ => Resource::CLUSTER,
+    }
+}
+
+/// Parses a resource type and name, rejecting resources that this broker cannot alter.
+fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigResource, Rejection> {
+    match kind {
+        resource::TOPIC if name.is_empty() => {
+            reject(ErrorCode::InvalidRequest, "the topic name is empty")
+        }
+        resource::TOPIC => {
+            if let Err(reason) = ottla_types::validate_topic_name(name) {
+                return reject(ErrorCode::InvalidTopicException, reason);
+            }
+            // The controller checks that the topic exists, because this broker's metadata may be
+            // stale.
+            Ok(ConfigResource::Topic(name.to_owned()))
+        }
+        resource::BROKER if name.is_empty() => Ok(ConfigResource::ClusterDefault),
+        resource::BROKER => check_local_broker(cx, name).map(ConfigResource::Broker),
+        resource::GROUP => Ok(ConfigResource::Group(name.to_owned())),
+        other => reject(
+            ErrorCode::InvalidRequest,
+            format!("resource type {other} is not served"),
+        ),
+    }
+}
+
+/// Checks that a resource name is this broker's id. Only the broker itself knows its static config.
+pub(super) fn check_local_broker(cx: &RequestContext, name: &str) -> Result<BrokerId, Rejection> {
+    let own = cx.broker().broker_id();
+    match broker_id(name) {
+        Some(id) if id == own.get() => Ok(own),
+        Some(_) => reject(
+            ErrorCode::InvalidRequest,
+            format!("this is broker {own}: send the request to broker {name}"),
+        ),
+        None => reject(
+            ErrorCode::InvalidRequest,
+            "a broker resource name must be a broker id",
+        ),
+    }
+}
+
+/// Parses a canonical broker id. Forms such as `01` and `+1` would evade duplicate detection.
+fn broker_id(name: &str) -> Option<i32> {
+    let id: i32 = name.parse().ok()?;
+    (id.to_string() == name).then_some(id)
+}
+
+/// Returns a config value, or INVALID_REQUEST if it is null.
+pub(super) fn value<V: ToString>(key: &str, value: Option<&V>) -> Result<String, Rejection> {
+    match value {
+        Some(value) => Ok(value.to_string()),
+        None => reject(ErrorCode::InvalidRequest, format!("{key}: null value")),
+    }
+}
+
+/// Validates a config key and value for the given resource.
+pub(super) fn check(
+    cx: &RequestContext,
+    resource: &ConfigResource,
+    key: &str,
+    value: &str,
+) -> Result<(), Rejection> {
+    let scope = match resource {
+        ConfigResource::Topic(_) => {
+            return check_topic_config(key, value)
+                .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
+        }
+        ConfigResource::Broker(_) => BrokerScope::One,
+        ConfigResource::ClusterDefault
+        | ConfigResource::BrokerFile(_)
+        | ConfigResource::ControllerFile => BrokerScope::All,
+        ConfigResource::Group(_) => {
+            if key == DEAD_LETTER_TOPICS {
+                check_dead_letter_topics(cx, value)?;
+            }
+            return check_group_config(key, value, &cx.config().server)
+                .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
+        }
+    };
+    let image = cx.image();
+    let cluster_default = image.configs_of(&ConfigResource::ClusterDefault);
+    check_broker_config(key, value, scope, cluster_default, &cx.config().server)
+        .map_err(|error| (error_code::alter_broker(&error), error.to_string()))
+}
+
+/// The brokers copy dead letters on behalf of whoever configures them, so that client needs READ on
+/// each source topic and WRITE on each target. Both must exist: a misspelled source would lose the
+/// dead letters, and a misspelled target would stop the group.
+fn check_dead_letter_topics(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
+    let (image, broker_id) = (cx.image(), cx.broker().broker_id());
+    for route in dead_letter_routes(value) {
+        let (source, target) = route.map_err(|reason| (ErrorCode::InvalidConfig, reason))?;
+        cx.authorize(Operation::Read, Resource::topic(source))
+            .and_then(|()| cx.authorize(Operation::Write, Resource::topic(target)))
+            .map_err(denial)?;
+        let config = topic_config(&image, broker_id, &cx.config().server, target);
+        let problem = match [source, target]
+            .into_iter()
+            .find(|name| image.topic(name).is_none())
+        {
+            Some(name) => format!("topic {name} does not exist"),
+            None if config.cleanup_policy.compact => {
+                format!("topic {target} is compacted, which would discard dead letters")
+            }
+            None => continue,
+        };
+        return reject(
+            ErrorCode::InvalidConfig,
+            format!("{DEAD_LETTER_TOPICS}: {problem}"),
+        );
+    }
+    Ok(())
+}
+
+/// Validates a config value and returns the operation that sets it.
+pub(super) fn set(
+    cx: &RequestContext,
+    resource: &ConfigResource,
+    key: &str,
+    value: String,
+) -> Result<AlterConfigOp, Rejection> {
+    check(cx, resource, key, &value)?;
+    Ok(AlterConfigOp::Set(value))
+}
+
+/// Converts one resource of the request to a controller alteration, calling `operation` per key.
+pub(super) fn alteration(
+    cx: &RequestContext,
+    requested: &AlterConfigsResource,
+    operation: impl Fn(&ConfigResource, &AlterableConfig) -> Result<AlterConfigOp, Rejection>,
+) -> Result<ConfigAlteration, Rejection> {
+    let resource = parse_resource(cx, requested.resource_type, &requested.resource_name)?;
+    let mut ops = Vec::with_capacity(requested.configs.len());
+    for config in &requested.configs {
+        let op = operation(&resource, config)?;
+        // A stored copy would contradict the static value after a later change of the file.
+        let repeats_static = matches!(&op, AlterConfigOp::Set(value)
+            if matches!(resource, ConfigResource::Broker(_))
+                && cx.config().server.repeats_static(&config.name, value));
+        if !repeats_static {
+            ops.push((config.name.to_string(), op));
+        }
+    }
+    Ok(ConfigAlteration { resource, ops })
+}
+
+/// Authorizes a change of TLS settings, and checks that the listeners still work after it.
+async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result<(), Rejection> {
+    let (ConfigAlteration { resource, ops }, server) = (alteration, &cx.config().server);
+    let is_tls = |(name, _): &(String, AlterConfigOp)| server.update_of(name) == Update::Tls;
+    if !matches!(resource, ConfigResource::Broker(_)) || !ops.iter().any(is_tls) {
+        return Ok(());
+    }
+    // Whoever chooses a trust store can log in as anyone.
+    cx.authorize_delegation().map_err(denial)?;
+    let current = cx.image().configs_of(resource).cloned().unwrap_or_default();
+    let mut configs = current.clone();
+    for (name, op) in ops.iter().filter(|op| is_tls(op)) {
+        match op {
+            AlterConfigOp::Set(value) => configs.insert(name.clone(), value.clone()),
+            AlterConfigOp::Delete => configs.remove(name),
+            AlterConfigOp::Append { .. } | AlterConfigOp::Subtract { .. } => {
+                return reject(
+                    ErrorCode::InvalidRequest,
+                    format!("{name}: set the whole list"),
+                );
+            }
+        };
+    }
+    let server = Arc::clone(server);
+    match tokio::task::spawn_blocking(move || server.check_tls(&current, &configs)).await {
+        Ok(checked) => checked.map_err(|error| (ErrorCode::InvalidRequest, error.to_string())),
+        Err(_) => reject(ErrorCode::InvalidRequest, "the TLS stores cannot be read"),
+    }
+}
+
+/// Rejects duplicates, sends the valid changes to the controller and returns one result per resource.
+/// `plan` returns a resource's alteration, or `None` if it applied the change locally.
+pub(super) async fn alter(
+    cx: &RequestContext,
+    resources: &[AlterConfigsResource],
+    validate_only: bool,
+    plan: impl Fn(&AlterConfigsResource) -> Result<Option<ConfigAlteration>, Rejection>,
+) -> Vec<AlterConfigsResourceResponse> {
+    let key = |entry: &AlterConfigsResource| (entry.resource_type, entry.resource_name.clone());
+    let duplicates = find_duplicates(resources.iter().map(key));
+    let mut plans = Vec::from_iter(resources.iter().map(|resource| {
+        if duplicates.contains(&key(resource)) {
+            return reject(ErrorCode::InvalidRequest, "duplicate resource in request");
+        }
+        if !find_duplicates(resource.configs.iter().map(|config| &config.name)).is_empty() {
+            return reject(ErrorCode::InvalidRequest, "duplicate config key in request");
+        }
+        cx.authorize_item(acl_resource(
+            resource.resource_type,
+            &resource.resource_name,
+        ))
+        .map_err(denial)?;
+        plan(resource)
+    }));
+    for plan in &mut plans {
+        if let Ok(Some(alteration)) = plan
+            && let Err(rejection) = check_tls(cx, alteration).await
+        {
+            *plan = Err(rejection);
+        }
+    }
+    let mut alterations: Vec<_> = plans.iter().flatten().flatten().cloned().collect();
+    for alteration in &mut alterations {
+        record_owners(&cx.image(), cx.subject(), alteration);
+    }
+    for ConfigAlteration { resource, ops } in &mut alterations {
+        if matches!(resource, ConfigResource::Group(_)) {
+            ops.retain(|(key, _)| key != GROUP_CONFIG_OWNER);
+            let owner = AlterConfigOp::Set(cx.peer.tenant.to_string());
+            ops.push((GROUP_CONFIG_OWNER.to_owned(), owner));
+        }
+    }
+    let call = Call {
+        items: alterations.len(),
+        deadline: cx.default_deadline(),
+        validate_only,
+        command: Command::AlterConfigs {
+            alterations,
+            validate_only,
+        },
+    };
+    let altered = execute(cx, call, |outcome| match outcome {
+        Outcome::AlteredConfigs(results) => Ok(results),
+        other => Err(other),
+    })
+    .await;
+    let mut altered = altered.into_iter();
+    let rows = resources.iter().zip(plans).map(|(resource, plan)| {
+        let row = AlterConfigsResourceResponse::default()
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name.clone());
+        let result = match plan {
+            Ok(Some(_)) => altered.next().unwrap_or_else(missing_result),
+            local => local.map(drop),
+        };
+        match result {
+            Ok(()) => row,
+            Err((code, message)) => row
+                .with_error_code(code.code())
+                .with_error_message(Some(message.into())),
+        }
+    });
+    rows.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_canonical_broker_ids_parse() {
+        assert_eq!(broker_id("1"), Some(1));
+        for name in ["01", "+1", "-0", " 1", "one", ""] {
+            assert_eq!(broker_id(name), None, "{name}");
+        }
+    }
+}

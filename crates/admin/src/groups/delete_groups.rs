@@ -1,0 +1,46 @@
+//! DeleteGroups: deletes empty groups and their committed offsets.
+
+use ottla_access::Resource;
+use ottla_coordinator_runtime::groups::DeleteGroup;
+use ottla_gateway::RequestContext;
+use ottla_translate::error_code;
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        DeleteGroupsRequest, DeleteGroupsResponse, delete_groups_response::DeletableGroupResult,
+    },
+};
+
+pub(crate) async fn handle(
+    cx: &RequestContext,
+    mut request: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
+    let denied = cx.take_denied(&mut request.groups_names, |id| Resource::group(id));
+    let audit = Vec::from_iter(
+        request
+            .groups_names
+            .iter()
+            .map(|id| cx.audit(format!("delete group {}", id.0))),
+    );
+    let names = request
+        .groups_names
+        .iter()
+        .map(|id| DeleteGroup(id.to_string()))
+        .collect();
+    let deleted = cx.groups().call_all(names).await;
+    let codes = deleted.into_iter().zip(audit).map(|(result, audit)| {
+        let error = result.err().map(|error| error_code::group(&error));
+        audit.finish(error);
+        error.unwrap_or(ErrorCode::None)
+    });
+    let denied = denied
+        .into_iter()
+        .map(|id| (id, ErrorCode::GroupAuthorizationFailed));
+    let results = request.groups_names.into_iter().zip(codes).chain(denied);
+    let rows = results.map(|(group_id, code)| {
+        DeletableGroupResult::default()
+            .with_group_id(group_id)
+            .with_error_code(code.code())
+    });
+    DeleteGroupsResponse::default().with_results(rows.collect())
+}

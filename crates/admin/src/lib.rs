@@ -1,0 +1,49 @@
+//! The administrative APIs of a broker: topics, configs, ACLs, users, groups and the cluster.
+//!
+//! Start at the route table in `routes.rs`. The gateway handles connections, logins and quotas, and
+//! calls a handler with the decoded request. Nothing here is on the data path.
+
+mod acls;
+mod change_summary;
+mod cluster;
+mod configs;
+mod controller_call;
+mod denied;
+mod groups;
+mod loggers;
+mod routes;
+mod state;
+mod topics;
+mod transactions;
+mod users;
+
+use futures::future::BoxFuture;
+
+use ottla_broker::BrokerHandle;
+use ottla_gateway::{Administration, RequestContext, Route};
+use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
+
+pub use loggers::{InvalidLogLevel, LogLevel, Loggers, ROOT_LOGGER};
+pub use state::Admin;
+
+impl Administration for Admin {
+    fn routes(&self) -> &'static [Route] {
+        routes::ROUTES
+    }
+
+    fn prepare<'a>(&'a self, broker: &'a BrokerHandle) -> BoxFuture<'a, ()> {
+        Box::pin(users::initial_users::store(self, broker))
+    }
+
+    fn create_topics<'a>(
+        &self,
+        cx: &'a RequestContext,
+        request: CreateTopicsRequest,
+    ) -> BoxFuture<'a, CreateTopicsResponse> {
+        Box::pin(topics::create_topics::handle(cx, request))
+    }
+
+    fn auto_create(&self, cx: &RequestContext, name: &str) -> Option<BoxFuture<'static, ()>> {
+        topics::auto_create::start(cx, name)
+    }
+}

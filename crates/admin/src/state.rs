@@ -1,0 +1,42 @@
+//! What the administrative handlers need of their node, beyond the request context.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+
+use ottla_gateway::RequestContext;
+use ottla_types::{ScramMechanism, ScramUser};
+
+use crate::loggers::Loggers;
+
+/// A broker's administrative APIs. Pass it to `Gateway::start`.
+pub struct Admin {
+    /// Reads and changes the log levels of the process.
+    pub loggers: Arc<dyn Loggers>,
+    /// SCRAM users that are stored in the metadata before the listeners open.
+    pub initial_users: BTreeMap<String, ScramUser>,
+    /// The SCRAM users and mechanisms with which this node logs in to other nodes.
+    pub own_credentials: Vec<(String, ScramMechanism)>,
+    /// The names of the topics that are being created automatically.
+    pub(crate) auto_creating: Mutex<BTreeSet<String>>,
+}
+
+impl Admin {
+    #[must_use]
+    pub fn new(loggers: Arc<dyn Loggers>) -> Admin {
+        Admin {
+            loggers,
+            initial_users: BTreeMap::new(),
+            own_credentials: Vec::new(),
+            auto_creating: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn of(cx: &RequestContext) -> &Admin {
+        let admin = cx.admin().downcast_ref();
+        admin.expect("only an Admin gives these handlers to a gateway")
+    }
+}

@@ -1,0 +1,142 @@
+//! Automatic topic creation on Metadata requests (`auto.create.topics.enable`).
+//!
+//! The topic is created in the background. The client gets UNKNOWN_TOPIC_OR_PARTITION and finds the
+//! topic on a later request.
+
+use std::collections::BTreeMap;
+
+use futures::future::BoxFuture;
+use uuid::Uuid;
+
+use ottla_access::QuotaKind;
+use ottla_gateway::RequestContext;
+use ottla_metadata::{Command, CreateTopic};
+use ottla_translate::topic_names;
+use ottla_types::TopicId;
+use ottla_wire::ErrorCode;
+
+use crate::state::Admin;
+
+/// Returns the work that creates a topic, unless its creation is already in progress or the client
+/// has exhausted its mutation quota. It will ask again.
+pub(crate) fn start(cx: &RequestContext, name: &str) -> Option<BoxFuture<'static, ()>> {
+    let kind = QuotaKind::ControllerMutation;
+    if cx
+        .throttle
+        .as_ref()
+        .is_some_and(|throttle| !throttle.record(kind, 0.0).is_zero())
+    {
+        return None;
+    }
+    if !Admin::of(cx).auto_creating.lock().insert(name.to_owned()) {
+        return None;
+    }
+    if let Some(throttle) = &cx.throttle {
+        throttle.record(kind, cx.config().server.topics.num_partitions.into());
+    }
+    let audit = cx.audit(format!("create topic {name} automatically"));
+    let (cx, name) = (cx.clone(), name.to_owned());
+    Some(Box::pin(async move {
+        create(&cx, &name).await;
+        let exists = cx.image().topic(&name).is_some();
+        audit.finish((!exists).then_some(ErrorCode::UnknownTopicOrPartition));
+        Admin::of(&cx).auto_creating.lock().remove(&name);
+    }))
+}
+
+async fn create(cx: &RequestContext, name: &str) {
+    let deadline = cx.default_deadline();
+    if name == topic_names::OFFSETS_TOPIC {
+        // The group coordinator creates `__consumer_offsets` itself, with the required configs.
+        let found = cx.groups().find_coordinator(name, deadline).await;
+        tracing::debug!(
+            ?found,
+            "metadata request triggered creation of the offsets topic"
+        );
+        return;
+    }
+    if name == topic_names::TRANSACTIONS_TOPIC {
+        let found = cx
+            .transactions()
+            .coordinator()
+            .find_coordinator(name, deadline)
+            .await;
+        tracing::debug!(
+            ?found,
+            "metadata request triggered creation of the transaction topic"
+        );
+        return;
+    }
+    let (partitions, replication_factor) = default_size(cx, name);
+    let command = Command::CreateTopics {
+        topics: vec![CreateTopic {
+            name: name.to_owned(),
+            topic_id: fresh_topic_id(),
+            partitions: Some(partitions),
+            replication_factor,
+            assignments: BTreeMap::new(),
+            configs: BTreeMap::new(),
+            seed: rand::random(),
+            owner: topic_owner(cx, name),
+        }],
+        validate_only: false,
+    };
+    let call = cx.broker().execute(command, deadline);
+    match cx.call_controller(deadline, call).await {
+        Ok((index, outcome)) => {
+            tracing::info!(topic = name, ?outcome, "topic created automatically");
+            cx.broker().wait_for_image(index, deadline).await;
+        }
+        Err(error) => tracing::warn!(topic = name, %error, "create topic automatically"),
+    }
+}
+
+/// Returns a new topic's default partition count and replication factor. The controller chooses the
+/// factor if it is `None`, as it is for an internal topic.
+pub(crate) fn default_size(cx: &RequestContext, name: &str) -> (i32, Option<i16>) {
+    let server = &cx.config().server;
+    match (name, cx.image().internal_topics.contains_key(name)) {
+        (topic_names::OFFSETS_TOPIC, _) => (server.groups.offsets_topic_num_partitions, None),
+        (topic_names::TRANSACTIONS_TOPIC, _) => {
+            (server.transactions.state_log_num_partitions, None)
+        }
+        (_, true) => (1, None),
+        (_, false) => (
+            server.topics.num_partitions,
+            server.topics.default_replication_factor,
+        ),
+    }
+}
+
+/// Returns the tenant that is charged for a new topic. Internal topics belong to none.
+pub(super) fn topic_owner(cx: &RequestContext, name: &str) -> String {
+    match cx.image().internal_topics.contains_key(name) {
+        true => String::new(),
+        false => cx.peer.tenant.to_string(),
+    }
+}
+
+/// Returns a random topic id that is neither zero nor Kafka's reserved metadata topic id.
+pub(crate) fn fresh_topic_id() -> TopicId {
+    loop {
+        let uuid = Uuid::new_v4();
+        // Skip ids whose base64 form starts with a dash, which Kafka's tools parse as an option.
+        if uuid.as_u128() >> 122 != 62
+            && let Some(id) = TopicId::new(uuid)
+        {
+            return id;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fresh_ids_do_not_look_like_options() {
+        for _ in 0..1000 {
+            assert!(!fresh_topic_id().to_string().starts_with('-'));
+        }
+    }
+}

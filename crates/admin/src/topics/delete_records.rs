@@ -1,0 +1,107 @@
+//! DeleteRecords: advances the log start offset of partitions on all replicas (KIP-107).
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use ottla_gateway::RequestContext;
+use ottla_metadata::{Image, TopicImage};
+use ottla_translate::{config_layers::topic_config, error_code, lookup};
+use ottla_types::Offset;
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        DeleteRecordsRequest, DeleteRecordsResponse,
+        delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic},
+        delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
+    },
+};
+
+/// The sentinel offset that deletes all records below the high watermark.
+const HIGH_WATERMARK: i64 = -1;
+
+pub(crate) async fn handle(
+    cx: &RequestContext,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
+    let (image, deadline) = (cx.image(), cx.deadline(request.timeout_ms));
+    let mut seen = BTreeSet::new();
+    let topics = request.topics.into_iter().map(|topic| {
+        let requested = topic.partitions.iter();
+        let firsts = requested
+            .map(|requested| seen.insert((topic.name.to_string(), requested.partition_index)));
+        let firsts = firsts.collect();
+        delete_in(cx, &image, topic, firsts, deadline)
+    });
+    DeleteRecordsResponse::default().with_topics(join_all(topics).await)
+}
+
+/// Deletes records from one topic. `firsts` marks each partition's first occurrence in the request;
+/// duplicates get INVALID_REQUEST.
+async fn delete_in(
+    cx: &RequestContext,
+    image: &Image,
+    topic: DeleteRecordsTopic,
+    firsts: Vec<bool>,
+    deadline: Instant,
+) -> DeleteRecordsTopicResult {
+    let found = cx.topic_by_name(image, &topic.name).map(AsRef::as_ref);
+    let deletes = found.is_ok_and(|found| policy_deletes(cx, image, found));
+    let requested = topic.partitions.iter().zip(firsts);
+    let rows = requested.map(|(requested, is_first)| async move {
+        let row =
+            DeleteRecordsPartitionResult::default().with_partition_index(requested.partition_index);
+        let deleted = if is_first {
+            delete(cx, found, deletes, requested, deadline).await
+        } else {
+            Err(ErrorCode::InvalidRequest)
+        };
+        match deleted {
+            Ok(low_watermark) => row.with_low_watermark(low_watermark.get()),
+            Err(code) => row.with_low_watermark(-1).with_error_code(code.code()),
+        }
+    });
+    let rows = join_all(rows).await;
+    DeleteRecordsTopicResult::default()
+        .with_name(topic.name)
+        .with_partitions(rows)
+}
+
+async fn delete(
+    cx: &RequestContext,
+    topic: Result<&TopicImage, ErrorCode>,
+    deletes: bool,
+    requested: &DeleteRecordsPartition,
+    deadline: Instant,
+) -> Result<Offset, ErrorCode> {
+    let topic = topic?;
+    let id = lookup::partition(topic, requested.partition_index)?;
+    if cx.image().is_protected(&topic.name) {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    // A non-leader returns NOT_LEADER_OR_FOLLOWER regardless of the cleanup policy.
+    if !deletes && cx.broker().leads(id) {
+        return Err(ErrorCode::PolicyViolation);
+    }
+    let before = match requested.offset {
+        HIGH_WATERMARK => None,
+        offset => Some(Offset::new(offset).ok_or(ErrorCode::OffsetOutOfRange)?),
+    };
+    let (name, offset) = (&topic.name, requested.offset);
+    let audit = cx.audit(format!(
+        "delete records of {name}-{} before offset {offset}",
+        id.partition
+    ));
+    let deleted = cx.broker().delete_records(id, before, deadline).await;
+    let deleted = deleted.map_err(|error| error_code::delete_records(&error));
+    audit.finish(deleted.err());
+    deleted
+}
+
+/// Returns whether the cleanup policy allows DeleteRecords. Compact-only topics do not.
+fn policy_deletes(cx: &RequestContext, image: &Image, topic: &TopicImage) -> bool {
+    let (broker_id, server) = (cx.broker().broker_id(), &cx.config().server);
+    let policy = topic_config(image, broker_id, server, &topic.name).cleanup_policy;
+    policy.delete || !policy.compact
+}

@@ -1,0 +1,277 @@
+//! The broker's fetch session cache: lookup, creation and eviction.
+
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use ottla_budget::{Tenant, Usage};
+
+use super::{
+    SessionError,
+    session::{FetchParams, PartitionKey, PartitionStatus, Session},
+    table::{Slot, Table},
+};
+
+/// Maximum partitions per fetch session, so that incremental requests cannot grow it without bound
+///
+const PARTITIONS_MAX: usize = 250_000;
+/// The memory of all fetch sessions.
+const BYTES_MAX: usize = 256 << 20;
+/// A session with more failed partitions is not kept. Otherwise every small request on it would cost
+/// as much as a large one, for partitions that need not exist or be readable.
+const FAILED_MAX: usize = 1_000;
+/// The length of the longest valid topic name. A session with a longer one is not kept.
+const NAME_BYTES_MAX: usize = 249;
+/// The session epoch of a sessionless fetch request.
+const FINAL_EPOCH: i32 = -1;
+/// The session epoch of a fetch request that creates a new session.
+const INITIAL_EPOCH: i32 = 0;
+
+/// The session fields of a Fetch request.
+#[derive(Clone, Debug)]
+pub struct SessionRequest {
+    /// The fetch session id, or 0 if the client has no session.
+    pub session_id: i32,
+    /// The session epoch: -1 for a sessionless fetch, 0 to create a session, otherwise the next
+    /// epoch.
+    pub session_epoch: i32,
+    /// Whether the request identifies topics by id (Fetch version 13+).
+    pub by_topic_id: bool,
+    /// The client's [`FetchSessions::owner`]. Sessions are invisible to other principals.
+    pub owner: u64,
+    /// Who is charged for a new session.
+    pub tenant: Tenant,
+}
+
+/// The partitions and session state of a Fetch request in progress.
+#[derive(Debug)]
+pub struct FetchContext {
+    /// The partitions to fetch, in read order.
+    pub partitions: Vec<(PartitionKey, FetchParams)>,
+    kind: Kind,
+}
+
+impl FetchContext {
+    /// Returns the session id for a response that reports no partitions and creates no session.
+    pub fn session_id(&self) -> i32 {
+        match self.kind {
+            Kind::Incremental { session_id, .. } => session_id,
+            Kind::Sessionless | Kind::Full(_) => 0,
+        }
+    }
+
+    /// Waits until the session has been evicted or has begun another fetch.
+    pub async fn superseded(&self) {
+        match &self.kind {
+            Kind::Incremental { superseded, .. } => superseded.cancelled().await,
+            Kind::Sessionless | Kind::Full(_) => std::future::pending().await,
+        }
+    }
+}
+
+#[derive(Debug)]
+enum Kind {
+    Sessionless,
+    /// A full fetch, which creates a session once its response is ready.
+    Full(SessionRequest),
+    Incremental {
+        session_id: i32,
+        session: Arc<Mutex<Session>>,
+        /// The session's next epoch when this fetch started, used to detect a concurrent request.
+        next_epoch: i32,
+        superseded: CancellationToken,
+    },
+}
+
+/// The fetch session cache, limited to `max.incremental.fetch.session.cache.slots` sessions.
+pub struct FetchSessions {
+    hasher: RandomState,
+    /// May be locked while a session is, but not the other way round.
+    table: Mutex<Table>,
+}
+
+impl FetchSessions {
+    pub fn new(slots: usize) -> FetchSessions {
+        FetchSessions {
+            hasher: RandomState::new(),
+            table: Mutex::new(Table::new(slots, BYTES_MAX)),
+        }
+    }
+
+    /// Returns the value that identifies a principal as the owner of sessions.
+    pub fn owner(&self, principal: &str) -> u64 {
+        self.hasher.hash_one(principal)
+    }
+
+    /// Applies a Fetch request to its session and returns the partitions to read.
+    pub fn begin(
+        &self,
+        request: SessionRequest,
+        partitions: Vec<(PartitionKey, FetchParams)>,
+        forgotten: &[PartitionKey],
+        now: Instant,
+    ) -> Result<FetchContext, SessionError> {
+        let SessionRequest {
+            session_id,
+            session_epoch,
+            by_topic_id,
+            owner,
+            ..
+        } = request;
+        if session_epoch == FINAL_EPOCH || session_epoch == INITIAL_EPOCH {
+            if session_id != 0 && self.find(session_id, owner).is_some() {
+                self.table.lock().remove(session_id);
+            }
+            let kind = if session_epoch == FINAL_EPOCH {
+                Kind::Sessionless
+            } else {
+                Kind::Full(request)
+            };
+            return Ok(FetchContext { partitions, kind });
+        }
+        let shared = self.find(session_id, owner).ok_or(SessionError::NotFound)?;
+        // The table is not locked meanwhile, because a large update would delay every fetch.
+        let mut session = shared.lock();
+        if session.next_epoch != session_epoch {
+            return Err(SessionError::InvalidEpoch);
+        }
+        if session.by_topic_id != by_topic_id {
+            return Err(SessionError::TopicIds);
+        }
+        session.update(&partitions, forgotten);
+        if session.len() > PARTITIONS_MAX || !has_valid_names(&partitions) {
+            self.table.lock().remove(session_id);
+            return Err(SessionError::NotFound);
+        }
+        if session.is_empty() {
+            self.table.lock().remove(session_id);
+            return Ok(FetchContext {
+                partitions: Vec::new(),
+                kind: Kind::Sessionless,
+            });
+        }
+        session.advance_epoch();
+        let superseded = self.touch(session_id, session.bytes(), now);
+        let superseded = superseded.ok_or(SessionError::NotFound)?;
+        let (partitions, next_epoch) = (session.partitions(), session.next_epoch);
+        drop(session);
+        let kind = Kind::Incremental {
+            session_id,
+            session: shared,
+            next_epoch,
+            superseded,
+        };
+        Ok(FetchContext { partitions, kind })
+    }
+
+    fn find(&self, session_id: i32, owner: u64) -> Option<Arc<Mutex<Session>>> {
+        let table = self.table.lock();
+        let slot = table.sessions.get(&session_id)?;
+        (slot.owner == owner).then(|| Arc::clone(&slot.session))
+    }
+
+    /// Records a new fetch and the session's new size. `None` if the session is no longer cached.
+    fn touch(&self, session_id: i32, bytes: usize, now: Instant) -> Option<CancellationToken> {
+        let superseded = CancellationToken::new();
+        let mut table = self.table.lock();
+        let slot = table.sessions.get_mut(&session_id)?;
+        (slot.last_used, slot.fetch) = (now, Some(superseded.clone().drop_guard()));
+        if slot.bytes == bytes {
+            return Some(superseded);
+        }
+        let slot = table.remove(session_id)?;
+        (table.insert(session_id, Slot { bytes, ..slot })).then_some(superseded)
+    }
+
+    /// Records the fetch results in the session. Returns the session id and, per partition, whether
+    /// to include it in the response.
+    ///
+    /// `status` is in the order of [`FetchContext::partitions`]. `fresh_ids` generates session ids.
+    pub fn end(
+        &self,
+        context: &FetchContext,
+        status: &[PartitionStatus],
+        now: Instant,
+        fresh_ids: impl FnMut() -> i32,
+    ) -> Result<(i32, Vec<bool>), SessionError> {
+        let failed = status.iter().filter(|status| status.must_include);
+        let is_kept = failed.count() <= FAILED_MAX;
+        match &context.kind {
+            Kind::Full(request)
+                if is_kept
+                    && (1..=PARTITIONS_MAX).contains(&context.partitions.len())
+                    && has_valid_names(&context.partitions) =>
+            {
+                let mut session = Session::new(request.by_topic_id, &context.partitions);
+                for ((key, _), status) in context.partitions.iter().zip(status) {
+                    session.record_result(key, status);
+                }
+                let slot = Slot {
+                    owner: request.owner,
+                    tenant: request.tenant.clone(),
+                    bytes: session.bytes(),
+                    session: Arc::new(Mutex::new(session)),
+                    last_used: now,
+                    fetch: None,
+                };
+                Ok((self.insert(slot, fresh_ids), vec![true; status.len()]))
+            }
+            Kind::Sessionless | Kind::Full(_) => Ok((0, vec![true; status.len()])),
+            Kind::Incremental {
+                session_id,
+                session,
+                next_epoch,
+                ..
+            } => {
+                let mut session = session.lock();
+                if session.next_epoch != *next_epoch {
+                    return Err(SessionError::InvalidEpoch);
+                }
+                if !is_kept {
+                    self.table.lock().remove(*session_id);
+                }
+                let keys = context.partitions.iter().map(|(key, _)| key);
+                let listed = keys
+                    .zip(status)
+                    .map(|(key, status)| session.record_result(key, status))
+                    .collect();
+                Ok((*session_id, listed))
+            }
+        }
+    }
+
+    /// Adds a session to the cache and returns its id, or 0 if the session was not cached.
+    fn insert(&self, slot: Slot, mut fresh_ids: impl FnMut() -> i32) -> i32 {
+        let mut table = self.table.lock();
+        let mut session_id = fresh_ids();
+        while session_id <= 0 || table.sessions.contains_key(&session_id) {
+            session_id = fresh_ids();
+        }
+        if table.insert(session_id, slot) {
+            session_id
+        } else {
+            0
+        }
+    }
+
+    pub fn usage(&self) -> [Usage; 2] {
+        self.table.lock().usage()
+    }
+
+    #[cfg(test)]
+    fn len(&self) -> usize {
+        self.table.lock().sessions.len()
+    }
+}
+
+fn has_valid_names(partitions: &[(PartitionKey, FetchParams)]) -> bool {
+    (partitions.iter()).all(|(key, _)| key.name_bytes() <= NAME_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests;

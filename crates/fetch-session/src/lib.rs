@@ -1,0 +1,29 @@
+//! Incremental fetch sessions (KIP-227), which cache a client's partition list between requests.
+//!
+//! Callers pass in the time and new session ids. A second request with the same session epoch gets
+//! INVALID_FETCH_SESSION_EPOCH.
+//!
+//! # Invariants
+//! * A session uses either topic ids or topic names, never both.
+//! * The expected epoch increases by one per request and wraps from `i32::MAX` to 1.
+//! * The sessions are limited in number and in bytes. A session may evict one that has been idle for
+//!   two minutes, one of a tenant that holds more, or a smaller one of its own tenant.
+//! * At most one fetch waits on a session, so the session's charge covers that fetch too.
+
+mod cache;
+mod session;
+mod table;
+
+pub use cache::{FetchContext, FetchSessions, SessionRequest};
+pub use session::{FetchParams, PartitionKey, PartitionStatus};
+
+/// A fetch session error, returned as the top-level error of a response without partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionError {
+    /// The fetch session was evicted or never existed on this broker.
+    NotFound,
+    /// The request's session epoch is not the expected next epoch.
+    InvalidEpoch,
+    /// The request uses topic names but the session uses topic ids, or the reverse.
+    TopicIds,
+}

@@ -1,0 +1,154 @@
+//! Authorizes a request against the ACLs in this broker's metadata image.
+//!
+//! Handlers check a name before they look it up, so that a denied client cannot learn whether the
+//! resource exists. Without an authorizer, every check succeeds without reading the image.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use ottla_access::{Authorizer, Decision, Operation, Resource, ResourceType, Subject};
+use ottla_metadata::{Image, TopicImage};
+use ottla_translate::{error_code, lookup};
+use ottla_wire::{ErrorCode, TopicKey};
+
+use super::RequestContext;
+use crate::audit;
+
+/// The authorized-operations value reported when the client did not request the field.
+const NOT_REQUESTED: i32 = i32::MIN;
+
+impl RequestContext {
+    /// Requires an operation on a resource, and records a denial in the audit log.
+    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        self.enforce(operation, resource, |decision| decision)
+    }
+
+    /// Requires ALTER on the cluster from an ACL or `super.users`, for a change with which the
+    /// client could act as a node or as another user.
+    pub fn authorize_delegation(&self) -> Result<(), ErrorCode> {
+        self.enforce(Operation::Alter, Resource::CLUSTER, |decision| {
+            decision.without_fallback()
+        })
+    }
+
+    fn enforce(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+        narrow: impl FnOnce(Decision<'_>) -> Decision<'_>,
+    ) -> Result<(), ErrorCode> {
+        let Some(authorizer) = self.authorizer() else {
+            return Ok(());
+        };
+        let image = self.image();
+        let decision =
+            narrow(authorizer.authorize(&image.acls, self.subject(), operation, resource));
+        if decision.is_allowed() {
+            return Ok(());
+        }
+        self.shared.metrics.denials.fetch_add(1, Relaxed);
+        audit::denied(&self.peer, &self.header, operation, resource, decision);
+        Err(error_code::denied(resource.kind))
+    }
+
+    /// Returns whether an operation is allowed. For filters and alternatives, so nothing is logged.
+    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.authorizer().is_none_or(|authorizer| {
+            authorizer
+                .authorize(&self.image().acls, self.subject(), operation, resource)
+                .is_allowed()
+        })
+    }
+
+    /// Returns whether an operation is allowed on at least one resource of a type.
+    pub(crate) fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        self.authorizer().is_none_or(|authorizer| {
+            authorizer.allows_any(&self.image().acls, self.subject(), operation, kind)
+        })
+    }
+
+    /// Applies the route's `each` rule to one item of the request. A resource type that the rule
+    /// does not name is denied.
+    pub fn authorize_item(&self, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        match self.item_operation(resource) {
+            Some(operation) => self.authorize(operation, resource),
+            None => Err(error_code::denied(resource.kind)),
+        }
+    }
+
+    /// Returns whether the route's `each` rule allows an item, without logging a denial.
+    pub fn allows_item(&self, resource: Resource<'_>) -> bool {
+        self.item_operation(resource)
+            .is_some_and(|operation| self.allows(operation, resource))
+    }
+
+    /// Removes the items that the route's `each` rule denies, and returns them.
+    pub fn take_denied<T>(
+        &self,
+        items: &mut Vec<T>,
+        resource: impl Fn(&T) -> Resource<'_>,
+    ) -> Vec<T> {
+        items
+            .extract_if(.., |item| self.authorize_item(resource(item)).is_err())
+            .collect()
+    }
+
+    /// Authorizes a topic as an item of the request, then looks it up.
+    pub fn topic_by_name<'a>(
+        &self,
+        image: &'a Image,
+        name: &str,
+    ) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+        self.authorize_item(Resource::topic(name))?;
+        lookup::topic_by_name(image, name)
+    }
+
+    /// Looks up and authorizes a topic by name or id. As in Kafka, the existence of an id is no
+    /// secret, because ids cannot be guessed.
+    pub(crate) fn topic<'a>(
+        &self,
+        image: &'a Image,
+        key: &TopicKey,
+    ) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+        match key {
+            TopicKey::Name(name) => self.topic_by_name(image, name),
+            TopicKey::Id(id) => {
+                let topic = lookup::topic_by_id(image, *id)?;
+                self.authorize_item(Resource::topic(&topic.name))?;
+                Ok(topic)
+            }
+        }
+    }
+
+    /// Returns the authorized-operations bit field of a resource (KIP-430).
+    pub fn authorized_operations(&self, requested: bool, resource: Resource<'_>) -> i32 {
+        if !requested {
+            return NOT_REQUESTED;
+        }
+        if !self.allows(Operation::Describe, resource) {
+            return 0;
+        }
+        let supported = resource.kind.operations().iter();
+        let allowed = supported.filter(|operation| self.allows(**operation, resource));
+        allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
+    }
+
+    fn authorizer(&self) -> Option<&Authorizer> {
+        self.config()
+            .server
+            .authorizer
+            .as_ref()
+            .filter(|_| !self.peer.is_node)
+    }
+
+    fn item_operation(&self, resource: Resource<'_>) -> Option<Operation> {
+        let (operation, kinds) = self.item_rule?;
+        kinds.contains(&resource.kind).then_some(*operation)
+    }
+
+    pub fn subject(&self) -> Subject<'_> {
+        Subject {
+            principal: self.peer.principal.as_str(),
+            address: self.peer.address,
+        }
+    }
+}

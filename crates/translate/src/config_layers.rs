@@ -1,0 +1,68 @@
+//! Resolves configs from the dynamic topic, broker and cluster overrides in the metadata image.
+
+use std::collections::BTreeMap;
+
+use ottla_config::{ConfigEntry, GroupSettings, ServerConfig, TopicConfig, describe_topic};
+use ottla_metadata::{ConfigResource, Image};
+use ottla_types::BrokerId;
+
+/// The dynamic per-broker configs and dynamic cluster-wide defaults.
+#[derive(Clone, Copy)]
+pub struct DynamicLayers<'a> {
+    pub broker: Option<&'a BTreeMap<String, String>>,
+    pub cluster: Option<&'a BTreeMap<String, String>>,
+}
+
+impl<'a> DynamicLayers<'a> {
+    pub fn new(image: &'a Image, broker_id: BrokerId) -> DynamicLayers<'a> {
+        DynamicLayers {
+            broker: image.configs_of(&ConfigResource::Broker(broker_id)),
+            cluster: image.configs_of(&ConfigResource::ClusterDefault),
+        }
+    }
+}
+
+/// Returns a topic's effective configuration after applying all overrides and defaults.
+pub fn topic_config(
+    image: &Image,
+    broker_id: BrokerId,
+    server: &ServerConfig,
+    topic: &str,
+) -> TopicConfig {
+    let layers = DynamicLayers::new(image, broker_id);
+    TopicConfig::resolve(
+        image.topic_configs(topic).as_deref(),
+        layers.broker,
+        layers.cluster,
+        server,
+    )
+}
+
+/// Returns the DescribeConfigs entries of a topic that has the given overrides.
+pub fn describe(
+    image: &Image,
+    broker_id: BrokerId,
+    server: &ServerConfig,
+    overrides: Option<&BTreeMap<String, String>>,
+    replication_factor: usize,
+) -> Vec<ConfigEntry> {
+    let layers = DynamicLayers::new(image, broker_id);
+    describe_topic(
+        overrides,
+        layers.broker,
+        layers.cluster,
+        server,
+        replication_factor,
+    )
+}
+
+/// Returns a group's effective configuration.
+pub fn group_settings<'a>(
+    image: &'a Image,
+    server: &'a ServerConfig,
+    group_id: &str,
+) -> GroupSettings<'a> {
+    let layers = DynamicLayers::new(image, server.node_id);
+    let overrides = image.configs_of(&ConfigResource::Group(group_id.to_owned()));
+    GroupSettings::new(overrides, layers.broker, layers.cluster, server)
+}

@@ -1,0 +1,313 @@
+//! Maps domain errors to Kafka error codes.
+//!
+//! The matches are exhaustive, so a new error variant does not compile until it has a code. A write
+//! that may still succeed must never get a code that means definite failure (P-6, P-7).
+
+use ottla_access::ResourceType;
+use ottla_broker::{
+    ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
+    ListOffsetsError, NotServed, ProduceError,
+};
+use ottla_config::AlterBrokerError;
+use ottla_coordinator_runtime::{groups::GroupError, share::ShareError, transactions::TxnError};
+use ottla_fetch_session::SessionError;
+use ottla_metadata::CommandError;
+use ottla_records::InvalidBatch;
+use ottla_wire::ErrorCode;
+
+/// Returns the Kafka error code for a failed produce.
+pub fn produce(error: &ProduceError) -> ErrorCode {
+    match error {
+        ProduceError::NotServed(error) => not_served(*error),
+        // As in Kafka, NOT_LEADER_OR_FOLLOWER triggers a metadata refresh and leaves the write's
+        // outcome unknown.
+        ProduceError::OutcomeUnknown | ProduceError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
+        ProduceError::DeletedAfterAppend => ErrorCode::UnknownTopicOrPartition,
+        // Nothing was written. NOT_ENOUGH_REPLICAS makes the client retry without a metadata
+        // refresh.
+        ProduceError::NotEnoughReplicas { .. }
+        | ProduceError::Throttled
+        | ProduceError::EarlierBatchRejected => ErrorCode::NotEnoughReplicas,
+        ProduceError::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
+        ProduceError::TimedOut => ErrorCode::RequestTimedOut,
+        ProduceError::OutOfOrderSequence => ErrorCode::OutOfOrderSequenceNumber,
+        ProduceError::InvalidProducerEpoch => ErrorCode::InvalidProducerEpoch,
+        ProduceError::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
+        ProduceError::InvalidTxnState => ErrorCode::InvalidTxnState,
+        ProduceError::NoSpace | ProduceError::Storage => ErrorCode::KafkaStorageError,
+        ProduceError::UnexpectedOffset => ErrorCode::OffsetOutOfRange,
+        ProduceError::BatchTooLargeForSegment => ErrorCode::RecordListTooLarge,
+        ProduceError::Corrupt => ErrorCode::CorruptMessage,
+    }
+}
+
+/// Returns the leader hint of a produce error, if it has one.
+pub fn produce_hint(error: &ProduceError) -> LeaderHint {
+    let ProduceError::NotServed(error) = error else {
+        return None;
+    };
+    error.leader()
+}
+
+fn not_served(error: NotServed) -> ErrorCode {
+    match error {
+        NotServed::NotLeader(_) => ErrorCode::NotLeaderOrFollower,
+        NotServed::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        NotServed::FencedLeaderEpoch(_) => ErrorCode::FencedLeaderEpoch,
+        NotServed::UnknownLeaderEpoch => ErrorCode::UnknownLeaderEpoch,
+    }
+}
+
+/// Returns the Kafka error code for a batch that failed validation.
+pub fn invalid_batch(error: &InvalidBatch) -> ErrorCode {
+    match error {
+        InvalidBatch::Corrupt(_) => ErrorCode::CorruptMessage,
+        InvalidBatch::UnsupportedCompression => ErrorCode::UnsupportedCompressionType,
+        InvalidBatch::TooLarge { .. } => ErrorCode::MessageTooLarge,
+        // The request's decompression budget ran out. Nothing was written, so the client can retry.
+        InvalidBatch::BudgetExceeded => ErrorCode::NotEnoughReplicas,
+        InvalidBatch::Undecodable(_)
+        | InvalidBatch::Invalid(_)
+        | InvalidBatch::InvalidRecords { .. } => ErrorCode::InvalidRecord,
+        InvalidBatch::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
+    }
+}
+
+/// Returns the Kafka error code for a failed fetch. KAFKA_STORAGE_ERROR requires version 6+.
+pub fn fetch(error: &FetchError, version: i16) -> ErrorCode {
+    match error {
+        FetchError::NotServed(error) => not_served(*error),
+        FetchError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
+        FetchError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        FetchError::Storage if version <= 5 => ErrorCode::NotLeaderOrFollower,
+        FetchError::Storage => ErrorCode::KafkaStorageError,
+        FetchError::Lost => ErrorCode::CorruptMessage,
+    }
+}
+
+/// Returns the leader hint of a fetch error, if it has one.
+pub fn fetch_hint(error: &FetchError) -> LeaderHint {
+    let FetchError::NotServed(error) = error else {
+        return None;
+    };
+    error.leader()
+}
+
+/// Returns the Kafka error code for a failed offset lookup. OFFSET_NOT_AVAILABLE requires version
+/// 5+.
+pub fn list_offsets(error: &ListOffsetsError, version: i16) -> ErrorCode {
+    match error {
+        ListOffsetsError::NotServed(error) => not_served(*error),
+        ListOffsetsError::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
+        ListOffsetsError::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,
+        ListOffsetsError::Storage => ErrorCode::KafkaStorageError,
+    }
+}
+
+/// Returns the Kafka error code for a failed DeleteRecords partition.
+pub fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
+    match error {
+        DeleteRecordsError::NotServed(error) => not_served(*error),
+        DeleteRecordsError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        DeleteRecordsError::TimedOut => ErrorCode::RequestTimedOut,
+        DeleteRecordsError::Storage => ErrorCode::KafkaStorageError,
+    }
+}
+
+/// Returns the Kafka error code for a failed DescribeProducers partition.
+pub fn describe_producers(error: &DescribeProducersError) -> ErrorCode {
+    match error {
+        DescribeProducersError::NotServed(error) => not_served(*error),
+        DescribeProducersError::Storage => ErrorCode::KafkaStorageError,
+    }
+}
+
+/// Returns the Kafka error code for a failed call to the controller.
+pub fn controller(error: &ControllerError) -> ErrorCode {
+    match error {
+        // Clients never contact controllers directly, so report a retriable timeout.
+        ControllerError::Unavailable(_) | ControllerError::TimedOut => ErrorCode::RequestTimedOut,
+        ControllerError::TooLarge => ErrorCode::PolicyViolation,
+    }
+}
+
+/// Returns the Kafka error code for denied access to a type of resource.
+pub fn denied(kind: ResourceType) -> ErrorCode {
+    match kind {
+        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+        ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
+        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        ResourceType::DelegationToken | ResourceType::User => {
+            ErrorCode::DelegationTokenAuthorizationFailed
+        }
+    }
+}
+
+/// Returns the Kafka error code for a fetch session error.
+pub fn session(error: SessionError) -> ErrorCode {
+    match error {
+        SessionError::NotFound => ErrorCode::FetchSessionIdNotFound,
+        SessionError::InvalidEpoch => ErrorCode::InvalidFetchSessionEpoch,
+        SessionError::TopicIds => ErrorCode::FetchSessionTopicIdError,
+    }
+}
+
+/// Returns the Kafka error code for a command that the controller rejected.
+pub fn command(error: &CommandError) -> ErrorCode {
+    match error {
+        CommandError::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
+        CommandError::BrokerNotRegistered(_) => ErrorCode::BrokerIdNotRegistered,
+        CommandError::DuplicateBroker(_)
+        | CommandError::BrokerIsRunning { .. }
+        | CommandError::RegisteredSince { .. } => ErrorCode::DuplicateBrokerRegistration,
+        CommandError::InconsistentClusterId { .. }
+        | CommandError::ForgottenByControllers
+        | CommandError::OtherRecovery => ErrorCode::InconsistentClusterId,
+        CommandError::DuplicateVoter(_) => ErrorCode::DuplicateVoter,
+        CommandError::VoterNotFound(_) => ErrorCode::VoterNotFound,
+        CommandError::VoterUnreachable(_) => ErrorCode::RequestTimedOut,
+        CommandError::UnknownCredential => ErrorCode::ResourceNotFound,
+        CommandError::TopicAlreadyExists(_) => ErrorCode::TopicAlreadyExists,
+        CommandError::InvalidTopic(_) => ErrorCode::InvalidTopicException,
+        CommandError::InvalidPartitions(_) => ErrorCode::InvalidPartitions,
+        CommandError::InvalidReplicationFactor(_) => ErrorCode::InvalidReplicationFactor,
+        CommandError::InvalidReplicaAssignment(_) => ErrorCode::InvalidReplicaAssignment,
+        CommandError::InvalidConfig(_) => ErrorCode::InvalidConfig,
+        CommandError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        CommandError::PolicyViolation(_) => ErrorCode::PolicyViolation,
+        CommandError::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
+        CommandError::UnknownTopicId => ErrorCode::UnknownTopicId,
+        CommandError::OutcomeUnknown => ErrorCode::RequestTimedOut,
+        CommandError::ElectionNotNeeded => ErrorCode::ElectionNotNeeded,
+        CommandError::NoReassignmentInProgress => ErrorCode::NoReassignmentInProgress,
+        CommandError::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,
+        CommandError::EligibleLeadersNotAvailable => ErrorCode::EligibleLeadersNotAvailable,
+    }
+}
+
+/// Returns the Kafka error code for a rejected dynamic broker config.
+pub fn alter_broker(error: &AlterBrokerError) -> ErrorCode {
+    match error {
+        AlterBrokerError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        AlterBrokerError::InvalidConfig(_) => ErrorCode::InvalidConfig,
+    }
+}
+
+/// Returns the Kafka error code for a failed ShareFetch or ShareAcknowledge.
+pub fn share(error: ShareError) -> ErrorCode {
+    match error {
+        ShareError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        ShareError::InvalidRecordState(_) => ErrorCode::InvalidRecordState,
+        ShareError::SessionNotFound => ErrorCode::ShareSessionNotFound,
+        ShareError::InvalidSessionEpoch => ErrorCode::InvalidShareSessionEpoch,
+        ShareError::SessionLimitReached => ErrorCode::ShareSessionLimitReached,
+        ShareError::Fenced => ErrorCode::NotLeaderOrFollower,
+        ShareError::TimedOut => ErrorCode::RequestTimedOut,
+    }
+}
+
+/// Returns the Kafka error code for a group coordinator error.
+pub fn group(error: &GroupError) -> ErrorCode {
+    match error {
+        GroupError::CoordinatorNotAvailable => ErrorCode::CoordinatorNotAvailable,
+        GroupError::CoordinatorLoadInProgress => ErrorCode::CoordinatorLoadInProgress,
+        GroupError::NotCoordinator => ErrorCode::NotCoordinator,
+        GroupError::InvalidGroupId => ErrorCode::InvalidGroupId,
+        GroupError::UnknownMemberId => ErrorCode::UnknownMemberId,
+        GroupError::IllegalGeneration => ErrorCode::IllegalGeneration,
+        GroupError::RebalanceInProgress => ErrorCode::RebalanceInProgress,
+        GroupError::FencedInstanceId => ErrorCode::FencedInstanceId,
+        GroupError::InconsistentGroupProtocol => ErrorCode::InconsistentGroupProtocol,
+        GroupError::InvalidSessionTimeout => ErrorCode::InvalidSessionTimeout,
+        GroupError::GroupMaxSizeReached => ErrorCode::GroupMaxSizeReached,
+        GroupError::OverLimit(_) => ErrorCode::PolicyViolation,
+        GroupError::MemberIdRequired { .. } => ErrorCode::MemberIdRequired,
+        GroupError::GroupIdNotFound => ErrorCode::GroupIdNotFound,
+        GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
+        GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
+        GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,
+        GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
+        GroupError::StalePattern(_) => ErrorCode::CoordinatorLoadInProgress,
+        GroupError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
+        GroupError::GroupSubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
+        GroupError::OffsetMetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
+        GroupError::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
+        GroupError::RecordTooLarge => ErrorCode::UnknownServerError,
+        GroupError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        GroupError::TransactionEnded => ErrorCode::InvalidTxnState,
+    }
+}
+
+/// Returns the Kafka error code for a failed SyncGroup. Clients treat COORDINATOR_LOAD_IN_PROGRESS
+/// as fatal in SyncGroup, so it becomes REBALANCE_IN_PROGRESS, as in Kafka.
+pub fn sync_group(error: &GroupError) -> ErrorCode {
+    if *error == GroupError::CoordinatorLoadInProgress {
+        ErrorCode::RebalanceInProgress
+    } else {
+        group(error)
+    }
+}
+
+/// Returns the Kafka error code for a transaction coordinator error.
+pub fn transaction(error: TxnError) -> ErrorCode {
+    match error {
+        TxnError::Coordinator(error) => group(&error.into()),
+        TxnError::Concurrent => ErrorCode::ConcurrentTransactions,
+        // The coordinator's metadata lags. Clients retry this code in every transaction API.
+        TxnError::UnknownPartition => ErrorCode::CoordinatorLoadInProgress,
+        TxnError::InvalidTransactionalId => ErrorCode::InvalidRequest,
+        TxnError::InvalidTimeout => ErrorCode::InvalidTransactionTimeout,
+        TxnError::InvalidProducerIdMapping => ErrorCode::InvalidProducerIdMapping,
+        TxnError::ProducerFenced => ErrorCode::ProducerFenced,
+        TxnError::InvalidState => ErrorCode::InvalidTxnState,
+        TxnError::Abortable => ErrorCode::TransactionAbortable,
+        TxnError::OverLimit => ErrorCode::PolicyViolation,
+        TxnError::NotFound => ErrorCode::TransactionalIdNotFound,
+    }
+}
+
+/// Returns the Produce error code for a batch that failed its transaction verification (KIP-890).
+pub fn verification(error: TxnError, version: i16) -> ErrorCode {
+    match error {
+        TxnError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        TxnError::Abortable if version < 11 => ErrorCode::InvalidTxnState,
+        TxnError::Concurrent if version >= 12 => ErrorCode::ConcurrentTransactions,
+        // Producers do not expect coordinator errors. They retry this code on the same broker.
+        error if error.is_retriable() => ErrorCode::NotEnoughReplicas,
+        error => transaction(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A produce that may have been written must get a code that clients treat as an unknown
+    /// outcome.
+    #[test]
+    fn p7_an_unknown_outcome_is_never_reported_as_a_rejection() {
+        let unknown = [
+            (ProduceError::OutcomeUnknown, ErrorCode::NotLeaderOrFollower),
+            (ProduceError::TimedOut, ErrorCode::RequestTimedOut),
+            (ProduceError::Storage, ErrorCode::KafkaStorageError),
+            (
+                ProduceError::NotEnoughReplicasAfterAppend,
+                ErrorCode::NotEnoughReplicasAfterAppend,
+            ),
+        ];
+        for (error, code) in unknown {
+            assert_eq!(produce(&error), code, "{error}");
+        }
+    }
+
+    #[test]
+    fn sync_group_during_coordinator_load_triggers_a_rejoin() {
+        let loading = GroupError::CoordinatorLoadInProgress;
+        assert_eq!(sync_group(&loading), ErrorCode::RebalanceInProgress);
+        assert_eq!(group(&loading), ErrorCode::CoordinatorLoadInProgress);
+        let moved = GroupError::NotCoordinator;
+        assert_eq!(sync_group(&moved), ErrorCode::NotCoordinator);
+    }
+}

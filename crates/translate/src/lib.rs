@@ -1,0 +1,17 @@
+//! Translates between Kafka's vocabulary and the cluster's: errors to codes, names to partitions and
+//! addresses, configs to settings. The handlers of `ottla-gateway` and `ottla-admin` share it.
+//!
+//! # Invariants
+//! * Only [`error_code`] maps domain errors to Kafka error codes.
+
+pub mod config_layers;
+pub mod endpoints;
+pub mod error_code;
+pub mod leader_hint;
+pub mod lookup;
+mod rejection;
+pub mod share_config;
+pub mod testing;
+pub mod topic_names;
+
+pub use rejection::{DENIED, Rejection, denial, find_duplicates, reject};

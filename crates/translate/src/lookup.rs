@@ -1,0 +1,122 @@
+//! Resolves the topics, partitions and leaders of a request in the metadata image.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use ottla_config::ServerConfig;
+use ottla_coordinator_runtime::{
+    groups::GroupType,
+    transactions::{Producer, TxnError},
+};
+use ottla_metadata::{Image, PartitionRecord, TopicImage};
+use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
+use ottla_wire::{ErrorCode, TopicKey, messages};
+
+use crate::{
+    endpoints::endpoint,
+    rejection::{Rejection, reject},
+};
+
+type TopicResult<'a> = Result<&'a Arc<TopicImage>, ErrorCode>;
+
+/// Returns the topic with this name or id, or the error code for an unknown topic.
+pub fn topic<'a>(image: &'a Image, key: &TopicKey) -> TopicResult<'a> {
+    match key {
+        TopicKey::Name(name) => topic_by_name(image, name),
+        TopicKey::Id(id) => topic_by_id(image, *id),
+    }
+}
+
+pub fn topic_by_name<'a>(image: &'a Image, name: &str) -> TopicResult<'a> {
+    image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+pub fn topic_by_id(image: &Image, id: Uuid) -> TopicResult<'_> {
+    let topic = TopicId::new(id).and_then(|id| image.topics.get(&id));
+    topic.ok_or(ErrorCode::UnknownTopicId)
+}
+
+/// Returns a topic's id for a response: the zero UUID if the topic does not exist.
+pub fn topic_id(image: &Image, name: &str) -> Uuid {
+    image
+        .topic(name)
+        .map_or(Uuid::nil(), |topic| topic.topic_id.uuid())
+}
+
+/// Returns the id of a topic's partition, or UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
+pub fn partition(topic: &TopicImage, index: i32) -> Result<PartitionId, ErrorCode> {
+    let partition = PartitionIndex::new(index)
+        .filter(|partition| topic.partitions.contains_key(partition))
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    Ok(PartitionId {
+        topic_id: topic.topic_id,
+        partition,
+    })
+}
+
+pub fn partition_by_name(image: &Image, topic: &str, index: i32) -> Result<PartitionId, ErrorCode> {
+    partition(topic_by_name(image, topic)?, index)
+}
+
+/// Returns the leader id and the partition error code to report to a client on `listener`.
+/// The id is -1 if the leader is absent, fenced or has no endpoint on that listener.
+pub fn leader(
+    image: &Image,
+    leader: Option<BrokerId>,
+    listener: &str,
+) -> (messages::BrokerId, ErrorCode) {
+    let broker = leader.and_then(|leader| image.broker(leader));
+    let (id, code) = match broker.filter(|broker| !broker.fenced) {
+        None => (-1, ErrorCode::LeaderNotAvailable),
+        Some(broker) if endpoint(broker, listener).is_none() => (-1, ErrorCode::ListenerNotFound),
+        Some(broker) => (broker.broker_id.get(), ErrorCode::None),
+    };
+    (id.into(), code)
+}
+
+pub fn offline_replicas(image: &Image, state: &PartitionRecord) -> Vec<messages::BrokerId> {
+    let replicas = state.replicas.iter();
+    wire_ids(replicas.filter(|broker| image.is_replica_offline(**broker)))
+}
+
+/// Converts broker ids to the type used in Kafka messages.
+pub fn wire_ids<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> Vec<messages::BrokerId> {
+    ids.into_iter().map(|id| id.get().into()).collect()
+}
+
+/// Returns the producer of a transactional request. A negative id or epoch gets the same error as
+/// any other value that does not match the coordinator's.
+pub fn producer(id: i64, epoch: i16) -> Result<Producer, TxnError> {
+    if id < 0 {
+        return Err(TxnError::InvalidProducerIdMapping);
+    }
+    Producer::new(id, epoch).ok_or(TxnError::ProducerFenced)
+}
+
+/// Fails with UNSUPPORTED_VERSION if a feature level or the broker's config disables the protocol.
+pub fn group_protocol(
+    image: &Image,
+    server: &ServerConfig,
+    group_type: GroupType,
+) -> Result<(), Rejection> {
+    const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+    let feature = match group_type {
+        GroupType::Classic | GroupType::Consumer => "group.version",
+        GroupType::Share => "share.version",
+        GroupType::Streams => "streams.version",
+    };
+    let name = group_type.as_str();
+    let protocols = server.statics().value(PROTOCOLS).unwrap_or_default();
+    let disabled_by = if image.features.get(feature).is_none_or(|level| *level < 1) {
+        feature
+    } else if group_type != GroupType::Share && !protocols.contains(name) {
+        PROTOCOLS
+    } else {
+        return Ok(());
+    };
+    reject(
+        ErrorCode::UnsupportedVersion,
+        format!("{name} groups are disabled by {disabled_by}"),
+    )
+}

@@ -1,0 +1,38 @@
+//! A metadata image for the tests of handlers.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use ottla_metadata::{BrokerRecord, Endpoint, Image, SecurityProtocol};
+use ottla_types::{BrokerEpoch, BrokerId};
+
+/// Returns an image with brokers 1 to `count` on listener `CLIENTS`, fencing the ids in
+/// `fenced`.
+pub fn image_of_brokers(count: i32, fenced: &[i32]) -> Image {
+    let mut image = Image::default();
+    for id in 1..=count {
+        let broker = BrokerRecord {
+            broker_id: BrokerId(id),
+            epoch: BrokerEpoch::ZERO,
+            incarnation: Uuid::nil(),
+            directory_ids: Vec::new(),
+            endpoints: vec![Endpoint {
+                listener: "CLIENTS".into(),
+                host: format!("broker-{id}"),
+                port: 9092,
+                security: SecurityProtocol::Plaintext,
+            }],
+            replication_address: String::new(),
+            rack: None,
+            fenced: fenced.contains(&id),
+            in_controlled_shutdown: false,
+            offline_directories: Vec::new(),
+            no_space: false,
+            default_flush_mode: ottla_types::FlushMode::Ack,
+            directory_epoch: Default::default(),
+        };
+        image.brokers.insert(BrokerId(id), Arc::new(broker));
+    }
+    image
+}
