@@ -9,6 +9,7 @@ mod startup;
 
 use std::sync::{Arc, atomic::AtomicU8};
 
+use arc_swap::ArcSwap;
 use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Semaphore};
@@ -34,6 +35,7 @@ use crate::{
     retained,
     scrub_status::Scrubbing,
     scrubber,
+    settings::Settings,
     shard::Shard,
     stall,
     worker_pool::WorkerPool,
@@ -87,12 +89,15 @@ impl Parts {
         platform: Platform,
     ) -> Result<Arc<Parts>, StartError> {
         let (log_dir, opened) = open_log_dir(&mut config)?;
+        let config = Arc::new(config);
+        let settings = Arc::new(ArcSwap::from_pointee(Settings::new(&config)));
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
         let router = Arc::new(Router::new(mailboxes.collect()));
         let link = new_link(
             &config,
+            &settings,
             &platform.clock,
             &router,
             &log_dir,
@@ -109,7 +114,7 @@ impl Parts {
         let streams = Arc::new(FollowerStreams::new(
             config.broker_id,
             Arc::clone(&router),
-            config.live_window_bytes,
+            config.server.replication.replication_window_bytes,
             config.catch_up_window_bytes,
             link.metadata().clone(),
             tasks.clone(),
@@ -120,8 +125,13 @@ impl Parts {
             platform.flush_pool,
             platform.io_pool,
             Arc::clone(&router),
-            config.flush_threads + config.shard_count(),
+            config.server.threads.flush_threads + config.shard_count(),
         ));
+        let cleaner = Cleaner::new(
+            platform.cleaner_pool,
+            Arc::clone(&router),
+            settings.load().cleaner,
+        );
         let shared = Arc::new(Shared {
             clock: platform.clock,
             metrics: Arc::default(),
@@ -129,15 +139,18 @@ impl Parts {
             state: AtomicU8::new(BrokerState::Starting as u8),
             registry: Arc::default(),
             io_pool: Arc::clone(&disk.io_pool),
-            cleaner: Arc::new(Cleaner::new(platform.cleaner_pool, Arc::clone(&router))),
-            lookup_permits: Arc::new(Semaphore::new((config.io_threads / 2).max(1))),
+            cleaner: Arc::new(cleaner),
+            lookup_permits: Arc::new(Semaphore::new(
+                (config.server.threads.io_threads / 2).max(1),
+            )),
             fetchers: Arc::downgrade(&fetchers),
             log_dir: Arc::downgrade(&disk.log_dir),
             producer_ids: tokio::sync::Mutex::default(),
             space: Arc::clone(&disk.space),
             space_bytes: Mutex::new(None),
             scrubbing: Scrubbing::default(),
-            config: Arc::new(config),
+            config,
+            settings,
             router,
             link,
         });
@@ -179,7 +192,14 @@ impl Parts {
                 link: shared.link.clone(),
             };
             let registry = Arc::clone(&shared.registry);
-            Shard::new(number, count, env, registry, first_subscription)
+            Shard::new(
+                number,
+                count,
+                env,
+                registry,
+                shared.settings.load_full(),
+                first_subscription,
+            )
         };
         (0..count).map(shard).collect()
     }
@@ -218,7 +238,11 @@ fn open_log_dir(config: &mut BrokerConfig) -> Result<(Arc<LogDir>, OpenedDir), S
     let (mut log_dir, opened) = LogDir::open(&config.log_dir, config.broker_id, files)?;
     log_dir.enable_journal(config.journal);
     if let Some(found) = opened.cluster_id.clone() {
-        let expected = config.cluster_id.get_or_insert(found.clone()).clone();
+        let expected = config
+            .server
+            .cluster_id
+            .get_or_insert(found.clone())
+            .clone();
         if expected != found {
             return Err(StartError::ClusterId { expected, found });
         }

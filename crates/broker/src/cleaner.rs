@@ -11,10 +11,10 @@ use std::{
 
 use parking_lot::Mutex;
 
+use ottla_config::CleanerConfig;
 use ottla_types::PartitionId;
 
 use crate::{
-    config::CleanerSettings,
     mailbox::{Input, Router},
     metrics::CleanerGauges,
     worker_pool::WorkerPool,
@@ -31,9 +31,8 @@ pub(crate) struct Cleaner {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
 struct State {
-    settings: CleanerSettings,
+    settings: CleanerConfig,
     waiting: VecDeque<PartitionId>,
     /// Partitions that are queued for compaction or being compacted.
     submitted: BTreeSet<PartitionId>,
@@ -41,19 +40,28 @@ struct State {
 }
 
 impl Cleaner {
-    pub(crate) fn new(pool: Arc<WorkerPool>, router: Arc<Router>) -> Cleaner {
+    pub(crate) fn new(
+        pool: Arc<WorkerPool>,
+        router: Arc<Router>,
+        settings: CleanerConfig,
+    ) -> Cleaner {
         Cleaner {
             pool,
             router,
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                settings,
+                waiting: VecDeque::new(),
+                submitted: BTreeSet::new(),
+                gauges_by_shard: BTreeMap::new(),
+            }),
         }
     }
 
-    pub(crate) fn settings(&self) -> CleanerSettings {
+    pub(crate) fn settings(&self) -> CleanerConfig {
         self.state.lock().settings
     }
 
-    pub(crate) fn configure(&self, settings: CleanerSettings) {
+    pub(crate) fn configure(&self, settings: CleanerConfig) {
         let threads = settings.threads.min(THREADS_MAX);
         if let Err(error) = self.pool.grow_in_background("cleaner", threads) {
             tracing::warn!(%error, "start cleaner thread");

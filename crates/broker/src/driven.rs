@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_stuck_barrier_does_not_hold_other_callers_past_their_deadline() {
-        let mut config = BrokerConfig::new(BrokerId(1), "/data".into(), Vec::new(), String::new());
+        let mut config = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]);
         config.files = Arc::new(MemFiles::new());
         let clock = Arc::new(DrivenClock::default());
         let broker = DrivenBroker::open(config, Arc::clone(&clock), 1).unwrap();

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, watch},
@@ -37,6 +38,7 @@ use crate::{
     rejected::{BatchSequence, BatchTarget},
     replica_fetcher::Fetchers,
     scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
+    settings::{Settings, TopicSettings},
     view::{PartitionRegistry, View},
     worker_pool::WorkerPool,
 };
@@ -47,6 +49,8 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<BrokerMetrics>,
     pub(crate) image: MetadataCache,
+    /// The settings of the last image that the shards were sent.
+    pub(crate) settings: Arc<ArcSwap<Settings>>,
     pub(crate) state: AtomicU8,
     pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) router: Arc<Router>,
@@ -102,6 +106,16 @@ impl BrokerHandle {
     #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.shared.image.load_full()
+    }
+
+    /// Returns a topic's settings as of `image`. This is a lookup if `image` is the current one.
+    #[must_use]
+    pub fn topic_settings(&self, image: &Image, topic: &str) -> Arc<TopicSettings> {
+        let settings = self.shared.settings.load();
+        if std::ptr::eq(&*settings.image, image) {
+            return Arc::clone(settings.of(topic));
+        }
+        Arc::new(TopicSettings::resolve(&self.shared.config, image, topic))
     }
 
     /// Returns the connector for gRPC calls to `broker.replication_address`.

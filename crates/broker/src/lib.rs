@@ -44,6 +44,7 @@ mod replica_stream;
 mod retained;
 mod scrub_status;
 mod scrubber;
+mod settings;
 mod shard;
 mod stall;
 mod statistics;
@@ -66,10 +67,7 @@ pub use append_condition::{AppendCondition, VerificationGuard};
 pub use assembly::StartError;
 pub use clock::{Clock, Elapsed};
 pub use completion::ProduceFuture;
-pub use config::{
-    BrokerConfig, CleanerSettings, CleanerSettingsOf, TopicSettings, TopicSettingsOf,
-    default_threads,
-};
+pub use config::{BrokerConfig, TuneLog, default_threads};
 pub use confirm::CONFIRMATION_WAIT;
 pub use fetch::ranges::{LeaderLog, LogWatch, RangeRead};
 pub use handle::BrokerHandle;
@@ -86,6 +84,7 @@ pub use ottla_storage::{
 };
 pub use rejected::BatchTarget;
 pub use scrub_status::{DamagedReplica, ScrubStatus};
+pub use settings::TopicSettings;
 pub use statistics::ReplicaGauges;
 pub use strays::StrayError;
 pub use vital::vital;

@@ -9,7 +9,6 @@ use tonic::service::Routes;
 use tracing::{error, info};
 use uuid::Uuid;
 
-use ottla_metadata::Image;
 use ottla_rpc::stream::{HTTP2_FRAME_BYTES_MAX, ReplicateService};
 
 use crate::{
@@ -43,12 +42,14 @@ impl Broker {
     /// # Errors
     /// See [`StartError`]. Later failures are logged and show in [`BrokerHandle::state`].
     pub async fn start(config: BrokerConfig) -> Result<Broker, StartError> {
-        let cleaner_threads = (config.cleaner_settings)(&Image::default()).threads;
         let platform = Platform {
             clock: Clock::new(),
-            flush_pool: Arc::new(WorkerPool::start("flush", config.flush_threads)?),
-            io_pool: Arc::new(WorkerPool::start("io", config.io_threads)?),
-            cleaner_pool: Arc::new(WorkerPool::start_in_background("cleaner", cleaner_threads)?),
+            flush_pool: Arc::new(WorkerPool::start(
+                "flush",
+                config.server.threads.flush_threads,
+            )?),
+            io_pool: Arc::new(WorkerPool::start("io", config.server.threads.io_threads)?),
+            cleaner_pool: Arc::new(WorkerPool::start_in_background("cleaner", 1)?),
             runtime: Some(tokio::runtime::Handle::current()),
         };
         let opening = spawn_blocking(|| Parts::open(config, platform));
@@ -109,7 +110,7 @@ impl Broker {
     /// Moves this broker's leaderships to other brokers while it keeps serving.
     ///
     /// Returns immediately if no other broker can take over, after a few seconds if there is no
-    /// active controller, and at the latest after [`BrokerConfig::controlled_shutdown_ms_max`].
+    /// active controller, and at the latest after `ottla.shutdown.timeout.ms`.
     pub async fn controlled_shutdown(&self) {
         self.parts.hand_over().await;
     }

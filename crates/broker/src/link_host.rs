@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 
 use ottla_link::{Host, Link, LinkConfig};
@@ -14,37 +15,43 @@ use crate::{
     clock::Clock,
     config::BrokerConfig,
     mailbox::{Input, Router},
+    settings::Settings,
     worker_pool::WorkerPool,
 };
 
 /// Creates the broker's controller link without starting it.
 pub(crate) fn new_link(
-    config: &BrokerConfig,
+    config: &Arc<BrokerConfig>,
+    settings: &Arc<ArcSwap<Settings>>,
     clock: &Clock,
     router: &Arc<Router>,
     log_dir: &Arc<LogDir>,
     io_pool: &Arc<WorkerPool>,
 ) -> Link {
-    let config = LinkConfig {
+    let link_config = LinkConfig {
         broker_id: config.broker_id,
-        cluster_id: config.cluster_id.clone(),
+        cluster_id: config.server.cluster_id.clone(),
         controllers: config.controllers.clone(),
-        heartbeat_interval_ms: config.heartbeat_interval_ms,
-        session_timeout_ms: config.session_timeout_ms,
+        heartbeat_interval_ms: config.server.cluster.broker_heartbeat_interval_ms,
+        session_timeout_ms: config.server.cluster.broker_session_timeout_ms,
         connectors: config.connectors.clone(),
     };
     let host = LinkHost {
+        config: Arc::clone(config),
+        settings: Arc::clone(settings),
         clock: clock.clone(),
         router: Arc::clone(router),
         log_dir: Arc::downgrade(log_dir),
         io_pool: Arc::downgrade(io_pool),
     };
-    Link::new(config, host)
+    Link::new(link_config, host)
 }
 
 /// The link's view of the broker. Disk references are weak, so that a link that outlives the broker
 /// does not keep the log directory locked.
 struct LinkHost {
+    config: Arc<BrokerConfig>,
+    settings: Arc<ArcSwap<Settings>>,
     clock: Clock,
     router: Arc<Router>,
     log_dir: Weak<LogDir>,
@@ -53,9 +60,11 @@ struct LinkHost {
 
 impl Host for LinkHost {
     fn on_image(&self, image: Arc<Image>, changed: Changed) {
+        let settings = Arc::new(self.settings.load().next(&self.config, image, &changed));
+        self.settings.store(Arc::clone(&settings));
         let changed = Arc::new(changed);
         self.router.post_all(|| Input::Image {
-            image: Arc::clone(&image),
+            settings: Arc::clone(&settings),
             changed: Arc::clone(&changed),
         });
     }

@@ -54,7 +54,10 @@ impl<'a> LogLimits<'a> {
             }
         };
         LogLimits {
-            producers: limits(PRODUCERS, config.producer_bytes_max / PRODUCER_BYTES),
+            producers: limits(
+                PRODUCERS,
+                config.server.storage.state_bytes_max / PRODUCER_BYTES,
+            ),
             segments: limits(SEGMENTS, SEGMENTS_MAX),
             image,
         }
@@ -89,7 +92,10 @@ impl BrokerHandle {
                 refusals,
             }
         };
-        let (bytes_max, metrics) = (shared.config.producer_bytes_max, &shared.metrics);
+        let (bytes_max, metrics) = (
+            shared.config.server.storage.state_bytes_max,
+            &shared.metrics,
+        );
         let (evicted, held) = (metrics.evicted_producers.get(), metrics.held_rolls.get());
         [
             usage(

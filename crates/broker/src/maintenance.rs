@@ -24,7 +24,11 @@ const ENOSPC_RETRY_MS: u64 = 10_000;
 /// Maintains the log directory until it fails, which is permanent for this process (S-6).
 pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let clock = &shared.clock;
-    let interval_ms = shared.config.high_watermark_checkpoint_interval_ms;
+    let interval_ms = shared
+        .config
+        .server
+        .storage
+        .replica_high_watermark_checkpoint_interval_ms;
     let mut next_checkpoint = clock.now().plus_ms(interval_ms);
     let mut written = Vec::new();
     let mut limits = SpaceLimits::default();
@@ -92,10 +96,14 @@ async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
     };
     let (config, usable_bytes) = (&shared.config, space.usable_bytes);
     *shared.space_bytes.lock() = Some((space.total_bytes, usable_bytes));
-    let replication_min = config.replication_free_bytes_min;
+    let replication_min = config.server.storage.replication_free_bytes_min;
     // Internal topics stop above the half that the cleaner needs to compact them.
-    let internal_min = replication_min.min(config.produce_free_bytes_min) / 4 * 3;
-    let minima = [config.produce_free_bytes_min, replication_min, internal_min];
+    let internal_min = replication_min.min(config.server.storage.produce_free_bytes_min) / 4 * 3;
+    let minima = [
+        config.server.storage.produce_free_bytes_min,
+        replication_min,
+        internal_min,
+    ];
     let before = limits.blocked;
     let blocked = limits.update(usable_bytes, minima, shared.clock.now());
     disk.space

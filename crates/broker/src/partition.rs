@@ -40,10 +40,10 @@ use tracing::info;
 
 use crate::{
     api::{LeaderHint, ProduceError},
-    config::TopicSettings,
     env::Env,
     mailbox::RecoveredLog,
     metrics::TopicMetrics,
+    settings::TopicSettings,
     view::PartitionHandle,
 };
 
@@ -72,7 +72,7 @@ pub(crate) struct Partition {
     /// The topic id, pre-encoded for replication messages.
     topic_id: Bytes,
     handle: Arc<PartitionHandle>,
-    settings: TopicSettings,
+    settings: Arc<TopicSettings>,
     metadata: Metadata,
     /// The replica's log, or `None` after it has failed or was closed.
     log: Option<Log>,
@@ -130,7 +130,7 @@ impl Partition {
     pub(crate) fn new(
         env: &Env,
         recovered: RecoveredLog,
-        settings: TopicSettings,
+        settings: Arc<TopicSettings>,
         first_subscription: u64,
         topic_metrics: Arc<TopicMetrics>,
     ) -> Partition {
@@ -146,7 +146,7 @@ impl Partition {
         let replication = Settings {
             flush_mode: settings.flush_mode,
             min_insync_replicas: 1,
-            replica_lag_time_ms_max: env.config.replica_lag_time_ms_max,
+            replica_lag_time_ms_max: env.config.server.replication.replica_lag_time_max_ms,
         };
         let replica = Replica::new(
             env.config.broker_id,
@@ -211,7 +211,7 @@ impl Partition {
         env: &Env,
         now: Now,
         image: &Image,
-        settings: Option<TopicSettings>,
+        settings: Option<Arc<TopicSettings>>,
     ) {
         let Some(record) = image.partition(self.id) else {
             return;
@@ -236,7 +236,7 @@ impl Partition {
             self.on_settings(
                 env,
                 image,
-                settings.unwrap_or_else(|| self.settings.clone()),
+                settings.unwrap_or_else(|| Arc::clone(&self.settings)),
             );
         }
         if self.health != Health::Healthy && record.isr.contains(&env.config.broker_id) {
@@ -271,12 +271,12 @@ impl Partition {
         self.report_log(env, image, record);
     }
 
-    fn on_settings(&mut self, env: &Env, image: &Image, settings: TopicSettings) {
+    fn on_settings(&mut self, env: &Env, image: &Image, settings: Arc<TopicSettings>) {
         let replication = Settings {
             flush_mode: settings.flush_mode,
             min_insync_replicas: image
                 .min_insync_replicas(&self.handle.topic, self.metadata.replication_factor),
-            replica_lag_time_ms_max: env.config.replica_lag_time_ms_max,
+            replica_lag_time_ms_max: env.config.server.replication.replica_lag_time_max_ms,
         };
         if let Some(log) = self.log.as_mut() {
             log.set_config(settings.log.clone());

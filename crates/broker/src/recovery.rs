@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use ottla_metadata::Image;
 use ottla_storage::{Log, LogDir, LogDirError, LogError, PartitionMarks, Recovery};
 use ottla_types::PartitionId;
 
@@ -25,6 +24,7 @@ use crate::{
     clock::Clock,
     config::BrokerConfig,
     mailbox::{Input, RecoveredLog, Router},
+    settings::Settings,
     used_counters::UsedCounters,
 };
 
@@ -62,20 +62,22 @@ pub(crate) fn recover(
     let started = clock.now();
     let next = AtomicUsize::new(0);
     let opened = Mutex::new(Vec::new());
-    let image = Image::default();
+    // The topics' own configs are applied once metadata arrives.
+    let defaults = Settings::new(config).defaults;
     let open_remaining = || {
         while let Some((topic, id)) = found.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let open = || {
-                // Use default settings. The topic's own config is applied once metadata arrives.
-                let settings = (config.topic_settings)(&image, topic);
-                log_dir.open_log(topic, *id, settings.log, clock.wall())
-            };
+            let open = || log_dir.open_log(topic, *id, defaults.log.clone(), clock.wall());
             let result = open_with_retries(open, topic, *id, stop);
             opened.lock().push((Arc::from(topic.as_str()), *id, result));
         }
     };
     std::thread::scope(|scope| {
-        for _ in 1..config.recovery_threads.max(1) {
+        for _ in 1..config
+            .server
+            .storage
+            .num_recovery_threads_per_data_dir
+            .max(1)
+        {
             scope.spawn(open_remaining);
         }
         open_remaining();
@@ -197,32 +199,24 @@ mod tests {
     use std::{path::Path, sync::Arc};
 
     use ottla_records::BatchBuilder;
-    use ottla_storage::{LogConfig, testing::MemFiles};
+    use ottla_storage::testing::MemFiles;
     use ottla_types::{
         BrokerId, FlushMode, LeaderEpoch, Offset, PartitionIndex, TopicId, WallClockMs,
     };
     use uuid::Uuid;
 
     use super::*;
-    use crate::{TopicSettings, mailbox::Mailbox};
+    use crate::mailbox::Mailbox;
 
     const TOPIC: &str = "t";
 
     fn config(files: &MemFiles, flush_mode: FlushMode) -> BrokerConfig {
-        let mut config = BrokerConfig::new(BrokerId(1), "/data".into(), Vec::new(), String::new());
-        let log = LogConfig {
-            flush_messages: if flush_mode == FlushMode::Ack {
-                1
-            } else {
-                u64::MAX
-            },
-            ..LogConfig::default()
+        let flush = match flush_mode {
+            FlushMode::Ack => "log.flush.interval.messages=1",
+            FlushMode::Page => "log.flush.interval.messages=1000",
         };
+        let mut config = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[flush]);
         config.files = Arc::new(files.clone());
-        config.topic_settings = Arc::new(move |_, _| TopicSettings {
-            log: log.clone(),
-            flush_mode,
-        });
         config
     }
 
@@ -240,8 +234,8 @@ mod tests {
             topic_id: TopicId::new(Uuid::from_u128(1)).unwrap(),
             partition: PartitionIndex(0),
         };
-        let settings = (config.topic_settings)(&Image::default(), TOPIC);
-        let (mut log, _) = log_dir.open_log(TOPIC, id, settings.log, now).unwrap();
+        let defaults = Settings::new(config).defaults.log.clone();
+        let (mut log, _) = log_dir.open_log(TOPIC, id, defaults, now).unwrap();
         for _ in 0..3 {
             let mut batch = BatchBuilder::new(now.0);
             batch.push(now.0, None, Some(b"value"), &[]);

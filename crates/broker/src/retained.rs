@@ -114,7 +114,7 @@ async fn is_short_of_space(shared: &Shared, disk: &Disk) -> bool {
     // After ENOSPC, a disk may still report free space.
     let is_blocked = disk.space.is_blocked(Writer::Internal);
     let (log_dir, trash) = (Arc::clone(&disk.log_dir), Arc::clone(&disk.trash));
-    let wanted_bytes = with_slack(shared.config.produce_free_bytes_min);
+    let wanted_bytes = with_slack(shared.config.server.storage.produce_free_bytes_min);
     let check = move || {
         let lacks_space = || {
             log_dir

@@ -34,15 +34,18 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         tokio::select! {
             biased;
             () = shared.scrubbing.requested.notified() => {}
-            () = run_periodically(&shared, due), if shared.config.scrub_period_ms > 0 => {}
+            () = run_periodically(&shared, due), if shared.config.server.storage.scrub_period_ms > 0 => {}
         }
         pass(&shared, true).await;
-        due = shared.clock.now().plus_ms(shared.config.scrub_period_ms);
+        due = shared
+            .clock
+            .now()
+            .plus_ms(shared.config.server.storage.scrub_period_ms);
     }
 }
 
 async fn run_periodically(shared: &Shared, mut due: MonotonicMs) {
-    let (clock, period_ms) = (&shared.clock, shared.config.scrub_period_ms);
+    let (clock, period_ms) = (&shared.clock, shared.config.server.storage.scrub_period_ms);
     loop {
         clock.sleep(clock.until(due)).await;
         if shared.registry.all().is_empty() {
@@ -61,12 +64,16 @@ async fn pass(shared: &Shared, requested: bool) {
     logs.sort_by(|a, b| (&a.topic, a.id).cmp(&(&b.topic, b.id)));
     let sizes: Vec<u64> = logs.iter().map(|log| log.view.load().size_bytes).collect();
     let total_bytes = sizes.iter().sum();
-    let period_ms = if requested { 0 } else { config.scrub_period_ms };
+    let period_ms = if requested {
+        0
+    } else {
+        config.server.storage.scrub_period_ms
+    };
     logs.rotate_left(first_log(&sizes, clock.wall(), period_ms));
     let pace = Pace::new(
         total_bytes,
         period_ms,
-        config.scrub_bytes_per_second_max,
+        config.server.storage.scrub_bytes_per_second_max,
         clock.now(),
     );
     {

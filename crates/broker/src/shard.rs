@@ -22,13 +22,13 @@ use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 
 use crate::{
     api::{NotServed, ProduceError},
-    config::TopicSettings,
     env::Env,
     journal::JournalSync,
     log_limits::LogLimits,
     mailbox::{Batch, FrameInput, Input, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
+    settings::Settings,
     view::{PartitionHandle, PartitionRegistry},
 };
 
@@ -53,8 +53,6 @@ pub(crate) struct Shard {
     /// First subscription id for a new replica. It exceeds every id used by an earlier process or by
     /// a deleted replica, so that their late frames are ignored.
     first_subscription: u64,
-    /// Cache for [`Shard::topic_settings`]: image index, topic name and resolved settings.
-    last_settings: Option<(u64, String, TopicSettings)>,
     /// Partitions are boxed, because partly filled B-tree nodes would otherwise waste memory.
     partitions: BTreeMap<PartitionId, Box<Partition>>,
     /// Partitions that received input in this round and must publish their changes at its end.
@@ -64,6 +62,8 @@ pub(crate) struct Shard {
     is_syncing: bool,
     parked: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
+    /// The settings as of `image`.
+    settings: Arc<Settings>,
     unclaimed: UnclaimedBatches,
     /// Assigned partitions whose log could not be opened yet, with their topic names.
     missing: BTreeMap<PartitionId, Arc<str>>,
@@ -95,6 +95,7 @@ impl Shard {
         shards: usize,
         env: Env,
         registry: Arc<PartitionRegistry>,
+        settings: Arc<Settings>,
         first_subscription: u64,
     ) -> Shard {
         let now = env.clock.now();
@@ -103,17 +104,18 @@ impl Shard {
             shards,
             registry,
             first_subscription,
-            last_settings: None,
             next_tick: now,
             ticks: 0,
-            next_maintenance: now.plus_ms(env.config.retention_check_interval_ms),
+            next_maintenance: now
+                .plus_ms(env.config.server.storage.log_retention_check_interval_ms),
             env,
             partitions: BTreeMap::new(),
             touched: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             is_syncing: false,
             parked: Vec::new(),
-            image: Arc::new(Image::default()),
+            image: Arc::clone(&settings.image),
+            settings,
             unclaimed: UnclaimedBatches::default(),
             missing: BTreeMap::new(),
             retry_open_at: BTreeMap::new(),
@@ -258,7 +260,7 @@ impl Shard {
             Input::Unopened { id, topic } => {
                 self.missing.insert(id, topic);
             }
-            Input::Image { image, changed } => self.on_image(now, image, &changed),
+            Input::Image { settings, changed } => self.on_image(now, settings, &changed),
             Input::Frames(frames) => self.on_frames(now, frames),
             Input::Subscribe(input) => self.on_subscribe(now, input, None),
             Input::Unsubscribe {
@@ -387,9 +389,14 @@ impl Shard {
                 .extend(partition.awaits_journal().then_some(*id));
         }
         if now.at >= self.next_maintenance {
-            self.next_maintenance = now
-                .at
-                .plus_ms(self.env.config.retention_check_interval_ms.max(1_000));
+            self.next_maintenance = now.at.plus_ms(
+                self.env
+                    .config
+                    .server
+                    .storage
+                    .log_retention_check_interval_ms
+                    .max(1_000),
+            );
             let time = self.env.link.time();
             self.with_all(|partition, env| partition.maintain(env, now, time));
         }

@@ -14,13 +14,14 @@ use std::{
 use parking_lot::Mutex;
 
 use ottla_access::{Burst, RateMeter};
+use ottla_config::{ThrottledReplicas, TopicConfig};
 use ottla_metadata::{ConfigResource, Image};
-use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex};
+use ottla_types::{BrokerId, MonotonicMs, PartitionId};
+
+use crate::settings::Settings;
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// The allowance must exceed the shard's tick, on which throttled sessions are retried.
 const BURST: Burst = Burst {
@@ -64,10 +65,11 @@ pub(crate) enum Grant {
 
 impl ReplicationThrottle {
     /// Recomputes the limits, unless another shard has already applied this image.
-    pub(crate) fn configure(&self, image: &Image, local: BrokerId) {
+    pub(crate) fn configure(&self, settings: &Settings, local: BrokerId) {
+        let image = &settings.image;
         let mut state = self.0.lock();
         if std::mem::replace(&mut state.image_index, image.index) != image.index {
-            state.limits = limits(image, local);
+            state.limits = limits(settings, local);
             if state.limits.is_empty() {
                 state.meters.clear();
             }
@@ -126,7 +128,8 @@ impl State {
 }
 
 /// Returns the limits on the out-of-sync replicas of the partitions that `local` leads.
-fn limits(image: &Image, local: BrokerId) -> BTreeMap<FollowerReplica, Vec<Limit>> {
+fn limits(settings: &Settings, local: BrokerId) -> BTreeMap<FollowerReplica, Vec<Limit>> {
+    let image = &settings.image;
     let mut limits: BTreeMap<_, Vec<Limit>> = BTreeMap::new();
     let mut add = |replica, broker, bytes_per_second| {
         limits.entry(replica).or_default().push(Limit {
@@ -135,7 +138,7 @@ fn limits(image: &Image, local: BrokerId) -> BTreeMap<FollowerReplica, Vec<Limit
         });
     };
     if let Some(rate) = rate(image, local, LEADER_RATE) {
-        for (replica, leader) in listed_replicas(image, LEADER_REPLICAS) {
+        for (replica, leader) in listed_replicas(settings, Side::Leader) {
             if leader == local {
                 add(replica, local, rate);
             }
@@ -146,7 +149,7 @@ fn limits(image: &Image, local: BrokerId) -> BTreeMap<FollowerReplica, Vec<Limit
         .keys()
         .any(|broker| rate(image, *broker, FOLLOWER_RATE).is_some())
     {
-        let listed = listed_replicas(image, FOLLOWER_REPLICAS);
+        let listed = listed_replicas(settings, Side::Follower);
         let mut leaders: BTreeMap<BrokerId, BTreeSet<BrokerId>> = BTreeMap::new();
         for &((_, follower), leader) in &listed {
             leaders.entry(follower).or_default().insert(leader);
@@ -174,17 +177,30 @@ fn rate(image: &Image, broker: BrokerId, key: &str) -> Option<usize> {
     value.trim().parse().ok()
 }
 
-/// Returns the out-of-sync replicas that the topic config `key` throttles, each with its leader.
-fn listed_replicas(image: &Image, key: &str) -> Vec<(FollowerReplica, BrokerId)> {
-    let lists = image.configs.iter().filter_map(|(resource, configs)| {
-        let ConfigResource::Topic(name) = resource else {
-            return None;
-        };
-        Some((configs.get(key)?, image.topic(name)?))
-    });
+/// The end of a replica stream that a throttle names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Leader,
+    Follower,
+}
+
+impl Side {
+    fn list(self, config: &TopicConfig) -> Option<&ThrottledReplicas> {
+        match self {
+            Side::Leader => config.leader_throttled_replicas.as_ref(),
+            Side::Follower => config.follower_throttled_replicas.as_ref(),
+        }
+    }
+}
+
+/// Returns the out-of-sync replicas that are throttled on `side`, each with its leader.
+fn listed_replicas(settings: &Settings, side: Side) -> Vec<(FollowerReplica, BrokerId)> {
+    let lists = settings
+        .configured
+        .iter()
+        .filter_map(|(name, topic)| Some((side.list(&topic.config)?, settings.image.topic(name)?)));
     let mut replicas = Vec::new();
     for (list, topic) in lists {
-        let pairs = BTreeSet::from_iter(list.split(',').filter_map(parse_pair));
         for (&partition, record) in &topic.partitions {
             let Some(leader) = record.leader else {
                 continue;
@@ -198,24 +214,16 @@ fn listed_replicas(image: &Image, key: &str) -> Vec<(FollowerReplica, BrokerId)>
                 .iter()
                 .filter(|replica| !record.isr.contains(replica))
             {
-                let broker = if key == LEADER_REPLICAS {
+                let broker = if side == Side::Leader {
                     leader
                 } else {
                     follower
                 };
-                if list.trim() == "*" || pairs.contains(&(partition, broker)) {
+                if list.contains(partition, broker) {
                     replicas.push(((id, follower), leader));
                 }
             }
         }
     }
     replicas
-}
-
-fn parse_pair(text: &str) -> Option<(PartitionIndex, BrokerId)> {
-    let (partition, broker) = text.trim().split_once(':')?;
-    Some((
-        PartitionIndex(partition.parse().ok()?),
-        BrokerId(broker.parse().ok()?),
-    ))
 }

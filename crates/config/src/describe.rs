@@ -8,7 +8,6 @@ use crate::{
     layers::{ConfigSource, ConfigSynonym, Layers, fallback_group},
     server::ServerConfig,
     tables::{broker_key, broker_keys, dynamic_key, topic_key, topic_keys},
-    topic::MinInsyncReplicas,
 };
 
 /// One config, as DescribeConfigs reports it.
@@ -47,13 +46,16 @@ impl ClusterFacts {
     fn auto(self, name: &str) -> String {
         let factor = self.replication_factor();
         if name == "min.insync.replicas" {
-            MinInsyncReplicas::ByReplicationFactor
-                .required(factor)
-                .to_string()
+            default_min_insync_replicas(factor)
         } else {
             factor.to_string()
         }
     }
+}
+
+/// Returns the value of `min.insync.replicas` where nothing sets it.
+fn default_min_insync_replicas(replication_factor: usize) -> String {
+    if replication_factor >= 3 { "2" } else { "1" }.to_owned()
 }
 
 /// Describes all configs of a topic with the given replication factor. Keys that Kafka lacks appear
@@ -67,9 +69,7 @@ pub fn describe_topic<'a>(
 ) -> Vec<ConfigEntry> {
     let layers = server.layers(dynamic_broker.into(), dynamic_default.into());
     let overrides = overrides.into();
-    let auto = MinInsyncReplicas::ByReplicationFactor
-        .required(replication_factor)
-        .to_string();
+    let auto = default_min_insync_replicas(replication_factor);
     topic_keys()
         .iter()
         .filter(|key| !key.is_ours() || overrides.is_some_and(|set| set.contains_key(key.name)))

@@ -84,7 +84,7 @@ pub use tables::{
     broker_key, broker_keys, dynamic_key, group_key, group_keys, topic_key, topic_keys,
 };
 pub use topic::{
-    CleanupPolicy, Compression, MinInsyncReplicas, SchemaValidation, SubjectStrategy,
+    CleanupPolicy, Compression, SchemaValidation, SubjectStrategy, ThrottledReplicas,
     TimestampType, TopicConfig,
 };
 pub use voters::{Voter, parse_voters};

@@ -1,8 +1,8 @@
 //! The typed, effective configuration of a topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::FlushMode;
+use ottla_types::{BrokerId, FlushMode, PartitionIndex};
 
 use crate::{
     key::ConfigKey,
@@ -47,24 +47,19 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// `min.insync.replicas`, either configured or automatic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MinInsyncReplicas {
-    /// The value configured for the topic, broker or cluster.
-    Set(usize),
-    /// The automatic default: 2 with three or more replicas, otherwise 1.
-    ByReplicationFactor,
+/// The replicas that a replication throttle applies to (KIP-73).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ThrottledReplicas {
+    All,
+    Listed(BTreeSet<(PartitionIndex, BrokerId)>),
 }
 
-impl MinInsyncReplicas {
-    /// Returns the minimum ISR size, capped at `replication_factor`. As in Kafka, a single-replica
-    /// topic stays writable when the broker default is 2.
+impl ThrottledReplicas {
     #[must_use]
-    pub fn required(self, replication_factor: usize) -> usize {
+    pub fn contains(&self, partition: PartitionIndex, broker: BrokerId) -> bool {
         match self {
-            MinInsyncReplicas::Set(count) => count.min(replication_factor.max(1)),
-            MinInsyncReplicas::ByReplicationFactor if replication_factor >= 3 => 2,
-            MinInsyncReplicas::ByReplicationFactor => 1,
+            ThrottledReplicas::All => true,
+            ThrottledReplicas::Listed(listed) => listed.contains(&(partition, broker)),
         }
     }
 }
@@ -89,7 +84,8 @@ pub struct SchemaValidation {
     pub payload: bool,
 }
 
-/// The effective configuration of a topic.
+/// The effective configuration of a topic. It lacks `min.insync.replicas` and
+/// `unclean.leader.election.enable`, which only the metadata decides.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
     /// `cleanup.policy`.
@@ -124,8 +120,6 @@ pub struct TopicConfig {
     pub min_cleanable_dirty_ratio: f64,
     /// `min.compaction.lag.ms`.
     pub min_compaction_lag_ms: u64,
-    /// `min.insync.replicas`.
-    pub min_insync_replicas: MinInsyncReplicas,
     /// `preallocate`.
     pub preallocate: bool,
     /// `retention.bytes`; `None` is no limit.
@@ -140,8 +134,8 @@ pub struct TopicConfig {
     pub segment_jitter_ms: u64,
     /// `segment.ms`.
     pub segment_ms: u64,
-    /// `unclean.leader.election.enable`.
-    pub unclean_leader_election_enable: bool,
+    pub leader_throttled_replicas: Option<ThrottledReplicas>,
+    pub follower_throttled_replicas: Option<ThrottledReplicas>,
     /// The schema validation of record keys, if enabled.
     pub key_validation: Option<SchemaValidation>,
     /// The schema validation of record values, if enabled.
@@ -189,7 +183,6 @@ impl TopicConfig {
                 .parse()
                 .unwrap_or_default(),
             min_compaction_lag_ms: values.long("min.compaction.lag.ms"),
-            min_insync_replicas: values.min_insync_replicas(),
             preallocate: values.flag("preallocate"),
             retention_bytes: values.limit("retention.bytes"),
             retention_ms: values.limit("retention.ms"),
@@ -197,7 +190,8 @@ impl TopicConfig {
             segment_index_bytes: values.int("segment.index.bytes"),
             segment_jitter_ms: values.long("segment.jitter.ms"),
             segment_ms: values.long("segment.ms"),
-            unclean_leader_election_enable: values.flag("unclean.leader.election.enable"),
+            leader_throttled_replicas: values.replicas("leader.replication.throttled.replicas"),
+            follower_throttled_replicas: values.replicas("follower.replication.throttled.replicas"),
             key_validation: values.validation("key"),
             value_validation: values.validation("value"),
         }
@@ -217,11 +211,7 @@ impl TopicConfig {
     /// Returns whether replicas acknowledge records after fsync or after writing to the page cache.
     #[must_use]
     pub fn flush_mode(&self) -> FlushMode {
-        if self.flush_messages == 1 {
-            FlushMode::Ack
-        } else {
-            FlushMode::Page
-        }
+        FlushMode::of_flush_messages(self.flush_messages)
     }
 }
 
@@ -305,13 +295,18 @@ impl Values<'_> {
         }
     }
 
-    fn min_insync_replicas(&self) -> MinInsyncReplicas {
-        match self
-            .find("min.insync.replicas")
-            .and_then(|text| text.parse().ok())
-        {
-            Some(count) => MinInsyncReplicas::Set(count),
-            None => MinInsyncReplicas::ByReplicationFactor,
+    fn replicas(&self, name: &str) -> Option<ThrottledReplicas> {
+        let pair = |item: &str| {
+            let (partition, broker) = item.split_once(':')?;
+            let partition = PartitionIndex(partition.parse().ok()?);
+            Some((partition, BrokerId(broker.parse().ok()?)))
+        };
+        match self.text(name).as_str() {
+            "" => None,
+            "*" => Some(ThrottledReplicas::All),
+            list => Some(ThrottledReplicas::Listed(
+                split_list(list).filter_map(pair).collect(),
+            )),
         }
     }
 }
@@ -356,13 +351,12 @@ mod tests {
                 compact: false
             }
         );
-        assert_eq!(topic.min_insync_replicas.required(3), 2);
-        assert_eq!(topic.min_insync_replicas.required(2), 1);
+        assert_eq!(topic.leader_throttled_replicas, None);
     }
 
     #[test]
     fn the_most_specific_level_wins_and_hours_become_milliseconds() {
-        let server = server_with("log.retention.hours=2\nmin.insync.replicas=2\n");
+        let server = server_with("log.retention.hours=2\n");
         let (topic, broker, cluster) = (
             map(&[("retention.ms", "-1")]),
             map(&[("log.retention.ms", "5")]),
@@ -378,8 +372,6 @@ mod tests {
         assert_eq!(retention(&topic, &broker, &cluster), None);
         let resolved = TopicConfig::resolve(None, None, &cluster, &server);
         assert_eq!(resolved.max_message_bytes, 77);
-        assert_eq!(resolved.min_insync_replicas, MinInsyncReplicas::Set(2));
-        assert_eq!(resolved.min_insync_replicas.required(1), 1);
     }
 
     #[test]

@@ -106,8 +106,9 @@ impl Image {
                 .find_map(|(resource, key)| self.dynamic(resource, key))
         };
         match own.map(String::as_str).or_else(inherited) {
-            Some(value) if value.trim() == "1" => FlushMode::Ack,
-            Some(_) => FlushMode::Page,
+            Some(value) => {
+                (value.trim().parse()).map_or(FlushMode::Page, FlushMode::of_flush_messages)
+            }
             None => unset,
         }
     }

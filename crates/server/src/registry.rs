@@ -7,8 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use ottla_broker::BrokerHandle;
-use ottla_config::{ServerConfig, TopicConfig};
-use ottla_metadata::ConfigResource;
+use ottla_config::ServerConfig;
 use ottla_registry::Host;
 use ottla_types::TopicId;
 use tokio::time::Instant;
@@ -41,13 +40,12 @@ impl Host for BrokerHost {
 
     fn is_suitable(&self, name: &str) -> bool {
         let image = self.broker.image();
-        let config = TopicConfig::resolve(
-            image.topic_configs(name).as_deref(),
-            image.configs_of(&ConfigResource::Broker(self.config.node_id)),
-            image.configs_of(&ConfigResource::ClusterDefault),
-            &self.config,
-        );
-        !config.cleanup_policy.delete
+        !self
+            .broker
+            .topic_settings(&image, name)
+            .config
+            .cleanup_policy
+            .delete
             && image
                 .topic(name)
                 .is_some_and(|topic| topic.partitions.len() == 1)

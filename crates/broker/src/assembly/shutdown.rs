@@ -48,7 +48,7 @@ impl Parts {
             if !state.connected && elapsed > CONTROLLER_TIMEOUT {
                 return warn!("controlled shutdown failed: no active controller");
             }
-            if elapsed >= Duration::from_millis(config.controlled_shutdown_ms_max) {
+            if elapsed >= Duration::from_millis(config.server.cluster.shutdown_timeout_ms) {
                 return warn!("controlled shutdown timed out");
             }
             let image = link.metadata().load_full();

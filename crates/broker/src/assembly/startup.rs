@@ -26,18 +26,18 @@ impl Parts {
     /// Requests a registration that reports whether the previous shutdown may have lost data.
     pub(crate) fn register(&self, incarnation: Uuid) {
         let (config, opened) = (&self.shared.config, &self.opened);
-        let default_mode = (config.topic_settings)(&Image::default(), "").flush_mode;
+        let default_mode = self.shared.settings.load().defaults.flush_mode;
         let power_cut = !opened.clean_shutdown && opened.boot_id_changed && !opened.new_directory;
         self.shared.link.register(Registration {
             broker_id: config.broker_id,
-            cluster_id: config.cluster_id.clone(),
+            cluster_id: config.server.cluster_id.clone(),
             formation_id: opened.formation_id,
             incarnation,
             replaces: opened.previous_broker_epoch,
             directory_ids: vec![opened.directory_id],
             endpoints: config.endpoints.clone(),
             replication_address: config.replication_address.clone(),
-            rack: config.rack.clone(),
+            rack: config.server.broker_rack.clone(),
             unclean: opened.new_directory,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),

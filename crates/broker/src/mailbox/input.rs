@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
-use ottla_metadata::{Changed, Image};
+use ottla_metadata::Changed;
 use ottla_records::BatchHeader;
 use ottla_replication::{FollowerReport, FrameHeader, IsrProposal, IsrResponse};
 use ottla_storage::{
@@ -20,6 +20,7 @@ use crate::{
     completion::Ticket,
     lane::{CreditGuard, Lane},
     rejected::{BatchSequence, BatchTarget},
+    settings::Settings,
 };
 
 /// A produced batch queued for its shard.
@@ -146,7 +147,7 @@ pub(crate) enum Input {
     },
     /// The cluster metadata changed.
     Image {
-        image: Arc<Image>,
+        settings: Arc<Settings>,
         changed: Arc<Changed>,
     },
     /// Replication frames arrived from a leader.

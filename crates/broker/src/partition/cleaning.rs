@@ -38,7 +38,8 @@ impl Partition {
         let clean = log.cleaner_marks().clean;
         let keep_tombstones = self.sessions.values().any(|session| {
             session.next < clean
-                && now.at.ms_since(session.progressed_at) <= env.config.replica_lag_time_ms_max
+                && now.at.ms_since(session.progressed_at)
+                    <= env.config.server.replication.replica_lag_time_max_ms
         });
         let time = env.link.time().bounds;
         // Coordinators write into the disk's reserve, and only compaction gives it back (G-11).
@@ -69,7 +70,7 @@ impl Partition {
             io_buffer_bytes: settings.io_buffer_bytes / settings.threads.max(1),
             // Compaction frees space, so it may use less free space than replication requires
             // (P-23).
-            free_bytes_min: env.config.replication_free_bytes_min / 2,
+            free_bytes_min: env.config.server.storage.replication_free_bytes_min / 2,
         };
         Some(self.log.as_ref()?.begin_cleaning(plan, limits))
     }

@@ -177,7 +177,7 @@ impl Partition {
     ) {
         let Some(log) = self.log.as_mut() else { return };
         let interval_ms = (log.config().producer_id_expiration_ms / 10)
-            .min(env.config.retention_check_interval_ms);
+            .min(env.config.server.storage.log_retention_check_interval_ms);
         let mut has_snapshot = false;
         // The settings are unknown until the first metadata arrives.
         if self.replica.leader_epoch().is_some()

@@ -7,22 +7,20 @@ use ottla_types::PartitionId;
 
 use super::Shard;
 use crate::{
-    config::TopicSettings,
     mailbox::{RecoveredLog, shard_of},
     partition::{Now, Partition},
+    settings::Settings,
 };
 
 impl Shard {
-    pub(super) fn on_image(&mut self, now: Now, image: Arc<Image>, changed: &Changed) {
-        self.image = image;
-        let image = Arc::clone(&self.image);
+    pub(super) fn on_image(&mut self, now: Now, settings: Arc<Settings>, changed: &Changed) {
+        let image = Arc::clone(&settings.image);
+        (self.image, self.settings) = (Arc::clone(&image), settings);
         let throttle = &self.env.peers.throttle;
-        throttle.configure(&image, self.env.config.broker_id);
+        throttle.configure(&self.settings, self.env.config.broker_id);
         let mut ids: BTreeSet<PartitionId> = BTreeSet::new();
         if changed.all || changed.configs {
-            self.env
-                .cleaner
-                .configure((self.env.config.cleaner_settings)(&image));
+            self.env.cleaner.configure(self.settings.cleaner);
             let assigned = image
                 .partitions()
                 .filter(|(_, record)| record.replicas.contains(&self.env.config.broker_id));
@@ -68,7 +66,7 @@ impl Shard {
             if self.is_assigned(image, *id) {
                 self.record_readded(*id);
                 let topic = image.topics.get(&id.topic_id).filter(|_| configs);
-                let settings = topic.map(|topic| self.topic_settings(&topic.name));
+                let settings = topic.map(|topic| Arc::clone(self.settings.of(&topic.name)));
                 self.with(*id, |partition, env| {
                     partition.on_image(env, now, image, settings);
                 });
@@ -83,7 +81,7 @@ impl Shard {
     /// Takes ownership of an opened log and creates its partition.
     pub(super) fn adopt(&mut self, recovered: RecoveredLog) {
         let id = recovered.id;
-        let settings = self.topic_settings(&recovered.topic);
+        let settings = Arc::clone(self.settings.of(&recovered.topic));
         let metrics = self.registry.topic_metrics(&recovered.topic);
         let mut partition = Partition::new(
             &self.env,
@@ -95,20 +93,6 @@ impl Shard {
         partition.claim_rejected(self.now(), &mut self.unclaimed);
         self.added.push(Arc::clone(partition.handle()));
         self.partitions.insert(id, Box::new(partition));
-    }
-
-    /// Resolves a topic's settings in the current image. Caches the last result, because a topic's
-    /// partitions are processed consecutively.
-    pub(super) fn topic_settings(&mut self, topic: &str) -> TopicSettings {
-        if let Some((index, name, settings)) = &self.last_settings
-            && *index == self.image.index
-            && name == topic
-        {
-            return settings.clone();
-        }
-        let settings = (self.env.config.topic_settings)(&self.image, topic);
-        self.last_settings = Some((self.image.index, topic.to_owned(), settings.clone()));
-        settings
     }
 
     pub(super) fn publish_registry(&mut self) {

@@ -32,7 +32,7 @@ impl Shard {
                 continue; // Wait until the controller has processed the report.
             }
             if let Some(topic) = image.topics.get(&id.topic_id).filter(|_| !known) {
-                let settings = self.topic_settings(&topic.name);
+                let settings = Arc::clone(self.settings.of(&topic.name));
                 missing.push((*id, topic.name.clone(), settings));
             }
         }

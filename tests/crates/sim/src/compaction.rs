@@ -9,7 +9,8 @@ mod originals;
 
 use std::collections::BTreeMap;
 
-use ottla_broker::{CleanerSettings, LogConfig};
+use ottla_broker::LogConfig;
+use ottla_config::CleanerConfig;
 use ottla_records::{BatchBuilder, Codec};
 use ottla_storage::CompactionConfig;
 
@@ -29,7 +30,7 @@ const NEVER_MS: u64 = 3_600_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CompactionParams {
     config: CompactionConfig,
-    pub(crate) cleaner: CleanerSettings,
+    pub(crate) cleaner: CleanerConfig,
     segment_bytes: u64,
     /// If set, the clients' topic uses `cleanup.policy=compact,delete` with this size limit.
     pub(crate) retention_bytes: Option<u64>,
@@ -51,7 +52,7 @@ impl CompactionParams {
                 max_lag_ms: rng.chance(800).then(|| rng.between(500, 3_000)),
                 delete_retention_ms: [0, 100, 400, 1_500, NEVER_MS][rng.index(5)],
             },
-            cleaner: CleanerSettings {
+            cleaner: CleanerConfig {
                 threads: rng.index(2) + 1,
                 backoff_ms: rng.between(50, 600),
                 dedupe_buffer_bytes: 512 << rng.below(6),

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use ottla_broker::{
-    BrokerConfig, LogConfig, TopicSettings,
+    BrokerConfig, LogConfig,
     driven::{DrivenBroker, DrivenClock, Job},
 };
 use ottla_coordinator::{Coordinator, transaction::TxnCoordinator};
@@ -18,7 +18,7 @@ use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTION
 use ottla_link::{RequestId, Subject};
 use ottla_metadata::sessions::Beat;
 use ottla_storage::testing::{Faults, MemFiles};
-use ottla_types::{BrokerId, FlushMode, MonotonicMs, PartitionId, WallClockMs};
+use ottla_types::{BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
 use crate::{
     clients::PendingRequest,
@@ -237,11 +237,11 @@ impl Node {
 }
 
 fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
-    let name = format!("broker-{id}");
-    let mut config = BrokerConfig::new(id, PathBuf::from("/data"), Vec::new(), name);
+    let mut config = BrokerConfig::for_tests(id, PathBuf::from("/data"), &[]);
+    config.replication_address = format!("broker-{id}");
     config.files = Arc::new(files.clone());
-    config.shards = params.shards;
-    config.recovery_threads = 1;
+    config.server.threads.shards = params.shards;
+    config.server.storage.num_recovery_threads_per_data_dir = 1;
     // Small enough that runs reuse, erase, overflow and bypass the journal.
     config.journal = ottla_storage::JournalConfig {
         file_bytes: 64 << 10,
@@ -250,46 +250,39 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
         writeback_bytes: 10_000,
         retention_ms: 8_000,
     };
-    config.replica_lag_time_ms_max = params.lag_ms_max;
-    config.high_watermark_checkpoint_interval_ms = 1_000;
-    config.retention_check_interval_ms = 2_000;
-    config.live_window_bytes = params.window_bytes;
+    config.server.replication.replica_lag_time_max_ms = params.lag_ms_max;
+    config
+        .server
+        .storage
+        .replica_high_watermark_checkpoint_interval_ms = 1_000;
+    config.server.storage.log_retention_check_interval_ms = 2_000;
+    config.server.replication.replication_window_bytes = params.window_bytes;
     config.catch_up_window_bytes = params.window_bytes;
-    config.produce_free_bytes_min = 40_000;
-    config.replication_free_bytes_min = 20_000;
-    config.scrub_period_ms = params.scrub_every / MS;
+    config.server.storage.produce_free_bytes_min = 40_000;
+    config.server.storage.replication_free_bytes_min = 20_000;
+    config.server.storage.scrub_period_ms = params.scrub_every / MS;
     // A small buffer makes batches span several scrub reads.
     config.scrub_buffer_bytes = 3_000;
 
-    let settings = TopicSettings {
-        log: LogConfig {
-            segment_bytes: params.segment_bytes,
-            index_interval_bytes: 512,
-            flush_messages: if params.page { u64::MAX } else { 1 },
-            flush_ms: if params.page { 3_000 } else { u64::MAX },
-            preallocate: false,
-            file_delete_delay_ms: 500,
-            retention_ms: params.expiring.then_some(3_600_000),
-            ..LogConfig::default()
-        },
-        flush_mode: if params.page {
-            FlushMode::Page
-        } else {
-            FlushMode::Ack
-        },
+    let settings = LogConfig {
+        segment_bytes: params.segment_bytes,
+        index_interval_bytes: 512,
+        flush_messages: if params.page { u64::MAX } else { 1 },
+        flush_ms: if params.page { 3_000 } else { u64::MAX },
+        preallocate: false,
+        file_delete_delay_ms: 500,
+        retention_ms: params.expiring.then_some(3_600_000),
+        ..LogConfig::default()
     };
     let compaction = params.compaction;
-    if let Some(compaction) = compaction {
-        config.cleaner_settings = Arc::new(move |_| compaction.cleaner);
-    }
-    config.topic_settings = Arc::new(move |_, topic| {
-        let mut settings = settings.clone();
+    config.cleaner = compaction.map(|compaction| compaction.cleaner);
+    config.tune_log = Some(Arc::new(move |topic, _, log| {
+        *log = settings.clone();
         // The internal topics must not expire records by age.
-        settings.log.cleanup_delete = topic != OFFSETS_TOPIC && topic != TRANSACTIONS_TOPIC;
+        log.cleanup_delete = topic != OFFSETS_TOPIC && topic != TRANSACTIONS_TOPIC;
         if let Some(compaction) = compaction {
-            compaction.apply(&mut settings.log);
+            compaction.apply(log);
         }
-        settings
-    });
+    }));
     config
 }

@@ -11,14 +11,13 @@ use tokio::{net::TcpListener, time::Instant};
 
 use ottla_broker::{
     Acks, Broker, BrokerConfig, BrokerHandle, BrokerState, FetchPartition, FetchRequest,
-    FetchedRecords, Isolation, LogConfig, ProduceEntry, ProduceError, Produced, Reader,
-    ReplicaRole, TopicSettings,
+    FetchedRecords, Isolation, ProduceEntry, ProduceError, Produced, Reader, ReplicaRole,
 };
-use ottla_metadata::{Command, ConfigResource, CreateTopic, DeleteTopic, Outcome, TopicRef};
+use ottla_metadata::{Command, CreateTopic, DeleteTopic, Outcome, TopicRef};
 use ottla_records::{BatchBuilder, BatchHeader, decode_records};
 use ottla_storage::testing::MemFiles;
 use ottla_types::{
-    BrokerId, FlushMode, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
+    BrokerId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
 };
 
 use crate::support::controller::FakeController;
@@ -85,52 +84,37 @@ impl Cluster {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let controllers = vec![(Some(BrokerId(100)), self.controller.address.clone())];
-        let mut config =
-            BrokerConfig::new(BrokerId(id), self.dirs[&id].clone(), controllers, address);
+        let flush = match self.in_mode_page.contains(&id) {
+            true => "log.flush.interval.messages=9223372036854775807",
+            false => "log.flush.interval.messages=1",
+        };
+        let mut config = BrokerConfig::for_tests(BrokerId(id), self.dirs[&id].clone(), &[flush]);
+        (config.controllers, config.replication_address) = (controllers, address);
         if let Some(files) = self.memory.get(&id) {
             config.files = Arc::new(files.clone());
         }
-        config.shards = 2;
+        config.server.threads.shards = 2;
         config.journal.file_bytes = 256 << 10;
-        config.flush_threads = 4;
-        config.io_threads = 2;
-        config.replica_lag_time_ms_max = 2_000;
+        config.server.threads.flush_threads = 4;
+        config.server.threads.io_threads = 2;
+        config.server.replication.replica_lag_time_max_ms = 2_000;
         if let Some(entries) = self.admission_entries_max {
             config.admission_entries_max = entries;
         }
         if let Some(interval_ms) = self.retention_check_interval_ms {
-            config.retention_check_interval_ms = interval_ms;
+            config.server.storage.log_retention_check_interval_ms = interval_ms;
         }
         let least = |matters: bool| if matters { u64::MAX } else { 0 };
-        config.produce_free_bytes_min = least(self.nearly_full.contains(&id));
-        config.replication_free_bytes_min = least(self.full.contains(&id));
-        config.high_watermark_checkpoint_interval_ms = self.checkpoint_interval_ms;
-        let page_by_default = self.in_mode_page.contains(&id);
-        config.topic_settings = Arc::new(move |image, topic| {
-            let resource = ConfigResource::Topic(topic.to_owned());
-            let configs = image.configs_of(&resource);
-            let value = |key: &str| configs.and_then(|configs| configs.get(key).cloned());
-            let page = value("flush.messages").map_or(page_by_default, |value| value != "1");
-            let mut log = LogConfig::default();
-            if page {
-                log.flush_messages = u64::MAX;
-            }
-            if let Some(bytes) = value("segment.bytes").and_then(|value| value.parse().ok()) {
-                log.segment_bytes = bytes;
-            }
-            if let Some(bytes) = value("index.interval.bytes").and_then(|it| it.parse().ok()) {
-                log.index_interval_bytes = bytes;
-            }
-            if value("retention.ms").is_some_and(|value| value == "-1") {
-                log.retention_ms = None;
-            }
-            let flush_mode = if page {
-                FlushMode::Page
-            } else {
-                FlushMode::Ack
-            };
-            TopicSettings { log, flush_mode }
-        });
+        config.server.storage.produce_free_bytes_min = least(self.nearly_full.contains(&id));
+        config.server.storage.replication_free_bytes_min = least(self.full.contains(&id));
+        config
+            .server
+            .storage
+            .replica_high_watermark_checkpoint_interval_ms = self.checkpoint_interval_ms;
+        config.tune_log = Some(Arc::new(|_, configs, log| {
+            let bytes = configs.and_then(|configs| configs.get("segment.bytes"));
+            log.segment_bytes = bytes.map_or(log.segment_bytes, |bytes| bytes.parse().unwrap());
+        }));
         let followers = ottla_rpc::Gate::default().accept(listener);
         let broker = Broker::start(config).await.unwrap();
         broker.serve_peers(followers, tonic::service::Routes::default());

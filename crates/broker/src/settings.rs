@@ -1,0 +1,250 @@
+//! Resolves the topics' configs against a metadata image, once for all who need them.
+//!
+//! The controllers cannot use these values, which depend on a broker's file. What they decide
+//! (`min.insync.replicas`, unclean elections, the protection of internal topics) is in the image.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use ottla_config::{self as config, CleanerConfig, TopicConfig};
+use ottla_metadata::{Changed, ConfigResource, Image};
+use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
+use ottla_storage::{CompactionConfig, LogConfig};
+use ottla_types::{FlushMode, WallClockMs};
+
+use crate::config::BrokerConfig;
+
+type Configs = BTreeMap<String, String>;
+
+/// The effective settings of one topic on this broker.
+#[derive(Clone, Debug)]
+pub struct TopicSettings {
+    pub config: TopicConfig,
+    /// The part that storage needs. It deletes no record that another broker's defaults keep.
+    pub(crate) log: LogConfig,
+    pub(crate) flush_mode: FlushMode,
+}
+
+impl TopicSettings {
+    /// Resolves a topic's settings without a cache; see [`crate::BrokerHandle::topic_settings`].
+    #[must_use]
+    pub fn resolve(broker: &BrokerConfig, image: &Image, topic: &str) -> TopicSettings {
+        let (overrides, server) = (image.topic_configs(topic), &broker.server);
+        let (own, cluster) = dynamic_defaults(broker, image);
+        let resolve = |defaults: Option<&Configs>| {
+            TopicConfig::resolve(overrides.as_deref(), own, defaults, server)
+        };
+        let config = resolve(cluster);
+        let mut log = log_config(&config, server.producer_id_expiration_ms(own, cluster));
+        // Followers delete what their leader deletes, so one broker's file must not decide (P-35).
+        for (id, theirs) in image.broker_files() {
+            if id != broker.broker_id && *theirs != broker.deletion_defaults {
+                let mut defaults = theirs.clone();
+                defaults.extend(cluster.cloned().unwrap_or_default());
+                keep_more(&mut log, &resolve(Some(&defaults)));
+            }
+        }
+        if let Some(tune) = &broker.tune_log {
+            tune(topic, overrides.as_deref(), &mut log);
+        }
+        TopicSettings {
+            flush_mode: FlushMode::of_flush_messages(log.flush_messages),
+            config,
+            log,
+        }
+    }
+
+    /// Returns the checks for a batch that a client produces at `now`.
+    #[inline]
+    #[must_use]
+    pub fn produce_rules(&self, now: WallClockMs, zstd_allowed: bool) -> ProduceRules {
+        // Kafka uses `i64::MAX` to mean that the timestamp difference is unlimited.
+        let limit = |ms: u64| (ms < i64::MAX.unsigned_abs()).then_some(ms);
+        ProduceRules {
+            max_message_bytes: self.config.max_message_bytes as usize,
+            timestamp_type: self.log.timestamp_type,
+            timestamp_before_max_ms: limit(self.config.message_timestamp_before_max_ms),
+            timestamp_after_max_ms: limit(self.config.message_timestamp_after_max_ms),
+            now,
+            zstd_allowed,
+            compacted: self.config.cleanup_policy.compact,
+            allow_control: false,
+        }
+    }
+
+    /// Returns the codec and level in which batches are stored.
+    #[inline]
+    #[must_use]
+    pub fn compression(&self) -> Compression {
+        let (codec, level) = match self.config.compression_type {
+            config::Compression::Producer => return Compression::Producer,
+            config::Compression::Uncompressed => (Codec::None, None),
+            config::Compression::Gzip => (Codec::Gzip, self.config.compression_gzip_level),
+            config::Compression::Snappy => (Codec::Snappy, None),
+            // The LZ4 encoder does not support compression levels.
+            config::Compression::Lz4 => (Codec::Lz4, None),
+            config::Compression::Zstd => (Codec::Zstd, Some(self.config.compression_zstd_level)),
+        };
+        Compression::Topic { codec, level }
+    }
+}
+
+/// A metadata image with the settings that follow from it.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) image: Arc<Image>,
+    pub(crate) cleaner: CleanerConfig,
+    /// Shared by all topics without configs of their own.
+    pub(crate) defaults: Arc<TopicSettings>,
+    /// The other topics, by name.
+    pub(crate) configured: Arc<HashMap<String, Arc<TopicSettings>>>,
+}
+
+impl Settings {
+    /// Returns the static settings, which apply until the first image arrives.
+    pub(crate) fn new(broker: &BrokerConfig) -> Settings {
+        let image = Arc::<Image>::default();
+        Settings {
+            cleaner: CleanerConfig::resolve(None, None, &broker.server),
+            defaults: Arc::new(TopicSettings::resolve(broker, &image, "")),
+            configured: Arc::default(),
+            image,
+        }
+    }
+
+    pub(crate) fn of(&self, topic: &str) -> &Arc<TopicSettings> {
+        self.configured.get(topic).unwrap_or(&self.defaults)
+    }
+
+    /// Returns the settings of the next image. Resolves only the topics whose inputs have changed.
+    pub(crate) fn next(&self, broker: &BrokerConfig, image: Arc<Image>, changed: &Changed) -> Self {
+        if !changed.all && !changed.configs && changed.removed_topics.is_empty() {
+            return Settings {
+                image,
+                ..self.clone()
+            };
+        }
+        let (own, cluster) = dynamic_defaults(broker, &image);
+        let has_same_defaults = (own, cluster) == dynamic_defaults(broker, &self.image)
+            && image.broker_files().eq(self.image.broker_files());
+        let resolve = |topic: &str| {
+            if has_same_defaults && image.topic_configs(topic) == self.image.topic_configs(topic) {
+                return Arc::clone(self.of(topic));
+            }
+            Arc::new(TopicSettings::resolve(broker, &image, topic))
+        };
+        let topics = image.configs.keys().filter_map(|resource| match resource {
+            ConfigResource::Topic(name) => Some(name),
+            _ => None,
+        });
+        let topics = topics.chain(image.internal_topics.keys());
+        let cleaner = || CleanerConfig::resolve(own, cluster, &broker.server);
+        Settings {
+            cleaner: broker.cleaner.unwrap_or_else(cleaner),
+            defaults: resolve(""),
+            configured: Arc::new(topics.map(|name| (name.clone(), resolve(name))).collect()),
+            image: Arc::clone(&image),
+        }
+    }
+}
+
+/// Returns the dynamic configs of this broker, and those of all brokers.
+fn dynamic_defaults<'a>(
+    broker: &BrokerConfig,
+    image: &'a Image,
+) -> (Option<&'a Configs>, Option<&'a Configs>) {
+    let own = image.configs_of(&ConfigResource::Broker(broker.broker_id));
+    (own, image.configs_of(&ConfigResource::ClusterDefault))
+}
+
+/// Relaxes `log` until it deletes no record that `other` keeps.
+fn keep_more(log: &mut LogConfig, other: &TopicConfig) {
+    let larger = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
+    log.retention_bytes = larger(log.retention_bytes, other.retention_bytes);
+    log.retention_ms = larger(log.retention_ms, other.retention_ms);
+    log.cleanup_delete &= other.cleanup_policy.delete;
+    log.compaction = log.compaction.filter(|_| other.cleanup_policy.compact);
+}
+
+fn log_config(topic: &TopicConfig, producer_id_expiration_ms: u64) -> LogConfig {
+    LogConfig {
+        segment_bytes: topic.segment_bytes.into(),
+        segment_ms: topic.segment_ms,
+        segment_jitter_ms: topic.segment_jitter_ms,
+        index_interval_bytes: topic.index_interval_bytes,
+        segment_index_bytes: topic.segment_index_bytes,
+        cleanup_delete: topic.cleanup_policy.delete,
+        compaction: topic.cleanup_policy.compact.then_some(CompactionConfig {
+            min_dirty_ratio: topic.min_cleanable_dirty_ratio,
+            min_lag_ms: topic.min_compaction_lag_ms,
+            max_lag_ms: topic.max_compaction_lag_ms,
+            delete_retention_ms: topic.delete_retention_ms,
+        }),
+        retention_ms: topic.retention_ms,
+        retention_bytes: topic.retention_bytes,
+        flush_messages: topic.flush_messages,
+        flush_ms: topic.flush_ms,
+        max_message_bytes: topic.max_message_bytes,
+        timestamp_type: match topic.message_timestamp_type {
+            config::TimestampType::CreateTime => TimestampType::CreateTime,
+            config::TimestampType::LogAppendTime => TimestampType::LogAppendTime,
+        },
+        producer_id_expiration_ms,
+        preallocate: topic.preallocate,
+        file_delete_delay_ms: topic.file_delete_delay_ms,
+        ..LogConfig::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::{InternalTopic, Record};
+    use ottla_types::BrokerId;
+
+    use super::*;
+
+    fn set(resource: ConfigResource, key: &str, value: &str) -> Record {
+        Record::Config {
+            resource,
+            key: key.to_owned(),
+            value: Some(value.to_owned()),
+        }
+    }
+
+    fn after(settings: &Settings, broker: &BrokerConfig, record: Record) -> Settings {
+        let mut image = Image::clone(&settings.image);
+        image.apply(&record);
+        settings.next(broker, Arc::new(image), &Changed::by(&[record]))
+    }
+
+    #[test]
+    fn a_topic_is_resolved_again_only_if_its_configs_or_the_defaults_change() {
+        let broker = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]);
+        let topic = |name: &str| ConfigResource::Topic(name.to_owned());
+        let first = Settings::new(&broker);
+        let first = after(&first, &broker, set(topic("a"), "retention.ms", "5"));
+        let second = after(&first, &broker, set(topic("b"), "flush.messages", "10"));
+        assert!(Arc::ptr_eq(first.of("a"), second.of("a")));
+        assert!(Arc::ptr_eq(first.of("c"), second.of("d")));
+        assert_eq!(second.of("b").flush_mode, FlushMode::Page);
+
+        let default = set(ConfigResource::ClusterDefault, "log.retention.ms", "7");
+        let third = after(&second, &broker, default);
+        let retention = ["a", "b", "c"].map(|name| third.of(name).log.retention_ms);
+        assert_eq!(retention, [5, 7, 7].map(Some));
+    }
+
+    #[test]
+    fn g8_an_internal_topic_without_configs_has_no_retention() {
+        let broker = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]);
+        let declared = Record::InternalTopic {
+            name: "state".to_owned(),
+            topic: InternalTopic::default(),
+        };
+        let settings = after(&Settings::new(&broker), &broker, declared);
+        assert!(!settings.of("state").log.cleanup_delete);
+        assert!(settings.of("other").log.cleanup_delete);
+    }
+}
