@@ -1,5 +1,4 @@
 //! The state machine of one classic consumer group: members, generation and assignment.
-//! Under the id of a consumer, share or streams group it stays `Empty` and holds the [`Membership`].
 //!
 //! # Invariants
 //! * A generation is committed before any JoinGroup response carries it, and an assignment before
@@ -14,32 +13,39 @@ mod join;
 mod leave;
 mod member;
 mod memory;
-mod migration;
 mod rebalance;
 mod session;
 mod size_limit;
 mod sync;
-mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use ottla_types::{MonotonicMs, PartitionIndex, WallClockMs};
+use ottla_types::{MonotonicMs, WallClockMs};
 
 use crate::{
-    GenerationId, GroupError, GroupMetadataValue, GroupState, Membership, MembershipKey, Now,
-    outbox::Outbox,
+    GenerationId, GroupError, GroupMetadataValue, GroupRules, GroupState, MembershipKey, Now,
+    OffsetsRecord,
+    outbox::{Outbox, Purpose},
 };
 
-pub(crate) use self::{commit::accepted, size_limit::check_size};
+pub(crate) use self::size_limit::check_size;
 
-use self::{member::Member, rebalance::JoinTimer, writes::Writes};
+use self::{member::Member, rebalance::JoinTimer};
 
-/// The in-memory state of a group on the active coordinator.
+/// What a group needs to handle one request, timer or completed write.
+pub(crate) struct Step<'a> {
+    pub(crate) now: Now,
+    pub(crate) rules: &'a GroupRules,
+    pub(crate) out: &'a mut Outbox,
+    pub(crate) group_id: &'a str,
+    /// Whether the log may still hold the header of a managed group with this id.
+    pub(crate) has_stale_header: bool,
+}
+
 #[derive(Debug)]
-pub(crate) struct Group {
-    pub(crate) id: String,
+pub(crate) struct ClassicGroup {
     state: GroupState,
     /// The time at which the group entered its current state.
     state_since: MonotonicMs,
@@ -65,24 +71,18 @@ pub(crate) struct Group {
     sync_deadline: Option<MonotonicMs>,
     /// The group leader's assignment, while its record is being written.
     assigning: Option<BTreeMap<String, Bytes>>,
-    /// The number of in-flight offset commit records for each partition.
-    pending_offsets: BTreeMap<(String, PartitionIndex), usize>,
     next_join_order: u64,
-    /// The members, unless the group is a classic one.
-    pub(crate) membership: Option<Box<Membership>>,
-    writes: Writes,
 }
 
-impl Group {
-    /// Creates an empty group.
-    pub(crate) fn new(id: &str, now: Now) -> Group {
-        Group {
-            id: id.to_owned(),
+impl ClassicGroup {
+    /// Creates an empty group whose first generation follows `generation`.
+    pub(crate) fn new(now: Now, generation: GenerationId) -> ClassicGroup {
+        ClassicGroup {
             state: GroupState::Empty,
             state_since: now.monotonic,
             state_timestamp: now.confirmed_wall(),
             protocol_type: None,
-            generation: GenerationId::default(),
+            generation,
             protocol: None,
             leader: None,
             members: BTreeMap::new(),
@@ -94,28 +94,19 @@ impl Group {
             pending_sync: BTreeSet::new(),
             sync_deadline: None,
             assigning: None,
-            pending_offsets: BTreeMap::new(),
             next_join_order: 0,
-            membership: None,
-            writes: Writes::default(),
         }
     }
 
     /// Restores a group from its metadata record and restarts the members' sessions. If the record
     /// has no assignment (no leader), the group starts a rebalance.
-    pub(crate) fn load(
-        id: &str,
-        now: Now,
-        seen_at: MonotonicMs,
-        value: &GroupMetadataValue,
-    ) -> Group {
-        let mut group = Group::new(id, now);
+    pub(crate) fn load(now: Now, seen_at: MonotonicMs, value: &GroupMetadataValue) -> ClassicGroup {
+        let mut group = ClassicGroup::new(now, value.generation);
         group.state_since = seen_at;
         group.state_timestamp = value
             .current_state_timestamp
             .unwrap_or(now.confirmed_wall());
         group.protocol_type = Some(value.protocol_type.clone()).filter(|name| !name.is_empty());
-        group.generation = value.generation;
         group.protocol = value.protocol.clone();
         for stored in &value.members {
             let member = Member::load(now.monotonic, stored, value.protocol.as_deref());
@@ -146,48 +137,27 @@ impl Group {
         self.protocol_type.as_deref()
     }
 
-    /// Returns when the last member of an empty group left, or zero if that is unknown.
-    pub(crate) fn emptied_at(&self) -> WallClockMs {
-        match &self.membership {
-            Some(membership) => membership.header().emptied_at,
-            None => self.state_timestamp,
-        }
+    pub(crate) fn generation(&self) -> GenerationId {
+        self.generation
     }
 
-    fn set_state(&mut self, now: Now, state: GroupState) {
-        self.state = state;
-        self.state_since = now.monotonic;
-        self.state_timestamp = now.confirmed_wall();
+    pub(crate) fn member_count(&self) -> usize {
+        self.members.len()
     }
 
-    /// Marks the group `Dead` while its tombstones are being written.
-    pub(crate) fn kill(&mut self, now: Now, out: &mut Outbox) {
-        self.writes
-            .abandon(&GroupError::CoordinatorNotAvailable, out);
+    pub(crate) fn has_pending_members(&self) -> bool {
+        !self.pending_members.is_empty()
+    }
+
+    pub(crate) fn kill(&mut self, now: Now) {
         self.set_state(now, GroupState::Dead);
         self.pending_members.clear();
     }
 
-    /// Returns the group to `Empty` after writing its tombstones failed.
-    pub(crate) fn revive(&mut self, now: Now) {
-        self.writes
-            .add(self.membership.as_ref().map(|_| MembershipKey::Header));
-        self.set_state(now, GroupState::Empty);
-    }
-
-    /// Returns whether the group has no members, pending member ids or in-flight writes. A share
-    /// group is never idle: it lasts until it is deleted.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.state == GroupState::Empty
-            && self.is_vacant()
-            && self.unwritten_keys().next().is_none()
-            && self.pending_members.is_empty()
-            && self.pending_offsets.is_empty()
-    }
-
-    /// Returns whether the group ever formed a generation, committed or not.
-    pub(crate) fn had_generation(&self) -> bool {
-        self.generation != GenerationId::default() || self.membership.is_some()
+    pub(crate) fn set_state(&mut self, now: Now, state: GroupState) {
+        self.state = state;
+        self.state_since = now.monotonic;
+        self.state_timestamp = now.confirmed_wall();
     }
 
     fn insert_member(&mut self, mut member: Member) {
@@ -267,7 +237,10 @@ impl Group {
 
     /// Builds the group metadata record. Without `assignments` the record only reserves the
     /// generation id.
-    fn metadata(&self, assignments: Option<&BTreeMap<String, Bytes>>) -> GroupMetadataValue {
+    pub(crate) fn metadata(
+        &self,
+        assignments: Option<&BTreeMap<String, Bytes>>,
+    ) -> GroupMetadataValue {
         let none = Bytes::new();
         let assigned = |member: &Member| {
             assignments
@@ -290,7 +263,36 @@ impl Group {
         }
     }
 
-    fn assignments(&self) -> BTreeMap<String, Bytes> {
+    /// Returns the group's record, which takes effect only with the tombstone of a stale header.
+    pub(crate) fn records(
+        &self,
+        group_id: &str,
+        has_stale_header: bool,
+        assignments: Option<&BTreeMap<String, Bytes>>,
+    ) -> Vec<OffsetsRecord> {
+        let mut records = vec![OffsetsRecord::Group {
+            group_id: group_id.to_owned(),
+            value: Some(self.metadata(assignments)),
+        }];
+        records.extend(has_stale_header.then(|| OffsetsRecord::Membership {
+            group_id: group_id.to_owned(),
+            key: MembershipKey::Header,
+            value: None,
+        }));
+        records
+    }
+
+    fn persist(
+        &self,
+        step: &mut Step<'_>,
+        assignments: Option<&BTreeMap<String, Bytes>>,
+        purpose: Purpose,
+    ) {
+        let records = self.records(step.group_id, step.has_stale_header, assignments);
+        step.out.persist(records, purpose);
+    }
+
+    pub(crate) fn assignments(&self) -> BTreeMap<String, Bytes> {
         self.members
             .iter()
             .map(|(id, member)| (id.clone(), member.assignment.clone()))
@@ -299,7 +301,6 @@ impl Group {
 
     /// Fails all parked requests because this broker no longer coordinates the group.
     pub(crate) fn abandon(&mut self, error: &GroupError, out: &mut Outbox) {
-        self.writes.abandon(error, out);
         for member in self.members.values_mut() {
             member.fail(error, out);
         }

@@ -20,7 +20,7 @@ use ottla_types::{MonotonicMs, ProducerId};
 use crate::{
     CommittedState, Effect, GroupError, GroupRules, Now, OffsetsRecord, PersistToken, Reply,
     StateBudget, Topics,
-    classic::{Group, accepted},
+    group::{Group, accepted},
     outbox::{Outbox, Purpose},
     share::store::ShareWrites,
 };
@@ -225,8 +225,8 @@ impl Coordinator {
                 group_id,
                 generation,
             } => {
-                if let Some(group) = self.groups.get_mut(&group_id) {
-                    group.on_generation_persisted(now, generation, &result, out);
+                if let Some((group, mut step)) = self.classic_step(now, &group_id) {
+                    group.on_generation_persisted(&mut step, generation, &result);
                 }
                 self.reschedule_or_remove(&group_id);
             }
@@ -234,8 +234,8 @@ impl Coordinator {
                 group_id,
                 generation,
             } => {
-                if let Some(group) = self.groups.get_mut(&group_id) {
-                    group.on_assignment_persisted(now, &self.rules, generation, &result, out);
+                if let Some((group, mut step)) = self.classic_step(now, &group_id) {
+                    group.on_assignment_persisted(&mut step, generation, &result);
                 }
                 self.reschedule_or_remove(&group_id);
             }

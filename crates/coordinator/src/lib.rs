@@ -9,8 +9,8 @@
 //! * Requests from an old generation, an unknown member or a fenced instance change nothing (G-2).
 //! * Offsets are fetched from committed state only, so uncommitted state can be discarded (G-6).
 //!
-//! Start at [`Coordinator`], which serves one offsets partition, then read `group.rs`, the state
-//! machine of a classic group, and `membership.rs`, that of consumer, share and streams groups.
+//! Start at [`Coordinator`], which serves one offsets partition, then read `group.rs`. A group runs
+//! the state machine of `classic.rs`, or that of `membership.rs` (consumer, share, streams).
 
 mod assignor;
 mod classic;
@@ -21,6 +21,7 @@ mod coordinator;
 mod effect;
 mod error;
 mod generation;
+mod group;
 mod group_type;
 mod membership;
 mod memory;

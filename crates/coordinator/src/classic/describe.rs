@@ -4,36 +4,15 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use ottla_types::MonotonicMs;
+use ottla_types::{MonotonicMs, WallClockMs};
 
-use crate::{
-    DescribedMember, GroupDescription, GroupListing, subscribed_topics, subscription::CONSUMER,
-};
+use crate::{DescribedMember, GroupDescription, subscribed_topics, subscription::CONSUMER};
 
-use super::{Group, GroupState};
+use super::{ClassicGroup, GroupState};
 
-impl Group {
-    /// Returns the group's entry for a ListGroups response.
-    pub(crate) fn listing(&self) -> GroupListing {
-        let group_type = self.group_type();
-        let (protocol_type, state) = match &self.membership {
-            Some(membership) => (group_type.as_str(), membership.state()),
-            None => (
-                self.protocol_type.as_deref().unwrap_or_default(),
-                self.state.as_str(),
-            ),
-        };
-        GroupListing {
-            group_id: self.id.clone(),
-            protocol_type: protocol_type.to_owned(),
-            state: state.to_owned(),
-            group_type,
-            members: self.member_count(),
-        }
-    }
-
+impl ClassicGroup {
     /// Describes the group. Subscriptions and assignments are included only in state `Stable`.
-    pub(crate) fn describe(&self) -> GroupDescription {
+    pub(crate) fn describe(&self, group_id: &str) -> GroupDescription {
         let protocol = match self.state {
             GroupState::Stable => self.protocol.clone(),
             _ => None,
@@ -53,7 +32,7 @@ impl Group {
             },
         });
         GroupDescription {
-            group_id: self.id.clone(),
+            group_id: group_id.to_owned(),
             state: self.state,
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             members: members.collect(),
@@ -66,11 +45,6 @@ impl Group {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Returns whether the group only stores offsets and has never had a member.
-    pub(crate) fn is_simple(&self) -> bool {
-        self.protocol_type.is_none() && self.membership.is_none()
-    }
-
     /// Returns the union of all members' subscribed topics under all protocols, or `None` if a
     /// subscription cannot be parsed.
     pub(crate) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
@@ -81,8 +55,8 @@ impl Group {
         Some(topics)
     }
 
-    /// Returns when the group entered its current state.
-    pub(crate) fn state_since(&self) -> MonotonicMs {
-        self.state_since
+    /// Returns when the group entered its current state. A timestamp of zero is unknown.
+    pub(crate) fn state_since(&self) -> (MonotonicMs, WallClockMs) {
+        (self.state_since, self.state_timestamp)
     }
 }

@@ -3,52 +3,50 @@
 use crate::{
     GroupError, GroupRules, JoinRequest, Joined, JoinedMember, ReplyToken,
     config::{NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_ID_TIMEOUT_MS, PENDING_IDS_MAX},
-    outbox::{Outbox, Purpose},
+    outbox::Purpose,
     subscribed_topics,
 };
 
-use super::{Group, GroupState, Now, member::Member};
+use super::{ClassicGroup, GroupState, Now, Step, member::Member};
 
-impl Group {
+impl ClassicGroup {
     /// Handles a JoinGroup request; `unique` is the suffix for a generated member id.
     pub(crate) fn join(
         &mut self,
-        now: Now,
-        rules: &GroupRules,
+        step: &mut Step<'_>,
         request: &JoinRequest,
         unique: &str,
         token: ReplyToken,
-        out: &mut Outbox,
     ) {
-        if let Err(error) = self.check_joinable(rules, request, out) {
-            out.join(token, Err(error));
-            self.complete_if_all_joined(now, rules, out);
+        if let Err(error) = self.check_joinable(step, request) {
+            step.out.join(token, Err(error));
+            self.complete_if_all_joined(step);
             return;
         }
         let result = match (&request.member_id, &request.group_instance_id) {
             (None, Some(instance)) => {
-                self.join_static(now, rules, request, instance, unique, token, out);
+                self.join_static(step, request, instance, unique, token);
                 Ok(())
             }
             (None, None) => {
                 let member_id = format!("{}-{unique}", request.client_id);
                 if request.member_id_required {
-                    self.await_id(now, request, &member_id);
+                    self.await_id(step.now, request, &member_id);
                     Err(GroupError::MemberIdRequired { member_id })
                 } else {
-                    self.admit(now, rules, request, member_id, token, out);
+                    self.admit(step, request, member_id, token);
                     Ok(())
                 }
             }
             (Some(member_id), None) if self.pending_members.contains_key(member_id) => {
                 self.pending_members.remove(member_id);
-                self.admit(now, rules, request, member_id.clone(), token, out);
+                self.admit(step, request, member_id.clone(), token);
                 Ok(())
             }
-            (Some(member_id), _) => self.rejoin(now, rules, request, member_id, token, out),
+            (Some(member_id), _) => self.rejoin(step, request, member_id, token),
         };
         if let Err(error) = result {
-            out.join(token, Err(error));
+            step.out.join(token, Err(error));
         }
     }
 
@@ -68,18 +66,14 @@ impl Group {
 
     fn check_joinable(
         &mut self,
-        rules: &GroupRules,
+        step: &mut Step<'_>,
         request: &JoinRequest,
-        out: &mut Outbox,
     ) -> Result<(), GroupError> {
-        if self.state == GroupState::Dead {
-            return Err(GroupError::CoordinatorNotAvailable);
-        }
-        if !self.has_capacity_for(rules, request) {
+        if !self.has_capacity_for(step.rules, request) {
             // Remove the rejected member, so that a group shrinks to a lowered `group.max.size`.
             if let Some(member_id) = &request.member_id {
                 self.pending_members.remove(member_id);
-                self.remove_member(member_id, out);
+                self.remove_member(member_id, step.out);
             }
             return Err(GroupError::GroupMaxSizeReached);
         }
@@ -126,33 +120,29 @@ impl Group {
     /// Adds a new member and starts or advances a rebalance.
     fn admit(
         &mut self,
-        now: Now,
-        rules: &GroupRules,
+        step: &mut Step<'_>,
         request: &JoinRequest,
         member_id: String,
         token: ReplyToken,
-        out: &mut Outbox,
     ) {
         if self.members.is_empty() {
             self.protocol_type = Some(request.protocol_type.clone());
         }
-        let deadline = now.monotonic.plus_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
+        let deadline = step.now.monotonic.plus_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
         let mut member = Member::new(member_id, request, deadline);
         member.awaiting_join = Some(token);
         self.insert_member(member);
         self.prolong_initial_delay();
-        self.rebalance_or_complete(now, rules, out);
+        self.rebalance_or_complete(step);
     }
 
     /// Handles a JoinGroup request from an existing member.
     fn rejoin(
         &mut self,
-        now: Now,
-        rules: &GroupRules,
+        step: &mut Step<'_>,
         request: &JoinRequest,
         member_id: &str,
         token: ReplyToken,
-        out: &mut Outbox,
     ) -> Result<(), GroupError> {
         let state = self.state;
         let generation_stored = self.generation_stored;
@@ -163,49 +153,43 @@ impl Group {
             GroupState::PreparingRebalance => {}
             // The JoinGroup response may have been lost, so send it again.
             GroupState::CompletingRebalance if same && generation_stored => {
-                member.renew_session(now.monotonic);
-                out.join(token, Ok(self.joined(member_id, false)));
+                member.renew_session(step.now.monotonic);
+                step.out.join(token, Ok(self.joined(member_id, false)));
                 return Ok(());
             }
             GroupState::CompletingRebalance if same => {
-                member.park_join(token, out);
+                member.park_join(token, step.out);
                 return Ok(());
             }
             GroupState::CompletingRebalance => {}
             GroupState::Stable if same && !is_leader => {
-                member.renew_session(now.monotonic);
-                out.join(token, Ok(self.joined(member_id, false)));
+                member.renew_session(step.now.monotonic);
+                step.out.join(token, Ok(self.joined(member_id, false)));
                 return Ok(());
             }
             GroupState::Stable => {}
             GroupState::Empty | GroupState::Dead => return Err(GroupError::UnknownMemberId),
         }
         member.update(request);
-        member.renew_session(now.monotonic);
-        member.park_join(token, out);
-        self.rebalance_or_complete(now, rules, out);
+        member.renew_session(step.now.monotonic);
+        member.park_join(token, step.out);
+        self.rebalance_or_complete(step);
         Ok(())
     }
 
     /// Handles a static member that joins without a member id, either for the first time or after a
     /// restart (KIP-345).
-    #[allow(
-        clippy::too_many_arguments,
-        reason = "one step of `join`, which carries them all"
-    )]
     fn join_static(
         &mut self,
-        now: Now,
-        rules: &GroupRules,
+        step: &mut Step<'_>,
         request: &JoinRequest,
         instance: &str,
         unique: &str,
         token: ReplyToken,
-        out: &mut Outbox,
     ) {
         let member_id = format!("{instance}-{unique}");
         let Some(old_id) = self.static_members.get(instance).cloned() else {
-            self.admit(now, rules, request, member_id, token, out);
+            self.admit(step, request, member_id, token);
             return;
         };
         let Some(mut member) = self.members.remove(&old_id) else {
@@ -213,14 +197,14 @@ impl Group {
         };
         // Fence the previous holder of the instance id immediately, before its replacement is
         // stored.
-        member.fail(&GroupError::FencedInstanceId, out);
+        member.fail(&GroupError::FencedInstanceId, step.out);
         let was_leader = self.is_leader(&old_id);
         let same_topics = self.has_same_subscription(&member, request);
         member.member_id.clone_from(&member_id);
         member.client_id.clone_from(&request.client_id);
         member.client_host.clone_from(&request.client_host);
         member.update(request);
-        member.renew_session(now.monotonic);
+        member.renew_session(step.now.monotonic);
         self.static_members
             .insert(instance.to_owned(), member_id.clone());
         if was_leader {
@@ -235,18 +219,18 @@ impl Group {
             && self.select_protocol() == self.protocol;
         if keeps_assignment {
             self.store_static_member(
+                step,
                 request,
                 &member_id,
                 was_leader.then_some(old_id),
                 token,
-                out,
             );
             return;
         }
         if let Some(member) = self.members.get_mut(&member_id) {
-            member.park_join(token, out);
+            member.park_join(token, step.out);
         }
-        self.rebalance_or_complete(now, rules, out);
+        self.rebalance_or_complete(step);
     }
 
     /// Returns whether a restarted static member subscribes to the same topics as before. Metadata
@@ -276,11 +260,11 @@ impl Group {
     /// committed.
     fn store_static_member(
         &mut self,
+        step: &mut Step<'_>,
         request: &JoinRequest,
         member_id: &str,
         old_leader_id: Option<String>,
         token: ReplyToken,
-        out: &mut Outbox,
     ) {
         let joined = match old_leader_id {
             Some(_) if request.skip_assignment_supported => self.joined(member_id, true),
@@ -293,9 +277,8 @@ impl Group {
             },
             None => self.joined(member_id, false),
         };
-        let records = self.records(Some(&self.assignments()));
         let purpose = Purpose::StaticMember { token, joined };
-        out.persist(records, purpose);
+        self.persist(step, Some(&self.assignments()), purpose);
     }
 
     /// Builds the JoinGroup response for a member. Only the group leader receives the member list.

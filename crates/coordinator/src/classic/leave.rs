@@ -1,42 +1,29 @@
 //! LeaveGroup handling.
 
-use crate::{GroupError, GroupRules, LeavingMember, outbox::Outbox};
+use crate::{GroupError, LeavingMember, outbox::Outbox};
 
-use super::{Group, GroupState, Now};
+use super::{ClassicGroup, Step};
 
-impl Group {
+impl ClassicGroup {
     /// Removes the members and rebalances if any was removed. Returns one result per member.
     pub(crate) fn leave(
         &mut self,
-        now: Now,
-        rules: &GroupRules,
+        step: &mut Step<'_>,
         leaving: &[LeavingMember],
-        out: &mut Outbox,
-    ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-        if self.state == GroupState::Dead {
-            return Err(GroupError::CoordinatorNotAvailable);
-        }
-        if let Some(membership) = &mut self.membership {
-            let responses = leaving
-                .iter()
-                .map(|member| membership.classic_leave(member))
-                .collect();
-            self.on_departures(now, rules);
-            return Ok(responses);
-        }
+    ) -> Vec<Result<(), GroupError>> {
         let before = self.members.len();
         let responses: Vec<_> = leaving
             .iter()
-            .map(|member| self.leave_one(member, out))
+            .map(|member| self.leave_one(member, step.out))
             .collect();
         if self.members.len() < before {
-            self.rebalance_or_complete(now, rules, out);
+            self.rebalance_or_complete(step);
         } else {
             // Removing only a pending member id needs no rebalance, but may let the join phase
             // complete.
-            self.complete_if_all_joined(now, rules, out);
+            self.complete_if_all_joined(step);
         }
-        Ok(responses)
+        responses
     }
 
     fn leave_one(&mut self, leaving: &LeavingMember, out: &mut Outbox) -> Result<(), GroupError> {

@@ -5,7 +5,7 @@ use crate::{
     memory::{entry, heap},
 };
 
-use super::{Group, member::Member};
+use super::{ClassicGroup, member::Member};
 
 /// Subscriptions and assignments count as at least this much, so that a tenant at its limit can
 /// still rebalance when they change a little.
@@ -39,12 +39,9 @@ impl Member {
     }
 }
 
-impl Group {
-    /// Returns the memory of the members of any type. Linear in the members of a classic group.
+impl ClassicGroup {
+    /// Returns the memory of the members. Linear in their number.
     pub(crate) fn member_bytes(&self) -> usize {
-        if let Some(membership) = &self.membership {
-            return membership.memory_bytes();
-        }
         let assigned = |member: &Member| {
             let next = self.assigning.as_ref();
             let next = next.and_then(|all| all.get(&member.member_id));
@@ -62,8 +59,8 @@ impl Group {
         }
     }
 
-    /// Returns the bytes that a JoinGroup request would add to a classic group, or to a new one.
-    pub(crate) fn join_growth(group: Option<&Group>, request: &JoinRequest) -> usize {
+    /// Returns the bytes that a JoinGroup request would add to a group, or to a new one.
+    pub(crate) fn join_growth(group: Option<&ClassicGroup>, request: &JoinRequest) -> usize {
         let instance = request.group_instance_id.as_ref();
         let known = group.and_then(|group| {
             let by_instance = || group.static_members.get(instance?);

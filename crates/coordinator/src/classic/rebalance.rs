@@ -4,12 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::MonotonicMs;
 
-use crate::{
-    GenerationId, GroupError, GroupRules,
-    outbox::{Outbox, Purpose},
-};
+use crate::{GenerationId, GroupError, outbox::Purpose};
 
-use super::{Group, GroupState, Now};
+use super::{ClassicGroup, GroupState, Now, Step};
 
 /// The timer that ends the join phase of a rebalance.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +30,7 @@ impl JoinTimer {
     }
 }
 
-impl Group {
+impl ClassicGroup {
     pub(super) fn joined_count(&self) -> usize {
         self.members
             .values()
@@ -50,45 +47,40 @@ impl Group {
     }
 
     /// Starts a rebalance, or completes the current join phase if all members have joined.
-    pub(super) fn rebalance_or_complete(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
+    pub(super) fn rebalance_or_complete(&mut self, step: &mut Step<'_>) {
         match self.state {
             GroupState::Empty | GroupState::CompletingRebalance | GroupState::Stable => {
-                self.prepare_rebalance(now, rules, out);
+                self.prepare_rebalance(step);
             }
-            GroupState::PreparingRebalance => self.complete_if_all_joined(now, rules, out),
+            GroupState::PreparingRebalance => self.complete_if_all_joined(step),
             GroupState::Dead => {}
         }
     }
 
     /// Completes the join phase if all members have joined, unless the initial rebalance delay is
     /// running.
-    pub(super) fn complete_if_all_joined(
-        &mut self,
-        now: Now,
-        rules: &GroupRules,
-        out: &mut Outbox,
-    ) {
+    pub(super) fn complete_if_all_joined(&mut self, step: &mut Step<'_>) {
         let initial = matches!(self.join_timer, Some(JoinTimer::Initial { .. }));
         if self.state == GroupState::PreparingRebalance && !initial && self.all_joined() {
-            self.complete_join(now, rules, out);
+            self.complete_join(step);
         }
     }
 
-    fn prepare_rebalance(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
+    fn prepare_rebalance(&mut self, step: &mut Step<'_>) {
         let initial = self.state == GroupState::Empty;
-        self.end_sync_phase(&GroupError::RebalanceInProgress, out);
-        self.set_state(now, GroupState::PreparingRebalance);
+        self.end_sync_phase(&GroupError::RebalanceInProgress, step.out);
+        self.set_state(step.now, GroupState::PreparingRebalance);
         if initial {
-            let delay = rules.initial_rebalance_delay_ms;
+            let delay = step.rules.initial_rebalance_delay_ms;
             self.join_timer = Some(JoinTimer::Initial {
-                at: now.monotonic.plus_ms(delay),
+                at: step.now.monotonic.plus_ms(delay),
                 remaining_ms: self.rebalance_timeout_ms().saturating_sub(delay),
                 new_member_added: false,
             });
             return;
         }
-        self.restart_join_timer(now);
-        self.complete_if_all_joined(now, rules, out);
+        self.restart_join_timer(step.now);
+        self.complete_if_all_joined(step);
     }
 
     pub(super) fn restart_join_timer(&mut self, now: Now) {
@@ -107,28 +99,28 @@ impl Group {
 
     /// Handles expiry of the join timer by extending the initial delay or completing the join
     /// phase.
-    pub(super) fn on_join_timer(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
+    pub(super) fn on_join_timer(&mut self, step: &mut Step<'_>) {
         match self.join_timer {
             Some(JoinTimer::Initial {
                 remaining_ms,
                 new_member_added: true,
                 ..
             }) if remaining_ms > 0 => {
-                let delay = rules.initial_rebalance_delay_ms.min(remaining_ms);
+                let delay = step.rules.initial_rebalance_delay_ms.min(remaining_ms);
                 self.join_timer = Some(JoinTimer::Initial {
-                    at: now.monotonic.plus_ms(delay),
+                    at: step.now.monotonic.plus_ms(delay),
                     remaining_ms: remaining_ms.saturating_sub(delay),
                     new_member_added: false,
                 });
             }
-            Some(_) => self.complete_join(now, rules, out),
+            Some(_) => self.complete_join(step),
             None => {}
         }
     }
 
     /// Ends the join phase and forms the next generation, which is committed before any member
     /// receives it (G-4).
-    fn complete_join(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
+    fn complete_join(&mut self, step: &mut Step<'_>) {
         self.join_timer = None;
         let late: Vec<String> = self
             .members
@@ -137,34 +129,31 @@ impl Group {
             .map(|member| member.member_id.clone())
             .collect();
         for member_id in late {
-            self.remove_member(&member_id, out);
+            self.remove_member(&member_id, step.out);
         }
-        self.evict_members_over_size_limit(rules, out);
+        self.evict_members_over_size_limit(step);
         if !self.members.is_empty() && !self.elect_leader() {
             // Only static members remain and none has rejoined. Wait until they rejoin or their
             // sessions expire.
-            self.restart_join_timer(now);
+            self.restart_join_timer(step.now);
             return;
         }
         self.generation = self.generation.next();
         if self.members.is_empty() {
             self.protocol = None;
             self.leader = None;
-            self.set_state(now, GroupState::Empty);
-            out.persist(
-                self.records(Some(&BTreeMap::new())),
-                Purpose::EmptyGeneration,
-            );
+            self.set_state(step.now, GroupState::Empty);
+            self.persist(step, Some(&BTreeMap::new()), Purpose::EmptyGeneration);
             return;
         }
         self.protocol = self.select_protocol();
         self.generation_stored = false;
-        self.set_state(now, GroupState::CompletingRebalance);
+        self.set_state(step.now, GroupState::CompletingRebalance);
         let purpose = Purpose::Generation {
-            group_id: self.id.clone(),
+            group_id: step.group_id.to_owned(),
             generation: self.generation,
         };
-        out.persist(self.records(None), purpose);
+        self.persist(step, None, purpose);
     }
 
     /// Keeps the group leader if it rejoined, or else picks the oldest member that did. Returns
@@ -226,10 +215,9 @@ impl Group {
     /// Handles the result of writing a new generation's record.
     pub(crate) fn on_generation_persisted(
         &mut self,
-        now: Now,
+        step: &mut Step<'_>,
         generation: GenerationId,
         result: &Result<(), GroupError>,
-        out: &mut Outbox,
     ) {
         let current = self.state == GroupState::CompletingRebalance
             && self.generation == generation
@@ -238,33 +226,33 @@ impl Group {
             return; // A newer rebalance has superseded this generation.
         }
         match result {
-            Ok(()) => self.send_join_responses(now, out),
+            Ok(()) => self.send_join_responses(step),
             Err(error) => {
                 // The failed write may still be in the log, so the next rebalance uses a higher
                 // generation id.
                 for member in self.members.values_mut() {
                     member.is_new = false;
-                    member.renew_session(now.monotonic);
-                    member.fail(error, out);
+                    member.renew_session(step.now.monotonic);
+                    member.fail(error, step.out);
                 }
-                self.set_state(now, GroupState::PreparingRebalance);
-                self.restart_join_timer(now);
+                self.set_state(step.now, GroupState::PreparingRebalance);
+                self.restart_join_timer(step.now);
             }
         }
     }
 
-    fn send_join_responses(&mut self, now: Now, out: &mut Outbox) {
+    fn send_join_responses(&mut self, step: &mut Step<'_>) {
         self.generation_stored = true;
         self.pending_sync = self.members.keys().cloned().collect();
-        self.sync_deadline = Some(now.monotonic.plus_ms(self.rebalance_timeout_ms()));
+        self.sync_deadline = Some(step.now.monotonic.plus_ms(self.rebalance_timeout_ms()));
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for member_id in ids {
             let joined = self.joined(&member_id, false);
             if let Some(member) = self.members.get_mut(&member_id) {
                 member.is_new = false;
-                member.renew_session(now.monotonic);
+                member.renew_session(step.now.monotonic);
                 if let Some(token) = member.awaiting_join.take() {
-                    out.join(token, Ok(joined));
+                    step.out.join(token, Ok(joined));
                 }
             }
         }

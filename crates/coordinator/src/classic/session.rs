@@ -3,24 +3,17 @@
 use ottla_mutants::{Mutant, active};
 use ottla_types::MonotonicMs;
 
-use crate::{GroupError, GroupRules, HeartbeatRequest, outbox::Outbox};
+use crate::{GroupError, HeartbeatRequest};
 
-use super::{Group, GroupState, Now, rebalance::JoinTimer};
+use super::{ClassicGroup, GroupState, Now, Step, rebalance::JoinTimer};
 
-impl Group {
+impl ClassicGroup {
     /// Extends the member's session. Returns `RebalanceInProgress` if the member must rejoin.
     pub(crate) fn heartbeat(
         &mut self,
         now: Now,
         request: &HeartbeatRequest,
     ) -> Result<(), GroupError> {
-        let state = self.state;
-        if state == GroupState::Dead {
-            return Err(GroupError::CoordinatorNotAvailable);
-        }
-        if let Some(membership) = &mut self.membership {
-            return membership.classic_heartbeat(now, request);
-        }
         if active(Mutant::RevokedKept) {
             return Ok(());
         }
@@ -29,7 +22,7 @@ impl Group {
         if let Some(member) = self.members.get_mut(&request.member_id) {
             member.renew_session(now.monotonic);
         }
-        match state {
+        match self.state {
             GroupState::Empty => Err(GroupError::UnknownMemberId),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
             GroupState::CompletingRebalance | GroupState::Stable => Ok(()),
@@ -44,76 +37,68 @@ impl Group {
             .chain(self.pending_until)
             .chain(self.join_timer.map(JoinTimer::at))
             .chain(self.sync_deadline)
-            .chain(self.writes.retry_at)
-            .chain(
-                self.membership
-                    .as_ref()
-                    .and_then(|membership| membership.next_deadline()),
-            )
             .min()
     }
 
     /// Fires the group's due timers: pending member ids, sessions, and the join and sync deadlines.
-    pub(crate) fn on_time(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
-        self.writes.retry_at.take_if(|at| *at <= now.monotonic);
-        if let Some(membership) = &mut self.membership {
-            membership.on_time(now);
-            return self.on_departures(now, rules);
-        }
-        if self.pending_until.is_some_and(|at| at <= now.monotonic) {
+    pub(crate) fn on_time(&mut self, step: &mut Step<'_>) {
+        if self
+            .pending_until
+            .is_some_and(|at| at <= step.now.monotonic)
+        {
             self.pending_members
-                .retain(|_, until| *until > now.monotonic);
+                .retain(|_, until| *until > step.now.monotonic);
             self.pending_until = self.pending_members.values().min().copied();
         }
-        self.complete_if_all_joined(now, rules, out);
-        if self.remove_expired_members(now, out) {
-            self.rebalance_or_complete(now, rules, out);
+        self.complete_if_all_joined(step);
+        if self.remove_expired_members(step) {
+            self.rebalance_or_complete(step);
         }
         if self
             .join_timer
-            .is_some_and(|timer| timer.at() <= now.monotonic)
+            .is_some_and(|timer| timer.at() <= step.now.monotonic)
         {
-            self.on_join_timer(now, rules, out);
+            self.on_join_timer(step);
         }
-        if self.sync_deadline.is_some_and(|at| at <= now.monotonic) {
-            self.on_sync_deadline(now, rules, out);
+        if self
+            .sync_deadline
+            .is_some_and(|at| at <= step.now.monotonic)
+        {
+            self.on_sync_deadline(step);
         }
     }
 
-    fn remove_expired_members(&mut self, now: Now, out: &mut Outbox) -> bool {
+    fn remove_expired_members(&mut self, step: &mut Step<'_>) -> bool {
         let mut expired = Vec::new();
         for member in self.members.values_mut() {
-            if member.is_expired(now.monotonic) {
+            if member.is_expired(step.now.monotonic) {
                 expired.push(member.member_id.clone());
-            } else if member.session_deadline <= now.monotonic {
-                member.renew_session(now.monotonic); // A parked member cannot send heartbeats.
+            } else if member.session_deadline <= step.now.monotonic {
+                member.renew_session(step.now.monotonic); // A parked member cannot send heartbeats.
             }
         }
         for member_id in &expired {
-            self.remove_member(member_id, out);
+            self.remove_member(member_id, step.out);
         }
         !expired.is_empty()
     }
 
     /// Removes the members that did not send SyncGroup within the rebalance timeout, and
     /// rebalances.
-    fn on_sync_deadline(&mut self, now: Now, rules: &GroupRules, out: &mut Outbox) {
+    fn on_sync_deadline(&mut self, step: &mut Step<'_>) {
         self.sync_deadline = None;
         let missing = std::mem::take(&mut self.pending_sync);
         if missing.is_empty() {
             return;
         }
         for member_id in &missing {
-            self.remove_member(member_id, out);
+            self.remove_member(member_id, step.out);
         }
-        self.rebalance_or_complete(now, rules, out);
+        self.rebalance_or_complete(step);
     }
 
     /// Extends every member's session by the length of a process stall.
     pub(crate) fn extend_sessions(&mut self, ms: u64) {
-        if let Some(membership) = &mut self.membership {
-            membership.extend_sessions(ms);
-        }
         for member in self.members.values_mut() {
             member.session_deadline = member.session_deadline.plus_ms(ms);
         }

@@ -1,8 +1,8 @@
 //! Size limits for group members. A group is stored as one record, which must fit in one batch.
 
-use crate::{GroupError, GroupRules, JoinRequest, Protocol, outbox::Outbox};
+use crate::{GroupError, GroupRules, JoinRequest, Protocol};
 
-use super::{Group, member::Member};
+use super::{ClassicGroup, Step, member::Member};
 
 /// Allowance for a group record's fixed fields and for the batch framing.
 const GROUP_OVERHEAD_BYTES: usize = 256;
@@ -35,21 +35,25 @@ fn memory_bytes(protocol: &Protocol) -> usize {
     size_of::<Protocol>() + protocol.name.len() + protocol.metadata.len()
 }
 
-impl Group {
+impl ClassicGroup {
     /// Evicts the members that do not fit in the group record, preferring those that joined first.
     /// Assignment sizes are estimated from the previous generation. Without this, one extra member
     /// would block the whole group's rebalance.
-    pub(super) fn evict_members_over_size_limit(&mut self, rules: &GroupRules, out: &mut Outbox) {
+    pub(super) fn evict_members_over_size_limit(&mut self, step: &mut Step<'_>) {
         let protocol = self.select_protocol().unwrap_or_default();
-        let names = [Some(&self.id), self.protocol_type.as_ref(), Some(&protocol)];
-        let names: usize = names.into_iter().flatten().map(String::len).sum();
+        let names = [
+            Some(step.group_id),
+            self.protocol_type.as_deref(),
+            Some(&protocol),
+        ];
+        let names: usize = names.into_iter().flatten().map(str::len).sum();
         let mut taken = GROUP_OVERHEAD_BYTES + names;
         let mut by_age: Vec<&Member> = self.members.values().collect();
         by_age.sort_unstable_by_key(|member| member.join_order);
         let mut evicted = Vec::new();
         for member in by_age {
             let size = stored_bytes(member, &protocol);
-            if taken + size > rules.group_bytes_max {
+            if taken + size > step.rules.group_bytes_max {
                 evicted.push(member.member_id.clone());
             } else {
                 taken += size;
@@ -57,9 +61,9 @@ impl Group {
         }
         for member_id in evicted {
             if let Some(member) = self.members.get_mut(&member_id) {
-                member.fail(&GroupError::GroupMaxSizeReached, out);
+                member.fail(&GroupError::GroupMaxSizeReached, step.out);
             }
-            self.remove_member(&member_id, out);
+            self.remove_member(&member_id, step.out);
         }
     }
 }

@@ -5,24 +5,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::{
-    GenerationId, GroupError, GroupRules, ReplyToken, SyncRequest, Synced,
+    GenerationId, GroupError, ReplyToken, SyncRequest, Synced,
     outbox::{Outbox, Purpose},
 };
 
-use super::{Group, GroupState, Now};
+use super::{ClassicGroup, GroupState, Now, Step};
 
-impl Group {
+impl ClassicGroup {
     /// Handles a SyncGroup request. The group leader's request carries the assignments of all
     /// members.
-    pub(crate) fn sync(
-        &mut self,
-        now: Now,
-        request: &SyncRequest,
-        token: ReplyToken,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn sync(&mut self, step: &mut Step<'_>, request: &SyncRequest, token: ReplyToken) {
         if let Err(error) = self.check_sync(request) {
-            out.sync(token, Err(error));
+            step.out.sync(token, Err(error));
             return;
         }
         let result = match self.state {
@@ -34,21 +28,18 @@ impl Group {
                 Err(GroupError::IllegalGeneration)
             }
             GroupState::CompletingRebalance => {
-                self.await_assignment(request, token, out);
+                self.await_assignment(step, request, token);
                 return;
             }
             GroupState::Stable => {
                 self.pending_sync.remove(&request.member_id);
-                self.assigned(now, &request.member_id)
+                self.assigned(step.now, &request.member_id)
             }
         };
-        out.sync(token, result);
+        step.out.sync(token, result);
     }
 
     fn check_sync(&mut self, request: &SyncRequest) -> Result<(), GroupError> {
-        if self.state == GroupState::Dead {
-            return Err(GroupError::CoordinatorNotAvailable);
-        }
         self.check_member(&request.member_id, request.group_instance_id.as_deref())?;
         self.check_generation(request.generation)?;
         let differs = |requested: &Option<String>, ours: &Option<String>| {
@@ -62,10 +53,10 @@ impl Group {
         Ok(())
     }
 
-    fn await_assignment(&mut self, request: &SyncRequest, token: ReplyToken, out: &mut Outbox) {
+    fn await_assignment(&mut self, step: &mut Step<'_>, request: &SyncRequest, token: ReplyToken) {
         self.pending_sync.remove(&request.member_id);
         if let Some(member) = self.members.get_mut(&request.member_id) {
-            member.park_sync(token, out);
+            member.park_sync(token, step.out);
         }
         // Accept only the leader's first assignment in a generation; a retry waits for that one
         // (G-3).
@@ -90,23 +81,20 @@ impl Group {
                 )
             })
             .collect();
-        let records = self.records(Some(&assignments));
-        self.assigning = Some(assignments);
         let purpose = Purpose::Assignment {
-            group_id: self.id.clone(),
+            group_id: step.group_id.to_owned(),
             generation: self.generation,
         };
-        out.persist(records, purpose);
+        self.persist(step, Some(&assignments), purpose);
+        self.assigning = Some(assignments);
     }
 
     /// Handles the result of writing the assignment record.
     pub(crate) fn on_assignment_persisted(
         &mut self,
-        now: Now,
-        rules: &GroupRules,
+        step: &mut Step<'_>,
         generation: GenerationId,
         result: &Result<(), GroupError>,
-        out: &mut Outbox,
     ) {
         if self.state != GroupState::CompletingRebalance || self.generation != generation {
             return; // A newer rebalance has already failed the parked SyncGroup requests.
@@ -134,20 +122,20 @@ impl Group {
             } else {
                 error
             };
-            self.end_sync_phase(error, out);
-            self.rebalance_or_complete(now, rules, out);
+            self.end_sync_phase(error, step.out);
+            self.rebalance_or_complete(step);
             return;
         }
-        self.set_state(now, GroupState::Stable);
+        self.set_state(step.now, GroupState::Stable);
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for member_id in ids {
-            let synced = self.assigned(now, &member_id);
+            let synced = self.assigned(step.now, &member_id);
             let waiting = self
                 .members
                 .get_mut(&member_id)
                 .and_then(|m| m.awaiting_sync.take());
             if let Some(token) = waiting {
-                out.sync(token, synced);
+                step.out.sync(token, synced);
             }
         }
     }

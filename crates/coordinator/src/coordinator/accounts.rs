@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use ottla_budget::Tenant;
 
 use crate::{
-    GroupError, GroupOwner, GroupState, OffsetsRecord, PersistToken, StateBudget,
-    classic::Group,
+    GroupError, GroupOwner, OffsetsRecord, PersistToken, StateBudget,
+    classic::ClassicGroup,
     committed::CommittedGroup,
+    group::Group,
     memory::{Allowance, Charges, Cost, entry, heap},
     outbox::Purpose,
 };
@@ -80,7 +81,7 @@ fn group_cost(group_id: &str) -> Cost {
         + entry::<(String, CommittedGroup)>()
         + entry::<(String, Account)>()
         + 2 * entry::<(String, u64)>();
-    Cost::stored(entries + 1_024 + 6 * heap(group_id.len()))
+    Cost::stored(entries + heap(size_of::<ClassicGroup>()) + 1_024 + 6 * heap(group_id.len()))
 }
 
 impl Coordinator {
@@ -234,7 +235,7 @@ impl Coordinator {
             Some(stored) => !stored.owner.as_ref().is_some_and(is_current),
             None => self.committed.pending.bytes_of(group_id) > 0,
         };
-        if is_due && !account.is_writing_owner && group.state() != GroupState::Dead {
+        if is_due && !account.is_writing_owner && !group.is_dead() {
             account.is_writing_owner = true;
             let (group_id, tenant) = (group_id.to_owned(), tenant.clone());
             let record = OffsetsRecord::Owner {

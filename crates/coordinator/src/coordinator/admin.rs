@@ -6,7 +6,8 @@ use ottla_types::PartitionIndex;
 
 use crate::{
     GroupDescription, GroupError, GroupListing, GroupState, Now, OffsetsRecord, Reply, ReplyToken,
-    classic::Group,
+    classic::ClassicGroup,
+    group::{Group, Kind},
     outbox::{DeletedOffset, Purpose},
 };
 
@@ -25,7 +26,7 @@ impl Coordinator {
             .groups
             .range::<str, _>((start, Bound::Unbounded))
             .map(|(_, group)| group)
-            .filter(|group| group.state() != GroupState::Dead);
+            .filter(|group| !group.is_dead());
         living.map(Group::listing)
     }
 
@@ -33,17 +34,15 @@ impl Coordinator {
     pub fn states(&self) -> impl Iterator<Item = GroupState> {
         self.groups
             .values()
-            .filter(|group| group.membership.is_none())
-            .map(Group::state)
+            .filter_map(Group::classic)
+            .map(ClassicGroup::state)
     }
 
     /// Describes a classic group and its members, or fails with `GroupIdNotFound`.
     pub fn describe(&self, group_id: &str) -> Result<GroupDescription, GroupError> {
         check_group_id(group_id)?;
-        match self.groups.get(group_id) {
-            Some(group) if group.state() != GroupState::Dead && group.membership.is_none() => {
-                Ok(group.describe())
-            }
+        match self.groups.get(group_id).and_then(Group::classic) {
+            Some(group) if group.state() != GroupState::Dead => Ok(group.describe(group_id)),
             _ => Err(GroupError::GroupIdNotFound),
         }
     }
@@ -52,12 +51,9 @@ impl Coordinator {
     /// committed.
     pub fn delete_group(&mut self, now: Now, group_id: &str, token: ReplyToken) {
         let result = check_group_id(group_id).and_then(|()| match self.groups.get(group_id) {
-            None => Err(GroupError::GroupIdNotFound),
-            Some(group) => match group.state() {
-                GroupState::Empty if group.member_count() == 0 => Ok(()),
-                GroupState::Dead => Err(GroupError::GroupIdNotFound),
-                _ => Err(GroupError::NonEmptyGroup),
-            },
+            Some(group) if group.is_empty() => Ok(()),
+            Some(group) if !group.is_dead() => Err(GroupError::NonEmptyGroup),
+            _ => Err(GroupError::GroupIdNotFound),
         });
         match result {
             Ok(()) => self.remove_group(now, group_id, Some(token)),
@@ -175,18 +171,16 @@ impl Coordinator {
         let group = self
             .groups
             .get(group_id)
+            .filter(|group| !group.is_dead())
             .ok_or(GroupError::GroupIdNotFound)?;
-        match group.state() {
-            GroupState::Dead => Err(GroupError::GroupIdNotFound),
-            GroupState::Empty => Ok(Subscribed::To(match &group.membership {
-                Some(membership) => {
-                    membership.check_has_offsets()?;
-                    membership.subscribed_topics()
-                }
-                None => BTreeSet::new(),
-            })),
-            _ if !group.is_consumer_group() => Err(GroupError::NonEmptyGroup),
-            _ => Ok(group
+        match group.kind() {
+            Kind::Managed(group) => {
+                group.membership.check_has_offsets()?;
+                Ok(Subscribed::To(group.membership.subscribed_topics()))
+            }
+            Kind::Classic(_) if group.is_empty() => Ok(Subscribed::To(BTreeSet::new())),
+            Kind::Classic(group) if !group.is_consumer_group() => Err(GroupError::NonEmptyGroup),
+            Kind::Classic(group) => Ok(group
                 .subscribed_topics()
                 .map_or(Subscribed::Unknown, Subscribed::To)),
         }

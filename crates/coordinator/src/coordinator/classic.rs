@@ -1,10 +1,11 @@
 //! Routes the requests of the classic group protocol.
 
 use crate::{
-    GroupError, GroupState, GroupType, HeartbeatRequest, JoinRequest, LeaveRequest, Now, Reply,
-    ReplyToken, SyncRequest, Topics,
-    classic::{Group, check_size},
+    GroupError, GroupType, HeartbeatRequest, JoinRequest, LeaveRequest, Now, Reply, ReplyToken,
+    SyncRequest, Topics,
+    classic::{ClassicGroup, Step, check_size},
     committed::costs,
+    group::Group,
     memory::Cost,
 };
 
@@ -33,27 +34,44 @@ impl Coordinator {
             .groups
             .entry(group_id.clone())
             .or_insert_with(|| Group::new(group_id, now));
-        if group.membership.is_some() && group.state() != GroupState::Dead {
+        if group.membership().is_some() && !group.is_dead() {
             if !group.is_vacant() {
                 return self.join_other_type(now, request, unique, topics, token);
             }
             group.convert(now, None);
         }
-        group.join(now, &self.rules, request, unique, token, &mut self.outbox);
+        match (group.is_dead(), self.classic_step(now, group_id)) {
+            (false, Some((group, mut step))) => group.join(&mut step, request, unique, token),
+            _ => self
+                .outbox
+                .join(token, Err(GroupError::CoordinatorNotAvailable)),
+        }
         self.reschedule_or_remove(group_id);
+    }
+
+    pub(super) fn classic_step(
+        &mut self,
+        now: Now,
+        group_id: &str,
+    ) -> Option<(&mut ClassicGroup, Step<'_>)> {
+        let group = self.groups.get_mut(group_id)?;
+        group.classic_step(now, &self.rules, &mut self.outbox)
     }
 
     /// A consumer group checks the growth of its members itself.
     fn admit_join(&mut self, request: &JoinRequest) -> Result<(), GroupError> {
         let group = self.groups.get(&request.group_id);
-        if group.is_some_and(|group| group.membership.is_some() && !group.is_vacant()) {
+        if group.is_some_and(|group| group.membership().is_some() && !group.is_vacant()) {
             return Ok(());
         }
-        let old_type = group.and_then(Group::protocol_type).unwrap_or_default();
+        let classic = group.and_then(Group::classic);
+        let old_type = classic
+            .and_then(ClassicGroup::protocol_type)
+            .unwrap_or_default();
         let names = costs::protocol_type(&request.protocol_type) - costs::protocol_type(old_type);
         // An existing group may take a usual protocol type when its owner is at the limit.
         let growth = names - Cost::stored(group.map_or(0, |_| 128));
-        let members = Cost::active(Group::join_growth(group, request));
+        let members = Cost::active(ClassicGroup::join_growth(classic, request));
         self.admit(&request.group_id, growth + members)
     }
 
@@ -83,19 +101,23 @@ impl Coordinator {
             return self.reply_to_member(now, &request.group_id, &request.member_id, token, reply);
         }
         let group = self.groups.get(&request.group_id);
-        let growth = group.map_or(0, |group| group.sync_growth(request));
+        let alive = group.map(Group::check_alive);
+        let classic = group.and_then(Group::classic);
+        let growth = classic.map_or(0, |group| group.sync_growth(request));
         let mut result = check_group_id(&request.group_id);
         if growth > 0 {
             result = self.admit(&request.group_id, Cost::active(growth));
         }
-        match (result, self.groups.get_mut(&request.group_id)) {
-            (Err(error), _) => self.outbox.sync(token, Err(error)),
+        let alive = match result.and(alive.ok_or(GroupError::UnknownMemberId)) {
+            Ok(alive) => alive,
+            Err(error) => return self.outbox.sync(token, Err(error)),
+        };
+        match (alive, self.classic_step(now, &request.group_id)) {
+            (Ok(()), Some((group, mut step))) => group.sync(&mut step, request, token),
             (Ok(()), None) => self.outbox.sync(token, Err(GroupError::UnknownMemberId)),
-            (Ok(()), Some(group)) => {
-                group.sync(now, request, token, &mut self.outbox);
-                self.reschedule_or_remove(&request.group_id);
-            }
+            (Err(error), _) => self.outbox.sync(token, Err(error)),
         }
+        self.reschedule_or_remove(&request.group_id);
     }
 
     /// Handles a Heartbeat request, extending the member's session.
@@ -106,7 +128,7 @@ impl Coordinator {
             .get_mut(&request.group_id)
             .ok_or(GroupError::UnknownMemberId)?;
         let result = group.heartbeat(now, request);
-        if group.membership.is_some() {
+        if group.membership().is_some() {
             self.schedule(&request.group_id); // The member's rebalance timeout may have started.
         }
         result

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use ottla_types::{CLOCK_TOLERANCE_MS, MonotonicMs, PartitionIndex, WallClockMs, restart_grace_ms};
 
 use crate::{
-    CommittedGroup, CommittedOffset, GroupState, Now, OffsetsRecord, classic::Group,
+    CommittedGroup, CommittedOffset, GroupState, Now, OffsetsRecord,
+    group::{Group, Kind},
     outbox::Purpose,
 };
 
@@ -29,16 +30,23 @@ enum ExpiryPolicy {
 
 impl ExpiryPolicy {
     fn for_group(group: &Group) -> ExpiryPolicy {
-        if let Some(membership) = &group.membership
-            && group.member_count() > 0
-        {
-            return ExpiryPolicy::Unsubscribed(membership.subscribed_topics());
-        }
+        let group = match group.kind() {
+            Kind::Classic(group) => group,
+            Kind::Managed(group) if group.membership.members().is_empty() => {
+                let emptied_at = group.membership.header().emptied_at;
+                return ExpiryPolicy::AllSince(group.departed_at, emptied_at);
+            }
+            Kind::Managed(group) => {
+                return ExpiryPolicy::Unsubscribed(group.membership.subscribed_topics());
+            }
+        };
+        let (since, timestamp) = group.state_since();
         match group.state() {
-            GroupState::Empty if group.is_simple() => {
+            // The group only stores offsets, and has never had a member.
+            GroupState::Empty if group.protocol_type().is_none() => {
                 ExpiryPolicy::AllSince(MonotonicMs(0), WallClockMs(1))
             }
-            GroupState::Empty => ExpiryPolicy::AllSince(group.state_since(), group.emptied_at()),
+            GroupState::Empty => ExpiryPolicy::AllSince(since, timestamp),
             GroupState::Stable if group.is_consumer_group() => group
                 .subscribed_topics()
                 .map_or(ExpiryPolicy::Nothing, ExpiryPolicy::Unsubscribed),
@@ -111,7 +119,7 @@ impl Coordinator {
             }
             return;
         };
-        if group.state() == GroupState::Dead {
+        if group.is_dead() {
             return;
         }
         let policy = ExpiryPolicy::for_group(group);

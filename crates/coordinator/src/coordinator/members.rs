@@ -1,9 +1,9 @@
 //! Routes requests to the groups whose assignment the broker computes.
 
 use crate::{
-    GroupError, GroupState, GroupType, JOIN_EPOCH, JoinRequest, MemberHeartbeat, Membership,
-    MembershipKey, Now, Reply, ReplyToken, TopicHeartbeat, assignor::assign, classic::Group,
-    memory::Cost, streams::StreamsRequest,
+    GroupError, GroupType, JOIN_EPOCH, JoinRequest, MemberHeartbeat, Membership, MembershipKey,
+    Now, Reply, ReplyToken, TopicHeartbeat, assignor::assign, group::Group, memory::Cost,
+    streams::StreamsRequest,
 };
 
 use super::{Coordinator, Topics, check_group_id};
@@ -90,9 +90,6 @@ impl Coordinator {
         check_group_id(group_id)?;
         match self.groups.get(group_id) {
             None => Ok(Membership::new(group_id, group_type, &self.rules)),
-            Some(group) if group.state() == GroupState::Dead => {
-                Err(GroupError::CoordinatorNotAvailable)
-            }
             Some(group) => group.converted(now, group_type, &self.rules, topics),
         }
     }
@@ -117,7 +114,7 @@ impl Coordinator {
             .get(group_id)
             .filter(|group| serves(group, group_type));
         group
-            .and_then(|group| group.membership.as_deref())
+            .and_then(Group::membership)
             .ok_or(GroupError::GroupIdNotFound)
     }
 
@@ -130,23 +127,21 @@ impl Coordinator {
             .groups
             .get_mut(group_id)
             .filter(|group| serves(group, group_type));
-        let membership = group?.membership.as_deref_mut()?;
+        let membership = group?.membership_mut()?;
         membership.allow(self.accounts.allowance(group_id));
         Some(membership)
     }
 
     /// Returns all consumer, share and streams groups.
     pub fn memberships(&self) -> impl Iterator<Item = &Membership> {
-        self.groups
-            .values()
-            .filter_map(|group| group.membership.as_deref())
+        self.groups.values().filter_map(Group::membership)
     }
 
     /// Changes [`crate::GroupRules::group_bytes_max`] for later requests, also in existing groups.
     pub fn set_group_bytes_max(&mut self, bytes: usize) {
         self.rules.group_bytes_max = bytes;
         for (group_id, group) in &mut self.groups {
-            if let Some(membership) = &mut group.membership {
+            if let Some(membership) = group.membership_mut() {
                 membership.update_size_limit(group_id, &self.rules);
             }
         }
@@ -196,7 +191,7 @@ impl Coordinator {
         reply: Reply,
     ) {
         let group = self.groups.get_mut(group_id);
-        let Some(group) = group.filter(|group| group.state() != GroupState::Dead) else {
+        let Some(group) = group.filter(|group| !group.is_dead()) else {
             return self.outbox.reply(token, reply);
         };
         group.on_departures(now, &self.rules);
@@ -211,7 +206,7 @@ impl Coordinator {
         let default = self.rules.consumer.assignor;
         let mut with_classic_members = Vec::new();
         for (group_id, group) in &mut self.groups {
-            if let Some(membership) = &mut group.membership {
+            if let Some(membership) = group.membership_mut() {
                 membership.recheck();
                 if membership.has_classic_members() {
                     with_classic_members.push(group_id.clone());
@@ -230,5 +225,5 @@ impl Coordinator {
 }
 
 fn serves(group: &Group, group_type: GroupType) -> bool {
-    group.group_type() == group_type && group.state() != GroupState::Dead
+    group.group_type() == group_type && !group.is_dead()
 }

@@ -11,7 +11,7 @@ use ottla_types::{PartitionIndex, WallClockMs};
 use crate::{
     CommitKind, CommitPartition, CommitRequest, CommitTopic, CommittedGroup, CommittedTopic,
     FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError, Now, OffsetCommitValue,
-    OffsetsRecord, Reply, ReplyToken, classic::Group, committed::costs, memory::Cost,
+    OffsetsRecord, Reply, ReplyToken, committed::costs, group::Group, memory::Cost,
     outbox::Purpose, pending::pending_bytes,
 };
 
@@ -185,10 +185,7 @@ impl Coordinator {
     /// Checks the member id and epoch of an OffsetFetch request, unless the group is a classic one.
     pub fn check_fetch(&self, request: &FetchOffsetsRequest) -> Result<(), GroupError> {
         let group = self.groups.get(&request.group_id);
-        match (
-            group.and_then(|group| group.membership.as_ref()),
-            &request.member,
-        ) {
+        match (group.and_then(Group::membership), &request.member) {
             (Some(membership), Some((member_id, epoch))) => {
                 membership.check_fetch(member_id, *epoch)
             }

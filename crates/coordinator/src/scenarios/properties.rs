@@ -275,10 +275,11 @@ impl Checked {
             self.acked_offset
         );
         if let Some(group) = self.world.coordinator.live_group(GROUP) {
+            let group = group.classic().unwrap();
             if group.state() == GroupState::Stable {
                 assert_eq!(group.waiting(), [], "a request is parked in a stable group");
             }
-            let members = group.describe().members.len();
+            let members = group.describe(GROUP).members.len();
             if matches!(group.state(), GroupState::Empty | GroupState::Dead) {
                 assert_eq!(members, 0);
             }

@@ -5,9 +5,7 @@
 //! One write is in flight at a time, and the keys of a failed write are written again with the
 //! next. So when a member learns of a partition, its release by the last owner is committed (G-9).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use bytes::Bytes;
+use std::collections::BTreeSet;
 
 use ottla_types::MonotonicMs;
 
@@ -16,7 +14,7 @@ use crate::{
     outbox::{Outbox, Purpose},
 };
 
-use super::{Group, GroupState};
+use super::{Group, Kind};
 
 /// Delay before a failed write is repeated, unless a request needs it earlier.
 const RETRY_MS: u64 = 1_000;
@@ -51,7 +49,7 @@ impl Writes {
         self.next.keys.extend(keys);
     }
 
-    fn contains(&self, key: &MembershipKey) -> bool {
+    pub(super) fn contains(&self, key: &MembershipKey) -> bool {
         self.next.keys.contains(key) || self.in_flight.keys.contains(key)
     }
 
@@ -68,8 +66,8 @@ impl Group {
     }
 
     pub(super) fn collect_changes(&mut self) {
-        if let Some(membership) = &mut self.membership {
-            self.writes.add(membership.take_changes());
+        if let Kind::Managed(group) = &mut self.kind {
+            self.writes.add(group.membership.take_changes());
         }
     }
 
@@ -95,9 +93,9 @@ impl Group {
     /// Starts the next write if there are changes and no write is in flight.
     pub(crate) fn flush(&mut self, has_classic_record: bool, out: &mut Outbox) {
         self.collect_changes();
-        let writes = &mut self.writes;
+        let (is_dead, writes) = (self.is_dead(), &mut self.writes);
         let must_wait = !writes.in_flight.keys.is_empty() || writes.retry_at.is_some();
-        if writes.next.keys.is_empty() || must_wait || self.state == GroupState::Dead {
+        if writes.next.keys.is_empty() || must_wait || is_dead {
             return;
         }
         writes.in_flight = std::mem::take(&mut writes.next);
@@ -106,11 +104,11 @@ impl Group {
         // The header decides the group's type. It is the last record of an upgrade, and its
         // tombstone precedes those of the members, so a prefix of the write loses no member.
         let mut records = Vec::new();
-        if has_header && self.membership.is_none() {
-            records = self.records(None);
+        if has_header && let Some(classic) = self.classic() {
+            records = classic.records(&self.id, true, None);
         }
         records.extend(keys.iter().map(|key| self.membership_record(key.clone())));
-        if has_header && has_classic_record && self.membership.is_some() {
+        if has_header && has_classic_record && self.membership().is_some() {
             records.push(OffsetsRecord::Group {
                 group_id: self.id.clone(),
                 value: None,
@@ -139,28 +137,11 @@ impl Group {
         }
     }
 
-    /// Returns the classic group's record, which takes effect only with the header's tombstone.
-    pub(super) fn records(
-        &self,
-        assignments: Option<&BTreeMap<String, Bytes>>,
-    ) -> Vec<OffsetsRecord> {
-        let value = Some(self.metadata(assignments));
-        let mut records = vec![OffsetsRecord::Group {
-            group_id: self.id.clone(),
-            value,
-        }];
-        if self.writes.contains(&MembershipKey::Header) {
-            records.push(self.membership_record(MembershipKey::Header));
-        }
-        records
-    }
-
     fn membership_record(&self, key: MembershipKey) -> OffsetsRecord {
         OffsetsRecord::Membership {
             group_id: self.id.clone(),
             value: self
-                .membership
-                .as_ref()
+                .membership()
                 .and_then(|membership| membership.value(&key)),
             key,
         }
