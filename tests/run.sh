@@ -2,44 +2,49 @@
 # Runs the tests, on Linux with rustup's Rust: bash tests/run.sh [--full] [STEP...]
 #
 # The quick tier has the lints, the unit tests, the known seeds, the demo and a sample of every end-to-end suite.
-# --full runs everything. STEP selects the steps whose name begins with it. A failed step does not stop the others.
+# It reuses the demo's build. --full runs everything, on the release profile unless OTTLA_PROFILE names another.
+# STEP selects the steps whose name begins with it. A failed step does not stop the others.
 # Tests that need root, Docker or KAFKA_HOME are skipped without them and say so. Nothing is written into the clone.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 # shellcheck source=deploy/prepare.sh
 . deploy/prepare.sh
 
-release=$CARGO_TARGET_DIR/release
 export CARGO_TERM_COLOR=never
+
+# in_profile COMMAND ARGUMENT...: all steps use one profile, so that nothing is compiled twice.
+in_profile() { cargo "$1" --locked --profile "$OTTLA_PROFILE" "${@:2}"; }
 
 step_lint() {
     cargo fmt --all --check &&
         tests/python.sh -m ruff check --no-cache tests &&
-        cargo clippy --locked --workspace --all-targets -- --deny warnings &&
-        cargo xtask tidy &&
-        cargo xtask docs --check
+        in_profile clippy --workspace --all-targets -- --deny warnings &&
+        in_profile run --quiet --package xtask -- tidy &&
+        in_profile run --quiet --package xtask -- docs --check
 }
 
 # Each of these checks the whole workspace once more.
 step_lint-more() {
-    cargo clippy --locked --package ottla-sim --features mutants -- --deny warnings &&
-        RUSTDOCFLAGS='--deny warnings' cargo doc --locked --workspace --no-deps
+    in_profile clippy --package ottla-sim --features mutants -- --deny warnings &&
+        RUSTDOCFLAGS='--deny warnings' in_profile doc --workspace --no-deps
 }
 
 step_unit() {
     # The quick tier runs a sample of the random cases.
     [ -n "$full" ] || export FUZZ_ROUNDS=500 PROPTEST_CASES=64
+    export OUTER_RUSTC_WRAPPER=${RUSTC_WRAPPER:-} RUSTC_WRAPPER=$PWD/tests/rustc.sh
+    # More than the cores, because the cluster tests mostly wait.
+    export RUST_TEST_THREADS=$((2 * $(nproc)))
     if cargo nextest --version >/dev/null 2>&1; then
-        # Twice the cores, because the cluster tests mostly wait.
-        cargo nextest run --locked --workspace --no-fail-fast --status-level slow --test-threads $((2 * $(nproc))) &&
-            cargo test --locked --workspace --doc
+        cargo nextest run --locked --cargo-profile "$OTTLA_PROFILE" --workspace --no-fail-fast --status-level slow \
+            --test-threads "$RUST_TEST_THREADS" && in_profile test --workspace --doc
     else
-        cargo test --locked --workspace --no-fail-fast
+        in_profile test --workspace --no-fail-fast
     fi || return
     if [ -n "$full" ] && [ -z "${KAFKA_HOME:-}" ]; then
         echo "!! SKIPPED the comparison with Kafka's codecs: KAFKA_HOME is not set"
     elif [ -n "$full" ]; then
-        cargo test --locked --package ottla-wire --test versions -- --ignored
+        in_profile test --package ottla-wire --test versions -- --ignored
     fi
 }
 
@@ -47,7 +52,7 @@ step_unit() {
 step_one-build() {
     local manifest
     dependencies() {
-        cargo build --locked --quiet --message-format json "$@" | grep '"package_id":"registry' |
+        in_profile build --quiet --message-format json "$@" | grep '"package_id":"registry' |
             grep --only-matching '[^/"]*\.rlib' | sort --unique
     }
     dependencies --workspace --tests >"$logs/workspace" || return
@@ -60,28 +65,28 @@ step_one-build() {
 }
 
 step_build() {
-    cargo build --locked --release --workspace --exclude xtask --exclude ottla-model --exclude ottla-fuzz \
+    in_profile build --workspace --exclude xtask --exclude ottla-model --exclude ottla-fuzz \
         --bins --example live ${full:+--example steady} || return
     # The binary that ships must not contain the bugs planted for tests: docs/internals/mutants.md.
-    ! grep --text --only-matching --max-count=1 OTTLA_MUTANT "$release/ottla"
+    ! grep --text --only-matching --max-count=1 OTTLA_MUTANT "$built/ottla"
 }
 
 step_costs() {
-    "$release/ottla-costs" count && return
+    "$built/ottla-costs" count && return
     echo "error: instruction counts differ from docs/internals/costs.tsv. Commits since it was written:"
     git log --oneline "$(git log -1 --format=%H -- docs/internals/costs.tsv)..HEAD" -- crates
     return 1
 }
 
 step_sim-known() {
-    "$release/ottla-sim" seeds tests/crates/sim/seeds.txt
+    "$built/ottla-sim" seeds tests/crates/sim/seeds.txt
 }
 
 # 500 seeds derived from the content of crates/, so that every change gets new ones and a run can be repeated.
 step_sim-fresh() {
     local tree
     tree=$(git rev-parse HEAD:crates) || tree=0
-    "$release/ottla-sim" hunt 9 --from $((16#${tree:0:7} + 1)) --seeds 500 --keep-going --demand-coverage
+    "$built/ottla-sim" hunt 9 --from $((16#${tree:0:7} + 1)) --seeds 500 --keep-going --demand-coverage
 }
 
 step_e2e() {
@@ -125,7 +130,7 @@ if [ "${1:-}" = --step ]; then
     exit
 fi
 
-full='' summary=() failed=() built=''
+full='' summary=() failed=() is_built=''
 [ "${1:-}" != --full ] || { full=yes && shift; }
 selected=("$@")
 packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromium-driver librdkafka-dev})
@@ -133,21 +138,18 @@ packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromiu
 [ "$(id --user)" != 0 ] || packages+=(iproute2 iptables debootstrap)
 prepare_build "${packages[@]}" && tests/python.sh --version || exit
 logs=$(mktemp -d)
-trap 'rm -rf "$logs"; kill $(jobs -p) 2>/dev/null' EXIT
-export full logs
-
-# The release build uses the CPU time that the first steps leave. The step `build` waits for it and reports its errors.
-if [ ${#selected[@]} -eq 0 ]; then
-    timeout 40m nice -n 19 bash tests/run.sh --step build >/dev/null 2>&1 &
-fi
+trap 'rm -rf "$logs"' EXIT
+OTTLA_PROFILE=${OTTLA_PROFILE:-${full:+release}}
+export full logs OTTLA_PROFILE=${OTTLA_PROFILE:-quick}
+export built=$CARGO_TARGET_DIR/$OTTLA_PROFILE
 
 for name in lint unit ${full:+lint-more one-build deny}; do
-    if is_selected "$name"; then step "$name" 30; fi
+    if is_selected "$name"; then step "$name" 60; fi
 done
 for name in costs sim-known ${full:+sim-fresh} e2e; do
     is_selected "$name" || continue
-    [ -n "$built" ] || step build 40 || break
-    built=yes
+    [ -n "$is_built" ] || step build 40 || break
+    is_built=yes
     step "$name" 90
 done
 if [ ${#summary[@]} -eq 0 ]; then
