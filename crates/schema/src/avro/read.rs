@@ -47,7 +47,7 @@ impl<'a, const PRINT: bool> Reader<'a, PRINT> {
     }
 
     /// Inlined so that scalar and nullable fields cost no call.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn value(&mut self, id: TypeId, depth: usize) -> PayloadResult {
         let mut schema = &self.types[id];
         if let Kind::Union(branches) = &schema.kind {

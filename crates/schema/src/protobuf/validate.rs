@@ -83,7 +83,7 @@ impl Level<'_> {
     }
 
     /// Inlined so that scalar fields cost no call.
-    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[inline(always)]
     fn value(
         self,
         content: Content,
