@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::cluster::{Cluster, partition, wait_for};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b118_controlled_shutdown_waits_for_a_controller_failover() {
+async fn controlled_shutdown_waits_for_a_controller_failover() {
     let cluster = Cluster::start(2).await;
     let topic = cluster.create_topic("waits", 1, 2, &[]).await;
     let id = partition(topic, 0);

@@ -218,7 +218,7 @@ fn lose_older_snapshots(cluster: &Cluster, broker: i32, topic: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b71_corruption_found_during_truncation_is_repaired() {
+async fn corruption_found_during_truncation_is_repaired() {
     // Startup reads only the headers after a segment's last index entry.
     restart_with_a_corrupt_header("200").await;
 }

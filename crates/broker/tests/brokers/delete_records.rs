@@ -228,7 +228,7 @@ async fn a_deletion_waits_for_a_live_replica_that_lags() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b69_a_deletion_waits_for_eligible_leader_replicas() {
+async fn a_deletion_waits_for_eligible_leader_replicas() {
     let mut cluster = Cluster::start(2).await;
     let both = [("min.insync.replicas", "2")];
     let topic = cluster.create_topic("eligible", 1, 2, &both).await;
@@ -272,7 +272,7 @@ fn large_entry(id: PartitionId) -> ProduceEntry {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b72_a_log_start_inside_a_batch_is_persisted_before_it_is_acknowledged() {
+async fn a_log_start_inside_a_batch_is_persisted_before_it_is_acknowledged() {
     let mut cluster = Cluster::start(2).await;
     let alone = [("min.insync.replicas", "1")];
     let topic = cluster.create_topic("inside", 1, 2, &alone).await;

@@ -43,7 +43,7 @@ async fn s5_a_log_that_could_not_be_opened_leaves_no_clean_marker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b68_a_recreated_topic_does_not_wait_for_a_log_that_never_opened() {
+async fn a_recreated_topic_does_not_wait_for_a_log_that_never_opened() {
     for deleted_while_down in [false, true] {
         let mut cluster = Cluster::start(1).await;
         let old = cluster.create_topic("again", 1, 1, &[]).await;

@@ -33,7 +33,7 @@ async fn fetch(broker: &BrokerHandle, id: PartitionId, offset: i64, bytes: usize
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b70_a_lagging_consumer_does_not_wait_for_min_bytes() {
+async fn a_lagging_consumer_does_not_wait_for_min_bytes() {
     let cluster = Cluster::start(1).await;
     for (name, segment_bytes, limit) in [("limit", "100000", 500), ("segment", "300", 1 << 20)] {
         let configs = [("segment.bytes", segment_bytes)];

@@ -3,7 +3,7 @@
 use crate::support::cluster::{Cluster, partition};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b95_a_follower_in_mode_page_flushes_for_a_leader_in_mode_ack() {
+async fn a_follower_in_mode_page_flushes_for_a_leader_in_mode_ack() {
     let mut cluster = Cluster::start(2).await;
     let topic = cluster.create_topic("mixed", 1, 2, &[]).await;
     let id = partition(topic, 0);

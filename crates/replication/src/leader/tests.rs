@@ -290,7 +290,7 @@ fn a_proposed_member_stays_in_the_maximal_isr_until_resolved() {
 }
 
 #[test]
-fn b67_a_retried_proposal_keeps_its_broker_epochs() {
+fn a_retried_proposal_keeps_its_broker_epochs() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME]);
     f.log(10, 10);
     let broker_epochs = |effects: Vec<Effect>| {

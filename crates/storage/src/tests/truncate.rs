@@ -190,7 +190,7 @@ fn r16_truncation_rebuilds_producer_state() {
 }
 
 #[test]
-fn b71_corruption_found_during_truncation_is_recorded() {
+fn corruption_found_during_truncation_is_recorded() {
     for segment in [0, 1] {
         let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);
