@@ -33,7 +33,7 @@ def run_with_crashes(
     remaining = iter(records)
 
     def is_open() -> bool:
-        return any(producer["start_offset"] >= 0 for producer in partition.producers())
+        return any(producer["CurrentTxnStartOffset"] >= 0 for producer in partition.producers())
 
     def suspend_in_transaction() -> bool:
         part = list(itertools.islice(remaining, size))

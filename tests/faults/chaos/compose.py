@@ -6,9 +6,9 @@ from pathlib import Path
 
 from faults.chaos.rig import Ports, Rig
 from harness import containers
+from harness.codec import Client
 from harness.containers import OttlaContainers
 from harness.network import Links, run
-from harness.raw import API_VERSIONS, RawConnection
 from harness.scenario import Skipped
 from harness.waiting import until
 
@@ -52,9 +52,8 @@ class ContainerLinks(Links):
         if origin is not None:
             return super().reaches(host, port, limit_s, origin)
         try:
-            with RawConnection((host, port), limit_s) as connection:
-                connection.send(API_VERSIONS, 0, b"")
-                return connection.receive(limit_s) is not None
+            with Client((host, port), limit_s=limit_s) as client:
+                return bool(client.call("ApiVersions", 0))
         except OSError:
             return False
 

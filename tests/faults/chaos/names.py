@@ -9,6 +9,7 @@ from random import Random
 
 from faults.chaos.rig import Rig
 from harness import raw
+from harness.codes import Code
 from harness.history import History
 
 PREFIX = "name-"
@@ -52,7 +53,7 @@ class TopicChurn:
         code, message = raw.change_topic(address, name, _LIMIT_S, partitions)
         if code == 0:
             self._history.ok(operation)
-        elif code == (raw.TOPIC_ALREADY_EXISTS if action == "create" else raw.UNKNOWN_TOPIC):
+        elif code == (Code.TOPIC_ALREADY_EXISTS if action == "create" else Code.UNKNOWN_TOPIC_OR_PARTITION):
             self._history.fail(operation, error=message)
         else:
             self._history.info(operation, error=message)

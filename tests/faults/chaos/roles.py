@@ -32,14 +32,5 @@ def _node_with_role(rig: Rig, topic: str, group: str, role: str) -> int | None:
 
 
 def _coordinator(rig: Rig, group: str) -> int | None:
-    for node in rig.cluster.node_ids:
-        try:
-            with raw.RawConnection(rig.kafka(node), 1.0) as connection:
-                connection.send(raw.FIND_COORDINATOR, 1, raw.find_coordinator(group))
-                response = connection.receive(2)
-        except OSError:
-            continue
-        code, found = raw.parse_coordinator(response) if response else (-1, -1)
-        if code == 0:
-            return found
-    return None
+    found = (raw.coordinator(rig.kafka(node), group) for node in rig.cluster.node_ids)
+    return next((node for node in found if node is not None), None)

@@ -12,10 +12,11 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import NewTopic, OffsetSpec
 
-from harness import http, raw, topics
+from harness import http, raw, requests, topics
+from harness.batches import batch_of
+from harness.codec import Client
 from harness.ottla import Launch, OttlaProcesses
 from harness.waiting import until
-from protocol.hostile import wire
 
 TOPIC, FIRST_MS = "many", 1_700_000_000_000
 #: Segments that the broker rolls itself. Each takes several fsyncs, so the test writes the others.
@@ -35,9 +36,7 @@ def broker(binary: Path, limit: int, partitions: int, config: dict[str, str]) ->
         yield cluster
         assert len(os.listdir(f"/proc/{cluster.process(1).pid}/fd")) < limit * 3 // 4
         for _ in range(limit // 5):
-            client = clients.enter_context(raw.RawConnection(address(cluster)))
-            client.send(raw.API_VERSIONS, 0, b"")
-            assert client.receive(10)
+            assert clients.enter_context(Client(address(cluster))).served()
         assert "Too many open files" not in cluster.log_path(1).read_text()
 
 
@@ -46,24 +45,21 @@ def address(cluster: OttlaProcesses) -> tuple[str, int]:
 
 
 def end_offset(cluster: OttlaProcesses, partition: int) -> int:
-    return raw.parse_list_offsets(wire.call(address(cluster), raw.LIST_OFFSETS, 2, raw.list_offsets(TOPIC, partition)))[
-        1
-    ]
+    return raw.end_offset(address(cluster), TOPIC, partition)[1]
 
 
 def batch(number: int) -> bytes:
     """Encodes a one-record batch whose timestamp grows by 10 ms with each `number`."""
-    time = FIRST_MS + 10 * number
-    return wire.Batch(wire.record(0, b"%08d" % number), 1, first_timestamp=time, max_timestamp=time).encode()
+    return batch_of([b"%08d" % number], timestamp=FIRST_MS + 10 * number).encode()
 
 
 def produce(cluster: OttlaProcesses, partitions: int, records: int) -> None:
-    with raw.RawConnection(address(cluster)) as connection:
+    with Client(address(cluster), limit_s=60) as client:
         # One request at a time: batches that are appended together would share a segment.
         for number in range(records):
             entries = dict.fromkeys(range(partitions), batch(number))
-            connection.send(wire.PRODUCE, 7, wire.produce(TOPIC, entries, timeout_ms=60_000))
-            assert set(wire.produced(connection.receive(60)).values()) == {(0, number)}
+            response = client.call("Produce", 7, **requests.produce_batches(TOPIC, entries, TimeoutMs=60_000))
+            assert set(requests.produced(response).values()) == {(0, number)}
 
 
 def write_segment(directory: Path, offset: int) -> None:

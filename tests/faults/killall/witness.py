@@ -3,7 +3,8 @@
 import threading
 from types import TracebackType
 
-from harness import raw
+from harness import requests
+from harness.codec import Client, Message
 
 
 class Witness:
@@ -33,17 +34,14 @@ class Witness:
     def _run(self, node: tuple[str, int], topic: str) -> None:
         while not self._stopping.wait(0.005):
             try:
-                with raw.RawConnection(node, 1.0) as connection:
+                with Client(node, limit_s=2) as client:
                     while not self._stopping.wait(0.005):
-                        connection.send(raw.METADATA, 4, raw.metadata(topic))
-                        response = connection.receive(2.0)
-                        if response is None:
-                            break
-                        self._check(node, raw.brokers(response))
+                        self._check(node, client.call("Metadata", 4, **requests.metadata(topic)))
             except OSError:
                 pass  # The node is down.
 
-    def _check(self, node: tuple[str, int], named: dict[int, tuple[str | None, int]]) -> None:
+    def _check(self, node: tuple[str, int], response: Message) -> None:
+        named = {row["NodeId"]: row["Port"] for row in response["Brokers"]}
         self.responses += 1
-        if node[1] not in (port for _, port in named.values()):
+        if node[1] not in named.values():
             self.missing.append(f"{node[0]}:{node[1]} lists brokers {sorted(named)} but not itself")

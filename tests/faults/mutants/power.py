@@ -13,6 +13,7 @@ from pathlib import Path
 from faults.chaos.kinds.disks import cut_power, restore_disks
 from faults.chaos.namespaces import Namespaces
 from harness import raw
+from harness.codes import Code
 from harness.history import History
 from harness.waiting import LimitExceeded
 
@@ -66,7 +67,7 @@ def _create(rig: Namespaces, history: History) -> None:
         code, message = raw.change_topic(rig.kafka(rig.cluster.node_ids[0]), name, _LIMIT_S, 1)
         if code == 0:
             history.ok(operation)
-        elif code == raw.TOPIC_ALREADY_EXISTS:
+        elif code == Code.TOPIC_ALREADY_EXISTS:
             history.fail(operation, error=message)
         else:
             history.info(operation, error=message)

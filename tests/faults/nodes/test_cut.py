@@ -139,7 +139,7 @@ def _cut_off(scene: _Scene, active: bool) -> None:
         with scene.network.inside(victim):
             called = http.metric(cluster.nodes[victim].http, http.ACTIVE_CONTROLLER)
             ready = http.get(cluster.nodes[victim].http, "/readyz")
-        world.check(called == 0, "C-12, B-10", f"the isolated node's active controller count is {called}")
+        world.check(called == 0, "C-12", f"the isolated node's active controller count is {called}")
         ready_still = ready is not None and ready[0] == 200
         world.check(not ready_still, "readiness", f"the isolated node reports ready: {ready}")
         _nothing_committed(world, inner, began, time.monotonic())

@@ -94,7 +94,7 @@ def _log_directory(world: World, plan: str) -> None:
             _check_failover(world, cluster, load, began, led)
             _is_not_ready(world, cluster)
             # The directory must stay offline after the errors stop: a later successful fsync proves nothing about
-            # earlier writes (B-18).
+            # earlier writes.
             shim.clear()
             run_for(load, 1)
             offline = http.metric(cluster.nodes[_VICTIM].http, _OFFLINE)

@@ -8,7 +8,7 @@ import pytest
 from faults.nodes.cases import World
 from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, leaders, verify
-from harness import http, raw, topics
+from harness import http, raw, requests, topics
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -60,15 +60,7 @@ def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:
     cluster.start_node(node)
     place = cluster.nodes[node]
     # The first Metadata response after a restart must already be complete (P-45).
-    first = until("a response after the restart", 30, lambda: _first_response((place.host, place.kafka_port)))
+    address, fields = (place.host, place.kafka_port), requests.metadata(TOPIC)
+    first = until("a response after the restart", 30, lambda: raw.try_call(address, "Metadata", 4, 30, **fields))
     partitions = raw.described(first)
     world.check(len(partitions) == PARTITIONS, "P-45", f"the first response after the restart lists {partitions}")
-
-
-def _first_response(address: tuple[str, int]) -> bytes | None:
-    try:
-        with raw.RawConnection(address, 1.0) as connection:
-            connection.send(raw.METADATA, 4, raw.metadata(TOPIC))
-            return connection.receive(30)
-    except OSError:
-        return None

@@ -12,7 +12,8 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 from faults.nodes.cases import World
 from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, create_topic, verify
-from harness import http, raw, topics
+from harness import http, raw, requests, topics
+from harness.codec import Client, Message, errors
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.topics import CLIENT
@@ -39,7 +40,7 @@ def test_pause(world: World) -> None:
             victim = next(node for node in cluster.node_ids if node != active)
             others = [("127.0.0.1", n.kafka_port) for n in cluster.nodes.values() if n.id != victim]
             led = [n for n, p in raw.describe(others, TOPIC).items() if p.leader == victim]
-            stale = raw.RawConnection(("127.0.0.1", cluster.nodes[victim].kafka_port))
+            stale = Client(("127.0.0.1", cluster.nodes[victim].kafka_port))
             with _paused(world, cluster, victim) as began:
                 until("leader failover", 20, lambda: _is_led_without(others, victim))
                 took = time.monotonic() - began
@@ -47,7 +48,7 @@ def test_pause(world: World) -> None:
                 world.check(took <= FAILOVER_LIMIT_S, "F-1", f"leaders moved after {took:.1f} s")
                 _fails_over(world, load, began)
                 end = _end_offset(others, led[0])
-                stale.send(raw.LIST_OFFSETS, 2, raw.list_offsets(TOPIC, led[0]))
+                stale.send("ListOffsets", 2, **requests.list_offsets(TOPIC, led[0]))
             _check_not_stale(world, stale, end)
             stale.close()
             run_for(load, 2)
@@ -73,7 +74,7 @@ def test_pause_controller(world: World) -> None:
             try:
                 until("one active controller", CONTROLLER_LIMIT_S, lambda: _active(cluster) == 1)
             except LimitExceeded:
-                world.check(False, "C-12, B-10", f"{_active(cluster):.0f} nodes claim to be the active controller")
+                world.check(False, "C-12", f"{_active(cluster):.0f} nodes claim to be the active controller")
             create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
             flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
         verify(world, cluster, TOPIC, load)
@@ -92,7 +93,8 @@ def test_pause_coordinator(world: World) -> None:
         coordinator = _coordinator(cluster, 1)
         address = ("127.0.0.1", cluster.nodes[coordinator].kafka_port)
         # Connect before the pause, so that one request can wait in the paused node's socket buffer.
-        with raw.RawConnection(address) as early, raw.RawConnection(address) as late:
+        fetch = dict(GroupId=_GROUP, Topics=[dict(Name=TOPIC, PartitionIndexes=[0])])
+        with Client(address) as early, Client(address) as late:
             with _paused(world, cluster, coordinator):
                 began = time.monotonic()
                 _commit(committer, 200, 30)
@@ -100,11 +102,12 @@ def test_pause_coordinator(world: World) -> None:
                 witness = next(node for node in cluster.node_ids if node != coordinator)
                 successor = _coordinator(cluster, witness)
                 world.check(successor != coordinator, "G-6", "the paused node is named as coordinator")
-                early.send(raw.OFFSET_FETCH, 5, raw.offset_fetch(_GROUP, TOPIC, 0))
-            late.send(raw.OFFSET_FETCH, 5, raw.offset_fetch(_GROUP, TOPIC, 0))
+                early.send("OffsetFetch", 5, **fetch)
+            late.send("OffsetFetch", 5, **fetch)
             for name, connection in (("sent during the pause", early), ("sent after the pause", late)):
-                response = connection.receive(15)
-                code, offset = raw.parse_offset_fetch(response) if response else (-1, -1)
+                response = _response(connection)
+                code = max(errors(response), default=0) if response else -1
+                offset = -1 if code else requests.only_partition(response)["CommittedOffset"]
                 summary = "closed" if response is None else f"error {code}, offset {offset}"
                 world.step(f"OffsetFetch {name}: {summary}")
                 fresh = response is None or code != 0 or offset == 200
@@ -145,10 +148,7 @@ def _end_offset(others: list[tuple[str, int]], partition: int) -> int:
 
     def asked() -> int | None:
         for address in others:
-            with raw.RawConnection(address) as connection:
-                connection.send(raw.LIST_OFFSETS, 2, raw.list_offsets(TOPIC, partition))
-                response = connection.receive(5)
-            code, offset = raw.parse_list_offsets(response) if response else (-1, -1)
+            code, offset = raw.end_offset(address, TOPIC, partition)
             if code == 0:
                 return offset
         return None
@@ -156,9 +156,17 @@ def _end_offset(others: list[tuple[str, int]], partition: int) -> int:
     return until("the end offset", 10, asked)
 
 
-def _check_not_stale(world: World, stale: raw.RawConnection, end: int) -> None:
-    response = stale.receive(15)
-    code, offset = raw.parse_list_offsets(response) if response else (-1, -1)
+def _response(client: Client) -> Message | None:
+    """Returns the pending response, or None if the broker closed the connection."""
+    try:
+        return client.receive(15)
+    except ConnectionError:
+        return None
+
+
+def _check_not_stale(world: World, stale: Client, end: int) -> None:
+    response = _response(stale)
+    code, offset = requests.listed_offset(response) if response else (-1, -1)
     world.step(f"ListOffsets sent during the pause: error {code}, offset {offset}; the new leader returned {end}")
     old = response is not None and code == 0 and offset < end
     world.check(not old, "P-29, P-42", f"the old leader returned end offset {offset} after clients saw {end}")
@@ -191,12 +199,5 @@ def _commit(committer: Consumer, offset: int, limit_s: float) -> None:
 
 def _coordinator(cluster: OttlaProcesses, witness: int) -> int:
     """Returns the group's coordinator according to node `witness`."""
-
-    def found() -> int | None:
-        with raw.RawConnection(("127.0.0.1", cluster.nodes[witness].kafka_port)) as connection:
-            connection.send(raw.FIND_COORDINATOR, 1, raw.find_coordinator(_GROUP))
-            response = connection.receive(5)
-        code, node = raw.parse_coordinator(response) if response else (-1, -1)
-        return node if code == 0 else None
-
-    return until("the group's coordinator", 20, found)
+    address = "127.0.0.1", cluster.nodes[witness].kafka_port
+    return until("the group's coordinator", 20, lambda: raw.coordinator(address, _GROUP, 5))

@@ -96,7 +96,7 @@ def test_a_subject_with_slashes_opens(shared_cluster: OttlaProcesses, site: Site
 def test_a_group_with_an_undecodable_assignment_opens(shared_cluster: OttlaProcesses, site: Site) -> None:
     """redpanda-data/console#21 fails on an assignment that is not in the consumer protocol's format."""
     data.lagging_group(shared_cluster, "custom", "custom")
-    member, _ = Group(shared_cluster.bootstrap, "custom", "custom").stable(session_timeout=60_000)
+    member, _ = Group(shared_cluster.bootstrap, "custom", "custom").stable(SessionTimeoutMs=60_000)
     page = site.wait("groups?q=custom", "Stable").follow("custom")
     assert member in page.text and page.column("Lag", "#partitions") == ["6"]
 

@@ -14,12 +14,13 @@ from confluent_kafka.admin import NewTopic
 
 from examples import clients
 from features.registry.rest import TOPIC, RegistryError, Rest, avro, nodes, record, stored
-from features.transactions import protocol
-from features.transactions.brokers import Brokers, only_partition
+from features.transactions.brokers import Brokers
 from features.transactions.partition import COMPACT, Partition, batch
 from harness import http, topics
+from harness.codes import Code
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
+from harness.requests import only_partition
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
@@ -138,11 +139,10 @@ def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) 
     cluster.kill(3)
 
     def produce(schema_id: int) -> int:
-        entry = partition.entry(records=batch([struct.pack(">bi", 0, schema_id).decode()]))
-        response = brokers.send(1, protocol.PRODUCE, 9, transactional_id=None, acks=-1, timeout=20_000, topics=entry)
-        return only_partition(response)["error"]
+        request = partition.produce_request(batch([struct.pack(">bi", 0, schema_id).decode()]))
+        return only_partition(brokers.send(1, "Produce", 9, **request))["ErrorCode"]
 
-    assert produce(number + 1) == protocol.Code.NOT_ENOUGH_REPLICAS
+    assert produce(number + 1) == Code.NOT_ENOUGH_REPLICAS
     assert (produce(number), rest(f"GET /schemas/ids/{number}")) == (0, known)
 
 

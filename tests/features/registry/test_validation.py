@@ -10,7 +10,6 @@ from kafka.record.default_records import DefaultRecordBatchBuilder
 
 from examples import clients
 from features.registry.rest import Rest, record
-from features.transactions import protocol
 from features.transactions.brokers import Brokers
 from features.transactions.partition import Partition
 from harness.ottla import OttlaProcesses
@@ -38,7 +37,8 @@ def _framed(number: int, payload: bytes = _GOOD) -> bytes:
 
 
 def _batch(part: str, items: Sequence[bytes | None], codec: int = 0, headers: Sequence = ()) -> bytes:
-    builder = DefaultRecordBatchBuilder(2, codec, False, -1, -1, -1, 1 << 20)
+    """Encodes a batch with kafka-python, which has every compression codec."""
+    builder = DefaultRecordBatchBuilder(2, codec, False, -1, -1, -1, 32 << 20)
     for delta, item in enumerate(items):
         builder.append(delta, None, **{"key": bytes(200), "value": bytes(200), part: item}, headers=list(headers))
     return bytes(builder.build())
@@ -46,8 +46,8 @@ def _batch(part: str, items: Sequence[bytes | None], codec: int = 0, headers: Se
 
 def _errors(partition: Partition, batch: bytes) -> dict[int, str]:
     response = partition.produce(batch)
-    assert response["error"] == (_INVALID_RECORD if response["record_errors"] else 0)
-    return {error["index"]: error["message"] for error in response["record_errors"]}
+    assert response["ErrorCode"] == (_INVALID_RECORD if response["RecordErrors"] else 0)
+    return {error["BatchIndex"]: error["BatchIndexErrorMessage"] for error in response["RecordErrors"]}
 
 
 @pytest.mark.quick
@@ -66,7 +66,7 @@ def test_bad_records_are_named(brokers: Brokers, rest: Rest, part: str) -> None:
         assert f"invalid {part}" in errors[2] and "origin" in errors[2]
     guid = [(f"__{part}_schema_id", b"\1" + uuid.UUID(rest(f"GET /schemas/ids/{own}")["guid"]).bytes)]
     assert list(_errors(partition, _batch(part, [_GOOD, _TRUNCATED], headers=guid))) == [1]
-    assert partition.produce(_batch(part, items[:2]))["offset"] == 0
+    assert partition.produce(_batch(part, items[:2]))["BaseOffset"] == 0
 
 
 @pytest.mark.parametrize(("part", "strategy"), [("key", "Record"), ("value", "TopicRecord")])
@@ -83,20 +83,18 @@ def test_subject_name_strategies(brokers: Brokers, rest: Rest, part: str, strate
 def test_other_batches_of_a_request_are_unaffected(brokers: Brokers, rest: Rest) -> None:
     partitions = [Partition(brokers, {_ID.format("value"): on}, (1,)) for on in ("false", "true", "true", "false")]
     batch = _batch("value", [_framed(rest.register(f"{partitions[2].topic}-value", _SCHEMA))])
-    entries = [partition.entry(records=batch)[0] for partition in partitions]
-    response = brokers.send(1, protocol.PRODUCE, 9, transactional_id=None, acks=-1, timeout=20_000, topics=entries)
-    assert [topic["partitions"][0]["error"] for topic in response["topics"]] == [0, _INVALID_RECORD, 0, 0]
-    assert [bool(partition.fetch()["records"]) for partition in partitions] == [True, False, True, True]
+    entries = [partition.produce_request(batch)["TopicData"][0] for partition in partitions]
+    response = brokers.send(1, "Produce", 9, TransactionalId=None, Acks=-1, TimeoutMs=20_000, TopicData=entries)
+    codes = [topic["PartitionResponses"][0]["ErrorCode"] for topic in response["Responses"]]
+    assert codes == [0, _INVALID_RECORD, 0, 0]
+    assert [bool(partition.fetch()["Records"]) for partition in partitions] == [True, False, True, True]
 
 
 def test_x20_a_batch_that_takes_too_long_is_rejected(brokers: Brokers, rest: Rest) -> None:
     partition = Partition(brokers, {_PAYLOAD.format("value"): "true"}, (1,))
     schema = {"items": {"allOf": [{"minimum": -n} for n in range(2000)]}}
     number = rest.register(f"{partition.topic}-value", {"schemaType": "JSON", "schema": json.dumps(schema)})
-    builder = DefaultRecordBatchBuilder(2, 1, False, -1, -1, -1, 32 << 20)
-    for delta in range(16):
-        builder.append(delta, None, None, _framed(number, json.dumps([1] * 500_000).encode()), [])
-    response = partition.produce(bytes(builder.build()))
-    assert (response["error"], response["record_errors"]) == (_INVALID_RECORD, [])
-    assert "takes more than 5 s" in response["message"]
-    assert partition.produce(_batch("value", [_framed(number, b"[1]")]))["offset"] == 0
+    response = partition.produce(_batch("value", [_framed(number, json.dumps([1] * 500_000).encode())] * 16, codec=1))
+    assert (response["ErrorCode"], response["RecordErrors"]) == (_INVALID_RECORD, [])
+    assert "takes more than 5 s" in response["ErrorMessage"]
+    assert partition.produce(_batch("value", [_framed(number, b"[1]")]))["BaseOffset"] == 0

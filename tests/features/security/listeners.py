@@ -4,60 +4,56 @@ import base64
 import hashlib
 import hmac
 import ssl
-import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from confluent_kafka.admin import ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 
 from features.security.identity_provider import IdentityProvider
-from harness import raw, topics
+from harness import requests, topics
+from harness.codec import Client, Message
 from harness.ports import free_block
 from harness.security import Identity, Pki
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
 #: Every password in these tests, so that logs can be searched for it.
 PASSWORD = "correct-horse"
-SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 UNSUPPORTED_SASL_MECHANISM, ILLEGAL_SASL_STATE, AUTHENTICATION_FAILED = 33, 34, 58
 
 
-class Session(raw.RawConnection):
+class Session(Client):
     """A connection with optional TLS. Methods that send a SASL request return its error code."""
 
     def __init__(self, port: int, context: ssl.SSLContext | None) -> None:
-        super().__init__(("127.0.0.1", port), 20)
+        super().__init__(("127.0.0.1", port), limit_s=20)
         if context:
-            self._socket = context.wrap_socket(self._socket, server_hostname="localhost")
-        self.socket = self._socket
+            self.socket = context.wrap_socket(self.socket, server_hostname="localhost")
         #: The fields of the last SaslAuthenticate response.
         self.error_message, self.challenge, self.lifetime_ms = "", "", 0
 
-    def call(self, api: int, version: int, body: bytes) -> bytes | None:
+    def try_call(self, api: str, version: int, **fields: Any) -> Message | None:
         """Returns the response, or None if the broker closed the connection."""
         try:
-            self.send(api, version, body)
-            return self.receive(20)
+            return self.call(api, version, **fields)
         except (ConnectionError, ssl.SSLError):
             return None
 
     def is_served(self) -> bool:
         """Returns whether a Metadata request gets a response."""
-        return self.call(raw.METADATA, 4, raw.metadata("absent")) is not None
+        return self.try_call("Metadata", 4, **requests.metadata("absent")) is not None
 
     def handshake(self, mechanism: str, version: int = 1) -> int | None:
-        response = self.call(SASL_HANDSHAKE, version, raw.text(mechanism))
-        return response and struct.unpack_from(">h", response)[0]
+        response = self.try_call("SaslHandshake", version, Mechanism=mechanism)
+        return response and response["ErrorCode"]
 
     def authenticate(self, message: str) -> int | None:
-        response = self.call(SASL_AUTHENTICATE, 1, framed(message))
+        response = self.try_call("SaslAuthenticate", 1, AuthBytes=message)
         if response is None:
             return None
-        code, length = struct.unpack_from(">hh", response)
-        end = 4 + max(length, 0)
-        self.error_message, self.challenge = response[4:end].decode(), response[end + 4 : -8].decode()
-        (self.lifetime_ms,) = struct.unpack(">q", response[-8:])
-        return code
+        self.error_message, self.challenge = response["ErrorMessage"] or "", response["AuthBytes"].decode()
+        self.lifetime_ms = response["SessionLifetimeMs"]
+        return response["ErrorCode"]
 
     def login(self, mechanism: str, user: str = "alice", secret: str = PASSWORD) -> int | None:
         """Runs a whole exchange. For OAUTHBEARER, `secret` is the token."""
@@ -77,11 +73,6 @@ class Session(raw.RawConnection):
         signature = hmac.digest(hashlib.new(digest, key).digest(), f"{first},{self.challenge},{final}".encode(), digest)
         proof = bytes(a ^ b for a, b in zip(key, signature, strict=True))
         return self.authenticate(f"{final},p={base64.b64encode(proof).decode()}")
-
-
-def framed(message: str) -> bytes:
-    """Encodes text with an int32 length prefix."""
-    return struct.pack(">i", len(message.encode())) + message.encode()
 
 
 class Listeners:

@@ -15,10 +15,10 @@ from features.security.listeners import (
     UNSUPPORTED_SASL_MECHANISM,
     Listeners,
     SecuredNode,
-    framed,
     upsertion,
 )
-from harness import raw, topics
+from harness import requests, topics
+from harness.codec import framed
 from harness.waiting import until
 
 pytestmark = pytest.mark.targets("kafka")
@@ -32,7 +32,7 @@ def listeners(secured_node: SecuredNode) -> Listeners:
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_a_client_is_served_after_login(secured_node: SecuredNode, listeners: Listeners, mechanism: str) -> None:
     with listeners.connect("SASL_SSL", secured_node.pki.context()) as session:
-        assert session.call(raw.API_VERSIONS, 0, b"")
+        assert session.served()
         assert session.login(mechanism, secret=secured_node.secret(mechanism)) == 0
         assert session.lifetime_ms == pytest.approx(3_600_000 if mechanism == "OAUTHBEARER" else 0, rel=0.02)
         assert session.is_served()
@@ -43,15 +43,15 @@ def test_x8_no_metadata_is_sent_before_the_login_is_complete(listeners: Listener
     with listeners.connect("SASL_PLAINTEXT") as session:
         assert steps < 1 or session.handshake("SCRAM-SHA-256") == 0
         assert steps < 2 or session.authenticate("n,,n=alice,r=nonce") == 0
-        response = session.call(raw.METADATA, 4, raw.metadata("absent"))
-        assert response is None or not raw.brokers(response)
+        response = session.try_call("Metadata", 4, **requests.metadata("absent"))
+        assert response is None or not response["Brokers"]
         assert not session.is_served()
 
 
 def test_x8_a_large_frame_before_login_closes_the_connection(listeners: Listeners) -> None:
     with listeners.connect("SASL_PLAINTEXT") as session:
         session.socket.sendall(struct.pack(">i", 600_000))
-        assert session.receive(10) is None
+        assert not session.receive_frame(10)
 
 
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256"])
@@ -90,7 +90,7 @@ def test_invalid_tokens_are_rejected(secured_node: SecuredNode, listeners: Liste
 def test_a_disabled_mechanism_is_rejected(listeners: Listeners) -> None:
     with listeners.connect("SASL_PLAINTEXT") as session:
         assert session.handshake("GSSAPI") == UNSUPPORTED_SASL_MECHANISM
-        assert session.receive(10) is None
+        assert not session.receive_frame(10)
 
 
 @pytest.mark.parametrize("listener", ["PLAINTEXT", "SASL_PLAINTEXT"])
@@ -106,8 +106,8 @@ def test_x9_sessions_expire_unless_renewed_also_after_handshake_v0(listeners: Li
     with listeners.connect("REAUTH") as renewed, listeners.connect("REAUTH") as old:
         assert (renewed.login("PLAIN"), renewed.lifetime_ms) == (0, 2000)
         assert old.handshake("PLAIN", version=0) == 0
-        old.socket.sendall(framed(f"\0alice\0{PASSWORD}"))
-        assert old.socket.recv(4) == framed("") and old.is_served()
+        old.socket.sendall(framed(f"\0alice\0{PASSWORD}".encode()))
+        assert old.socket.recv(4) == framed(b"") and old.is_served()
         until("the session expires", 10, lambda: not old.is_served(), 0.1)
         assert renewed.login("PLAIN") == 0 and renewed.is_served()
 

@@ -96,7 +96,7 @@ def test_lag_excludes_finished_records(partition: Partition, target: str) -> Non
 def test_acquire_modes_send_whole_batches(partition: Partition, mode: int, last: int) -> None:
     member = Member(Queue(partition, 10, 10))
     assert member.take(MaxRecords=3, ShareAcquireMode=mode) == [(0, last, 1)]
-    assert [(found.base_offset, found.last_offset) for found in batches({"records": member.records})] == [(0, 9)]
+    assert [(found.base_offset, found.last_offset) for found in batches({"Records": member.records})] == [(0, 9)]
 
 
 def test_zero_max_bytes_acquires_nothing(partition: Partition) -> None:
@@ -216,7 +216,7 @@ def test_a_compacted_gap_larger_than_the_window_is_crossed(brokers: Brokers) -> 
     member, values = Member(Queue(partition, configs={"share.partition.max.record.locks": 100})), []
     while b"x=3" not in values:
         for first, last, _ in member.take():
-            records = (record for found in batches({"records": member.records}) for record in found)
+            records = (record for found in batches({"Records": member.records}) for record in found)
             values += [record.value for record in records if first <= record.offset <= last]
             assert not member.acknowledge((first, last, ACCEPT))
     assert values[:2] == [b"first", b"x=3"]

@@ -1,19 +1,16 @@
 """Routes single requests to partition leaders and coordinators, and retries while those move."""
 
 import uuid
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from confluent_kafka.admin import NewTopic
 
-from features.transactions.protocol import Code
 from harness import raw, topics
+from harness.codec import Message, errors
+from harness.codes import Code
 from harness.local import LocalCluster
 from harness.waiting import LimitExceeded, until
-from protocol.contract import codec
-from protocol.contract.client import Connection
-from protocol.contract.codec import Api, Record
 
 LIMIT_S = 60
 #: Key types of FindCoordinator.
@@ -37,13 +34,6 @@ def unique(prefix: str) -> str:
     return f"{prefix}-{uuid.uuid4().hex[:8]}"
 
 
-def only_partition(response: Record) -> Record:
-    """Returns the entry of a response that covers one partition."""
-    (topic,) = response["topics"]
-    (partition,) = topic["partitions"]
-    return partition
-
-
 class Brokers:
     """The brokers of a cluster."""
 
@@ -54,28 +44,27 @@ class Brokers:
         #: The error codes that caused a retry.
         self.retried: set[int] = set()
 
-    def send(self, node: int, api: Api, version: int, **values: Any) -> Record:
+    def send(self, node: int, api: str, version: int, **values: Any) -> Message:
         """Sends a request once, on a new connection."""
-        with closing(Connection(self.addresses[node])) as connection:
-            return connection.call(api, version, **values)
+        return raw.call(self.addresses[node], api, version, 30, **values)
 
-    def call(self, route: Callable[[], int], api: Api, version: int, **values: Any) -> Record:
+    def call(self, route: Callable[[], int], api: str, version: int, **values: Any) -> Message:
         """Sends a request to the broker that `route` returns, until the response has no retriable error."""
         last: object = None
 
-        def attempt() -> Record | None:
+        def attempt() -> Message | None:
             nonlocal last
             try:
                 last = response = self.send(route(), api, version, **values)
             except ConnectionError as error:
                 last = error
                 return None
-            retriable = _RETRIABLE.intersection(_error_codes(response))
+            retriable = _RETRIABLE.intersection(errors(response))
             self.retried |= retriable
             return None if retriable else response
 
         try:
-            return until(f"a response to API {api.key} v{version}", LIMIT_S, attempt)
+            return until(f"a response to {api} v{version}", LIMIT_S, attempt)
         except LimitExceeded as error:
             raise LimitExceeded(f"{error}; last result: {last}") from None
 
@@ -87,9 +76,9 @@ class Brokers:
             nodes.append(nodes.pop(0))
             return nodes[-1]
 
-        response = self.call(next_node, codec.FIND, 1, key=key, type=key_type)
-        assert response["error"] == Code.NONE, response
-        return response["node"]
+        response = self.call(next_node, "FindCoordinator", 1, Key=key, KeyType=key_type)
+        assert response["ErrorCode"] == Code.NONE, response
+        return response["NodeId"]
 
     def key_on(self, node: int, key_type: int) -> str:
         """Returns a new group or transactional id whose coordinator is `node`."""
@@ -102,12 +91,3 @@ class Brokers:
         self.admin.create_topics([request])[name].result(LIMIT_S)
         until(f"the topic {name}", LIMIT_S, lambda: all(raw.describe([a], name) for a in self.addresses.values()))
         return name
-
-
-def _error_codes(value: object) -> Iterator[int]:
-    if isinstance(value, dict):
-        yield value.get("error", Code.NONE)
-        value = list(value.values())
-    if isinstance(value, list):
-        for item in value:
-            yield from _error_codes(item)

@@ -4,15 +4,15 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from kafka.record import MemoryRecords
-from kafka.record.default_records import DefaultRecordBatch, DefaultRecordBatchBuilder
+from kafka.record.default_records import DefaultRecordBatch
 
-from features.transactions import protocol
-from features.transactions.brokers import GROUP, LIMIT_S, Brokers, only_partition, unique
-from features.transactions.protocol import Code
-from harness import raw
+from features.transactions.brokers import GROUP, LIMIT_S, Brokers, unique
+from harness import raw, requests
+from harness.batches import TRANSACTIONAL, batch_of
+from harness.codec import Message
+from harness.codes import Code
+from harness.requests import only_partition
 from harness.waiting import until
-from protocol.contract import codec
-from protocol.contract.codec import Api, Record
 
 #: Special timestamps of ListOffsets.
 LATEST, EARLIEST = -1, -2
@@ -26,15 +26,15 @@ def batch(
     timestamp: int | None = None,
 ) -> bytes:
     """Encodes a record batch. The key of each record is its value up to the first "="."""
-    builder = DefaultRecordBatchBuilder(2, 0, transactional, producer_id, epoch, sequence, 1 << 20)
-    for delta, value in enumerate(values):
-        builder.append(delta, timestamp, value.partition("=")[0].encode(), value.encode(), [])
-    return bytes(builder.build())
+    keys = [value.partition("=")[0].encode() for value in values]
+    producer = dict(producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence)
+    attributes = TRANSACTIONAL if transactional else 0
+    return batch_of([value.encode() for value in values], keys, timestamp, attributes=attributes, **producer).encode()
 
 
-def batches(fetched: Record) -> list[DefaultRecordBatch]:
+def batches(fetched: Message) -> list[DefaultRecordBatch]:
     """Decodes the complete batches of a fetched partition."""
-    return list(iter(MemoryRecords(fetched["records"] or b"").next_batch, None))
+    return list(iter(MemoryRecords(fetched["Records"] or b"").next_batch, None))
 
 
 class Partition:
@@ -55,40 +55,44 @@ class Partition:
 
         return until(f"a leader of {self.topic}", LIMIT_S, find)
 
-    def entry(self, **fields: Any) -> list[Record]:
-        """Returns the `topics` field of a request for this partition: a struct with `fields`, or only its index."""
-        return [{"name": self.topic, "partitions": [{"index": 0, **fields} if fields else 0]}]
+    def entry(self, **fields: Any) -> list[Message]:
+        """Returns the `Topics` field of a request for this partition: a struct with `fields`, or only its index."""
+        if fields:
+            return [dict(Name=self.topic, Partitions=[fields])]
+        return [dict(Name=self.topic, PartitionIndexes=[0])]
 
-    def produce(self, records: bytes, version: int = 11, transactional_id: str | None = None) -> Record:
+    def produce_request(self, records: bytes, transactional_id: str | None = None) -> Message:
+        """Returns a Produce request with acks=all."""
+        return requests.produce_batches(self.topic, {0: records}, TransactionalId=transactional_id, TimeoutMs=20_000)
+
+    def produce(self, records: bytes, version: int = 11, transactional_id: str | None = None) -> Message:
         """Sends Produce with acks=all."""
-        values = {"transactional_id": transactional_id, "acks": -1, "timeout": 20_000}
-        return self._call(protocol.PRODUCE, version, topics=self.entry(records=records), **values)
+        return self._call("Produce", version, **self.produce_request(records, transactional_id))
 
     def append(self, *values: str, timestamp: int | None = None) -> None:
         """Writes records outside any transaction."""
-        assert self.produce(batch(values, timestamp=timestamp))["error"] == Code.NONE
+        assert self.produce(batch(values, timestamp=timestamp))["ErrorCode"] == Code.NONE
 
-    def fetch(self, offset: int = 0, committed: bool = True, max_bytes: int = 1 << 20, wait_ms: int = 0) -> Record:
+    def fetch(self, offset: int = 0, committed: bool = True, max_bytes: int = 1 << 20, wait_ms: int = 0) -> Message:
         """Sends Fetch, which must succeed."""
-        fetched = self._call(
-            protocol.FETCH, 4, replica=-1, wait_ms=wait_ms, min_bytes=1, max_bytes=max_bytes, committed=committed,
-            topics=self.entry(offset=offset, max_bytes=max_bytes),
-        )
-        assert fetched["error"] == Code.NONE, fetched
+        fields = dict(MaxWaitMs=wait_ms, MinBytes=1, IsolationLevel=committed)
+        fetched = self._call("Fetch", 4, **requests.fetch(self.topic, offset=offset, max_bytes=max_bytes, **fields))
+        assert fetched["ErrorCode"] == Code.NONE, fetched
         return fetched
 
     def offset(self, timestamp: int = LATEST, committed: bool = True) -> int:
         """Sends ListOffsets. By default the result is the last stable offset."""
-        wanted = self.entry(epoch=-1, timestamp=timestamp)
-        found = self._call(protocol.LIST_OFFSETS, 7, replica=-1, committed=committed, topics=wanted)
-        assert found["error"] == Code.NONE, found
-        return found["offset"]
+        wanted = requests.list_offsets(self.topic, 0, timestamp, IsolationLevel=committed)
+        found = self._call("ListOffsets", 7, **wanted)
+        assert found["ErrorCode"] == Code.NONE, found
+        return found["Offset"]
 
     def read(self, start: int | None = None, committed: bool = True, max_bytes: int = 1 << 20) -> list[str]:
         """Returns the values that a consumer delivers. Like a consumer, it keeps no abort state between fetches."""
         values = []
         for offset, fetched in self._scan(start, committed, max_bytes):
-            pending, aborted = sorted((a["first_offset"], a["producer_id"]) for a in fetched["aborted"] or ()), set()
+            pending = sorted((row["FirstOffset"], row["ProducerId"]) for row in fetched["AbortedTransactions"] or ())
+            aborted = set()
             for found in batches(fetched):
                 while pending and pending[0][0] <= found.last_offset:
                     aborted.add(pending.pop(0)[1])
@@ -108,27 +112,27 @@ class Partition:
         control = (found for found in self.stored_batches() if found.is_control_batch)
         return [("abort" if record.abort else "commit", found.producer_epoch) for found in control for record in found]
 
-    def producers(self) -> list[Record]:
+    def producers(self) -> list[Message]:
         """Sends DescribeProducers."""
-        return self._call(protocol.DESCRIBE_PRODUCERS, 0, topics=self.entry())["producers"]
+        return self._call("DescribeProducers", 0, Topics=self.entry())["ActiveProducers"]
 
     def delete_records(self, offset: int) -> None:
         """Moves the log start offset."""
-        deleted = self._call(protocol.DELETE_RECORDS, 1, topics=self.entry(offset=offset), timeout=20_000)
-        assert (deleted["error"], deleted["log_start"]) == (Code.NONE, offset), deleted
+        deleted = self._call("DeleteRecords", 1, Topics=self.entry(Offset=offset), TimeoutMs=20_000)
+        assert (deleted["ErrorCode"], deleted["LowWatermark"]) == (Code.NONE, offset), deleted
 
     def compact_until(self, label: str, condition: Callable[[], object]) -> None:
         """Waits for `condition` while writing records that `read` omits. Kafka does not clean an idle partition."""
         until(label, LIMIT_S, lambda: condition() or self.append(_FILLER), poll_s=0.25)
 
-    def _scan(self, start: int | None, committed: bool, max_bytes: int) -> Iterator[tuple[int, Record]]:
+    def _scan(self, start: int | None, committed: bool, max_bytes: int) -> Iterator[tuple[int, Message]]:
         offset, end = self.offset(EARLIEST) if start is None else start, self.offset(committed=committed)
         while found := batches(fetched := self.fetch(offset, committed, max_bytes)):
             yield offset, fetched
             offset = found[-1].next_offset
         assert offset >= end, f"an empty fetch at {offset}, before the end offset {end}"
 
-    def _call(self, api: Api, version: int, **values: Any) -> Record:
+    def _call(self, api: str, version: int, **values: Any) -> Message:
         return only_partition(self.brokers.call(self.leader, api, version, **values))
 
 
@@ -142,20 +146,20 @@ class GroupOffset:
         """Returns the group's coordinator."""
         return self.partition.brokers.coordinator(self.group, GROUP)
 
-    def call(self, api: Api, version: int, **values: Any) -> Record:
+    def call(self, api: str, version: int, **values: Any) -> Message:
         """Sends a request with the group's id to its coordinator."""
-        return self.partition.brokers.call(self.coordinator, api, version, group=self.group, **values)
+        return self.partition.brokers.call(self.coordinator, api, version, GroupId=self.group, **values)
 
     def commit(self, offset: int) -> None:
         """Commits an offset outside any transaction."""
-        entry = self.partition.entry(offset=offset, epoch=-1, metadata="")
-        response = self.call(codec.COMMIT, 8, generation=-1, member="", topics=entry)
-        assert only_partition(response)["error"] == Code.NONE, response
+        entry = self.partition.entry(CommittedOffset=offset, CommittedLeaderEpoch=-1)
+        response = self.call("OffsetCommit", 8, GenerationIdOrMemberEpoch=-1, GroupInstanceId=None, Topics=entry)
+        assert only_partition(response)["ErrorCode"] == Code.NONE, response
 
     def fetch(self, require_stable: bool = True) -> int | str:
         """Returns the committed offset, -1 if there is none, or the name of the error."""
-        found = only_partition(self.call(codec.FETCH, 7, topics=self.partition.entry(), require_stable=require_stable))
-        return Code(found["error"]).name if found["error"] else found["offset"]
+        found = only_partition(self.call("OffsetFetch", 7, Topics=self.partition.entry(), RequireStable=require_stable))
+        return Code(found["ErrorCode"]).name if found["ErrorCode"] else found["CommittedOffset"]
 
     def stable(self) -> int | str:
         """Retries `fetch` while an offset is pending, as a consumer does."""

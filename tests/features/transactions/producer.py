@@ -4,12 +4,13 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
-from features.transactions import protocol
-from features.transactions.brokers import LIMIT_S, TRANSACTION, Brokers, only_partition, unique
+from features.transactions.brokers import LIMIT_S, TRANSACTION, Brokers, unique
 from features.transactions.partition import GroupOffset, Partition, batch
-from features.transactions.protocol import V2, Code, Versions
+from features.transactions.protocol import V2, Versions
+from harness.codec import Message
+from harness.codes import Code
+from harness.requests import only_partition
 from harness.waiting import until
-from protocol.contract.codec import Api, Record
 
 
 @dataclass
@@ -62,32 +63,39 @@ class Producer:
 
     def wait_for(self, state: str) -> None:
         """Waits until the coordinator reports this state."""
-        until(f"the state {state}", LIMIT_S, lambda: self.describe()["state"] == state, poll_s=0.005)
+        until(f"the state {state}", LIMIT_S, lambda: self.describe()["TransactionState"] == state, poll_s=0.005)
 
-    def describe(self) -> Record:
+    def describe(self) -> Message:
         """Returns this id's entry in a DescribeTransactions response."""
-        return self._call(protocol.DESCRIBE_TRANSACTIONS, 0, ids=[self.transactional_id])["transactions"][0]
+        ids = [self.transactional_id]
+        response = self.brokers.call(self.coordinator, "DescribeTransactions", 0, TransactionalIds=ids)
+        return response["TransactionStates"][0]
 
     def coordinator(self) -> int:
         """Returns the transaction coordinator."""
         return self.brokers.coordinator(self.transactional_id, TRANSACTION)
 
     @property
-    def identity(self) -> Record:
+    def identity(self) -> Message:
         """The request fields that identify this producer."""
-        return {"transactional_id": self.transactional_id, "producer_id": self.producer_id, "epoch": self.epoch}
+        return {"TransactionalId": self.transactional_id, "ProducerId": self.producer_id, "ProducerEpoch": self.epoch}
+
+    def marker(self, partition: Partition, **fields: Any) -> Message:
+        """Returns an abort marker of this producer, for WriteTxnMarkers."""
+        return dict(ProducerId=self.producer_id, ProducerEpoch=self.epoch, Topics=partition.entry()) | fields
 
     def init_producer_id(self) -> int:
-        return self._adopt(self._call(protocol.INIT_PRODUCER_ID, self.versions.init, timeout=self.timeout_ms))
+        return self._adopt(self._call("InitProducerId", self.versions.init, TransactionTimeoutMs=self.timeout_ms))
 
     def add_partitions(self, *topics: str) -> list[int]:
-        wanted = [{"name": topic, "partitions": [0]} for topic in topics]
-        response = self._call(protocol.ADD_PARTITIONS, self.versions.add_partitions, topics=wanted)
-        errors = {topic["name"]: topic["partitions"][0]["error"] for topic in response["topics"]}
-        return [errors[topic] for topic in topics]
+        request = self.identity | dict(Topics=[dict(Name=topic, Partitions=[0]) for topic in topics])
+        fields = {f"V3AndBelow{name}": value for name, value in request.items()}
+        response = self.brokers.call(self.coordinator, "AddPartitionsToTxn", self.versions.add_partitions, **fields)
+        results = {topic["Name"]: topic["ResultsByPartition"] for topic in response["ResultsByTopicV3AndBelow"]}
+        return [results[topic][0]["PartitionErrorCode"] for topic in topics]
 
     def add_offsets(self, target: GroupOffset) -> int:
-        return self._call(protocol.ADD_OFFSETS, self.versions.add_offsets, group=target.group)["error"]
+        return self._call("AddOffsetsToTxn", self.versions.add_offsets, GroupId=target.group)["ErrorCode"]
 
     def produce(
         self, partition: Partition, *values: str, sequence: int | None = None, timestamp: int | None = None
@@ -95,27 +103,27 @@ class Producer:
         key = partition.topic, self.producer_id, self.epoch
         sequence = self.sequences[key] if sequence is None else sequence
         records = batch(values, self.producer_id, self.epoch, sequence, True, timestamp)
-        error = partition.produce(records, self.versions.produce, self.transactional_id)["error"]
+        error = partition.produce(records, self.versions.produce, self.transactional_id)["ErrorCode"]
         if error == Code.NONE:
             self.sequences[key] = sequence + len(values)
         return error
 
     def txn_offset_commit(self, target: GroupOffset, offset: int, metadata: str = "", **membership: Any) -> int:
-        entry = target.partition.entry(offset=offset, leader_epoch=-1, metadata=metadata)
-        values = {"generation": -1, "member": "", "topics": entry} | self.identity | membership
-        return only_partition(target.call(protocol.TXN_OFFSET_COMMIT, self.versions.offset_commit, **values))["error"]
+        entry = target.partition.entry(CommittedOffset=offset, CommittedLeaderEpoch=-1, CommittedMetadata=metadata)
+        values = dict(GenerationId=-1, GroupInstanceId=None, Topics=entry) | self.identity | membership
+        return only_partition(target.call("TxnOffsetCommit", self.versions.offset_commit, **values))["ErrorCode"]
 
     def end_txn(self, commit: bool) -> int:
-        return self._adopt(self._call(protocol.END_TXN, self.versions.end, commit=commit))
+        return self._adopt(self._call("EndTxn", self.versions.end, Committed=commit))
 
-    def _call(self, api: Api, version: int, **values: Any) -> Record:
+    def _call(self, api: str, version: int, **values: Any) -> Message:
         return self.brokers.call(self.coordinator, api, version, **self.identity, **values)
 
-    def _adopt(self, response: Record) -> int:
+    def _adopt(self, response: Message) -> int:
         """Takes the producer id and epoch from a successful response that has them."""
-        if response["error"] == Code.NONE and "epoch" in response:
-            self.producer_id, self.epoch = response["producer_id"], response["epoch"]
-        return response["error"]
+        if response["ErrorCode"] == Code.NONE and "ProducerEpoch" in response:
+            self.producer_id, self.epoch = response["ProducerId"], response["ProducerEpoch"]
+        return response["ErrorCode"]
 
 
 def _check(error: int) -> None:

@@ -1,21 +1,25 @@
 """The transaction coordinator's responses, states and epochs equal Apache Kafka's."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import pytest
 
-from features.transactions import protocol
 from features.transactions.brokers import LIMIT_S, SETTINGS, Brokers, unique
 from features.transactions.partition import GroupOffset, Partition
 from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Code, Versions
+from features.transactions.protocol import V1, V2, Versions
+from harness.codec import Message
+from harness.codes import Code
 from harness.local import LocalCluster
 from harness.waiting import until
-from protocol.contract.codec import Record
 
 pytestmark = pytest.mark.targets("kafka")
+
+_COORDINATOR_REQUESTS = {
+    "InitProducerId": dict(TransactionTimeoutMs=1000), "AddOffsetsToTxn": dict(GroupId="g"), "EndTxn": {},
+}
 
 
 @pytest.mark.parametrize("versions", [*(Versions(n, min(n, 3), n, 7 + n, n, n) for n in range(5)), V2])
@@ -61,24 +65,24 @@ def test_a_producer_bumps_its_own_epoch_during_a_transaction(producer: Producer,
 
 @pytest.mark.parametrize(("fields", "error"), [
     ({"timeout_ms": 900_001}, Code.INVALID_TRANSACTION_TIMEOUT), ({"timeout_ms": 0}, Code.INVALID_TRANSACTION_TIMEOUT),
-    ({"timeout_ms": -1}, Code.INVALID_TRANSACTION_TIMEOUT), ({"producer_id": 5}, Code.INVALID_REQUEST),
-    ({"epoch": 5}, Code.INVALID_REQUEST),
+    ({"timeout_ms": -1}, Code.INVALID_TRANSACTION_TIMEOUT), (dict(producer_id=5), Code.INVALID_REQUEST),
+    (dict(epoch=5), Code.INVALID_REQUEST),
 ])
-def test_an_invalid_init_creates_no_state(brokers: Brokers, fields: Record, error: Code) -> None:
+def test_an_invalid_init_creates_no_state(brokers: Brokers, fields: Message, error: Code) -> None:
     producer = Producer(brokers, V2, **fields)
     assert producer.init_producer_id() == error
-    assert producer.describe()["error"] == Code.TRANSACTIONAL_ID_NOT_FOUND
+    assert producer.describe()["ErrorCode"] == Code.TRANSACTIONAL_ID_NOT_FOUND
 
 
 def test_an_empty_transactional_id_is_invalid(brokers: Brokers) -> None:
-    for api in (protocol.INIT_PRODUCER_ID, protocol.ADD_OFFSETS, protocol.END_TXN):
-        assert brokers.send(1, api, 1, transactional_id="", timeout=1000, group="g")["error"] == Code.INVALID_REQUEST
+    for api, fields in _COORDINATOR_REQUESTS.items():
+        assert brokers.send(1, api, 1, TransactionalId="", **fields)["ErrorCode"] == Code.INVALID_REQUEST
 
 
 def test_another_broker_responds_with_not_coordinator(producer: Producer) -> None:
-    other, values = producer.coordinator() % 3 + 1, producer.identity | {"timeout": 1000, "group": "g"}
-    for api in (protocol.INIT_PRODUCER_ID, protocol.ADD_OFFSETS, protocol.END_TXN):
-        assert producer.brokers.send(other, api, 4, **values)["error"] == Code.NOT_COORDINATOR
+    other = producer.coordinator() % 3 + 1
+    for api, fields in _COORDINATOR_REQUESTS.items():
+        assert producer.brokers.send(other, api, 4, **producer.identity, **fields)["ErrorCode"] == Code.NOT_COORDINATOR
 
 
 def test_a_wrong_identity_changes_nothing(producer: Producer, partition: Partition, offset: GroupOffset) -> None:
@@ -98,7 +102,7 @@ def test_one_unknown_partition_fails_the_whole_add(brokers: Brokers, partition: 
     producer = Producer(brokers, V1).start()
     errors = producer.add_partitions(partition.topic, unique("absent"))
     assert errors == [Code.OPERATION_NOT_ATTEMPTED, Code.UNKNOWN_TOPIC_OR_PARTITION]
-    assert producer.describe()["state"] == "Empty"
+    assert producer.describe()["TransactionState"] == "Empty"
 
 
 @pytest.mark.parametrize("outcome", ["commit", "abort"])
@@ -125,7 +129,8 @@ def test_version_2_can_only_abort_an_empty_transaction(brokers: Brokers, partiti
             producer.send(partition, "a")
             producer.commit()
         epoch = producer.epoch
-        assert (producer.end_txn(commit=True), producer.describe()["state"]) == (Code.INVALID_TXN_STATE, state)
+        assert producer.end_txn(commit=True) == Code.INVALID_TXN_STATE
+        assert producer.describe()["TransactionState"] == state
         producer.abort()
         assert producer.epoch == epoch + 1
     assert partition.markers() == [("commit", 4)]
@@ -158,7 +163,7 @@ def test_an_idle_id_expires_unless_its_transaction_is_open(start_cluster: Callab
     partition, active = Partition(brokers), Producer(brokers, V2).start()
     active.send(partition, "a")
     idle = Producer(brokers, V2).start()
-    until("expiry", LIMIT_S, lambda: idle.describe()["error"] == Code.TRANSACTIONAL_ID_NOT_FOUND, poll_s=0.2)
+    until("expiry", LIMIT_S, lambda: idle.describe()["ErrorCode"] == Code.TRANSACTIONAL_ID_NOT_FOUND, poll_s=0.2)
     errors = {*idle.add_partitions(partition.topic), idle.produce(partition, "b"), idle.end_txn(commit=False)}
     assert errors == {Code.INVALID_PRODUCER_ID_MAPPING}
     renewed = idle.copy().start()
@@ -177,13 +182,16 @@ def test_a_commit_skips_a_deleted_topic(producer: Producer, partition: Partition
 
 
 def test_a_transaction_is_described(producer: Producer, partition: Partition) -> None:
-    empty = producer.identity | {"error": 0, "state": "Empty", "timeout": 120_000, "start_time": -1, "topics": []}
+    empty = producer.identity | dict(
+        ErrorCode=0, TransactionState="Empty", TransactionTimeoutMs=120_000, TransactionStartTimeMs=-1, Topics=[]
+    )
     assert producer.describe() == empty
     producer.send(partition, "a")
-    started = empty | {"start_time": pytest.approx(time.time() * 1000, abs=20_000)}
-    assert producer.describe() == started | {"state": "Ongoing", "topics": partition.entry()}
+    started = empty | {"TransactionStartTimeMs": pytest.approx(time.time() * 1000, abs=20_000)}
+    topics = [dict(Topic=partition.topic, Partitions=[0])]
+    assert producer.describe() == started | {"TransactionState": "Ongoing", "Topics": topics}
     producer.commit()
-    assert producer.describe() == started | {"state": "CompleteCommit", "epoch": producer.epoch}
+    assert producer.describe() == started | {"TransactionState": "CompleteCommit", "ProducerEpoch": producer.epoch}
 
 
 def test_transactions_are_listed_by_filter(brokers: Brokers, partition: Partition) -> None:
@@ -191,19 +199,22 @@ def test_transactions_are_listed_by_filter(brokers: Brokers, partition: Partitio
     producer.send(partition, "a")
     name = producer.transactional_id
 
-    def request(version: int = 2, node: Callable[[], int] = producer.coordinator, **filters: Any) -> Record:
-        defaults = {"states": [], "producer_ids": [], "duration": -1}
-        return brokers.call(node, protocol.LIST_TRANSACTIONS, version, **defaults | filters)
+    def request(
+        version: int = 2, node: Callable[[], int] = producer.coordinator, states: Sequence[str] = (),
+        producer_ids: Sequence[int] = (), duration: int = -1, pattern: str | None = None,
+    ) -> Message:
+        filters = dict(StateFilters=states, ProducerIdFilters=producer_ids, DurationFilter=duration)
+        return brokers.call(node, "ListTransactions", version, TransactionalIdPattern=pattern, **filters)
 
     def is_listed(**arguments: Any) -> bool:
-        row = {"transactional_id": name, "producer_id": producer.producer_id, "state": "Ongoing"}
-        return row in request(**arguments)["transactions"]
+        row = {"TransactionalId": name, "ProducerId": producer.producer_id, "TransactionState": "Ongoing"}
+        return row in request(**arguments)["TransactionStates"]
 
     assert all(is_listed(version=version) for version in range(3))
     assert not is_listed(node=lambda: producer.coordinator() % 3 + 1)
     assert is_listed(states=["Ongoing", "Empty"]) and not is_listed(states=["Empty"])
-    assert request(states=["Open"])["unknown_states"] == ["Open"] and not is_listed(states=["Open"])
+    assert request(states=["Open"])["UnknownStateFilters"] == ["Open"] and not is_listed(states=["Open"])
     assert is_listed(producer_ids=[producer.producer_id]) and not is_listed(producer_ids=[producer.producer_id + 1])
     assert is_listed(duration=0) and not is_listed(duration=600_000)
     assert is_listed(pattern=f"{name[:-1]}.") and is_listed(pattern="") and not is_listed(pattern=name[:-1])
-    assert request(pattern="(")["error"] == Code.INVALID_REGULAR_EXPRESSION
+    assert request(pattern="(")["ErrorCode"] == Code.INVALID_REGULAR_EXPRESSION

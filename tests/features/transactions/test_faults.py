@@ -3,20 +3,19 @@
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 
 import pytest
 
 from faults.reassign.moves import Moves
-from features.transactions import protocol
 from features.transactions.brokers import LIMIT_S, SETTINGS, TRANSACTION, Brokers
 from features.transactions.partition import COMPACT, EARLIEST, GroupOffset, Partition
 from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Code, Versions
+from features.transactions.protocol import V1, V2, Versions
 from harness import topics
+from harness.codec import Client
+from harness.codes import Code
 from harness.local import LocalCluster
 from harness.waiting import until
-from protocol.contract.client import Connection
 
 pytestmark = pytest.mark.full
 
@@ -51,7 +50,7 @@ def write_history(producer: Producer, offset: GroupOffset) -> None:
 
 def assert_history(producer: Producer, offset: GroupOffset) -> None:
     """Checks the state that `write_history` leaves."""
-    assert (producer.describe()["state"], offset.partition.read()) == ("Ongoing", ["committed"])
+    assert (producer.describe()["TransactionState"], offset.partition.read()) == ("Ongoing", ["committed"])
     assert (offset.fetch(), offset.fetch(require_stable=False)) == ("UNSTABLE_OFFSET_COMMIT", 0)
 
 
@@ -99,10 +98,10 @@ def test_a_new_coordinator_completes_a_decided_transaction(brokers: Brokers, ver
     cluster.stop(3)
     outcome, retry = "Commit" if commit else "Abort", producer.copy()
     assert producer.end_txn(commit) == Code.NONE
-    assert producer.describe()["state"] == f"Prepare{outcome}"
+    assert producer.describe()["TransactionState"] == f"Prepare{outcome}"
     # The coordinator holds the next request only for a bounded time.
-    held = brokers.send(1, protocol.ADD_OFFSETS, 4, **producer.identity, group="g")
-    assert held["error"] == Code.CONCURRENT_TRANSACTIONS
+    held = brokers.send(1, "AddOffsetsToTxn", 4, **producer.identity, GroupId="g")
+    assert held["ErrorCode"] == Code.CONCURRENT_TRANSACTIONS
     cluster.kill(1)
     cluster.restart(3)
     producer.wait_for(f"Complete{outcome}")
@@ -128,10 +127,10 @@ def test_a_truncated_abort_marker_has_no_effect(brokers: Brokers) -> None:
     cluster, producer, partition = brokers.cluster, Producer(brokers, V1).start(), Partition(brokers)
     producer.send(partition, "a")
     (segment,) = (cluster.data_dir(1) / f"{partition.topic}-0").glob("*.log")
-    before, marker = segment.read_bytes(), producer.identity | {"commit": False, "topics": partition.entry()}
+    before, marker = segment.read_bytes(), producer.marker(partition)
     cluster.kill(2, 3)
-    with closing(Connection(brokers.addresses[1])) as connection:
-        connection.send(protocol.WRITE_MARKERS, 1, markers=[marker])
+    with Client(brokers.addresses[1]) as connection:
+        connection.send("WriteTxnMarkers", 1, Markers=[marker])
         until("an unreplicated marker", LIMIT_S, lambda: segment.read_bytes() != before)
         cluster.kill(1)
     cluster.start_node(2)
@@ -141,7 +140,8 @@ def test_a_truncated_abort_marker_has_no_effect(brokers: Brokers) -> None:
     topics.wait_in_sync(cluster, partition.topic)
     cluster.stop(partition.leader())
     until("broker 1 leads", LIMIT_S, lambda: partition.leader() == 1)
-    assert (partition.markers(), partition.fetch()["aborted"], partition.read()) == ([("commit", 0)], [], ["a"])
+    assert (partition.markers(), partition.read()) == ([("commit", 0)], ["a"])
+    assert partition.fetch()["AbortedTransactions"] == []
 
 
 @pytest.mark.parametrize("removal", ["retention", "DeleteRecords"])
@@ -214,10 +214,10 @@ def test_the_next_transaction_needs_no_retry(producer: Producer, offset: GroupOf
 def test_a_commit_at_the_last_epoch_returns_a_new_producer_id(start_cluster: Callable[..., LocalCluster]) -> None:
     brokers = Brokers(start_cluster(SETTINGS | {"log.flush.interval.messages": "1000000"}, brokers=1))
     partition, producer = Partition(brokers), Producer(brokers, V2).start()
-    with closing(Connection(brokers.addresses[1])) as connection:
+    with Client(brokers.addresses[1]) as connection:
         for _ in range(32_766):
-            response = connection.call(protocol.INIT_PRODUCER_ID, 0, **producer.identity, timeout=60_000)
-    producer.epoch = response["epoch"]
+            response = connection.call("InitProducerId", 0, **producer.identity, TransactionTimeoutMs=60_000)
+    producer.epoch = response["ProducerEpoch"]
     producer.send(partition, "a")
     old = producer.copy()
     producer.commit()

@@ -1,16 +1,16 @@
 """Partition leaders check transactional writes and serve read_committed like Apache Kafka."""
 
-from contextlib import closing
 
 import pytest
 
-from features.transactions import protocol
-from features.transactions.brokers import LIMIT_S, Brokers, only_partition
+from features.transactions.brokers import LIMIT_S, Brokers
 from features.transactions.partition import EARLIEST, Partition, batch, batches
 from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Code
+from features.transactions.protocol import V1, V2
+from harness.codec import Client
+from harness.codes import Code
+from harness.requests import only_partition
 from harness.waiting import until
-from protocol.contract.client import Connection
 
 pytestmark = pytest.mark.targets("kafka")
 
@@ -33,10 +33,10 @@ def test_the_oldest_open_transaction_bounds_read_committed(producer: Producer, p
     other.commit()
     for start in range(6):
         fetched = partition.fetch(start)
-        assert (fetched["high_watermark"], fetched["last_stable"], fetched["aborted"]) == (5, 1, [])
+        assert (fetched["HighWatermark"], fetched["LastStableOffset"], fetched["AbortedTransactions"]) == (5, 1, [])
         assert len(batches(fetched)) == (1 if start == 0 else 0)
     assert (partition.offset(), partition.offset(committed=False)) == (1, 5)
-    assert partition.fetch(committed=False)["last_stable"] == 1
+    assert partition.fetch(committed=False)["LastStableOffset"] == 1
     other.send(partition, "open")
     producer.commit()
     assert (partition.offset(), partition.read()) == (5, ["a", "b", "c", "d"])
@@ -83,7 +83,7 @@ def test_version_2_sequences_start_at_zero(brokers: Brokers, partition: Partitio
     producer = Producer(brokers, V2).start()
     for _ in range(2):
         assert producer.produce(partition, "rejected", sequence=1) == Code.OUT_OF_ORDER_SEQUENCE_NUMBER
-        assert producer.describe()["topics"] == partition.entry()
+        assert producer.describe()["Topics"] == [dict(Topic=partition.topic, Partitions=[0])]
         assert producer.produce(partition, "a", sequence=0) == Code.NONE
         producer.commit()
     assert partition.read() == ["a", "a"]
@@ -99,21 +99,21 @@ def test_a_repeated_batch_is_stored_once(producer: Producer, partition: Partitio
 def test_pipelined_batches_keep_their_order_during_verification(producer: Producer, partition: Partition) -> None:
     producer.add_partitions(partition.topic)
     assert partition.offset() == 0
-    with closing(Connection(producer.brokers.addresses[partition.leader()])) as connection:
+    with Client(producer.brokers.addresses[partition.leader()]) as connection:
         for sequence in range(5):
-            entry = partition.entry(records=batch(["a"], producer.producer_id, producer.epoch, sequence, True))
-            values = producer.identity | {"acks": -1, "timeout": 20_000, "topics": entry}
-            connection.send(protocol.PRODUCE, producer.versions.produce, **values)
-        assert [only_partition(connection.receive())["offset"] for _ in range(5)] == list(range(5))
+            records = batch(["a"], producer.producer_id, producer.epoch, sequence, True)
+            request = partition.produce_request(records, producer.transactional_id)
+            connection.send("Produce", producer.versions.produce, **request)
+        assert [only_partition(connection.receive())["BaseOffset"] for _ in range(5)] == list(range(5))
 
 
 def test_misplaced_batches_are_rejected(producer: Producer, partition: Partition) -> None:
     producer.send(partition, "a")
     for transactional, error in ((True, Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED), (False, Code.INVALID_TXN_STATE)):
         records = batch(["rejected"], producer.producer_id, producer.epoch, 1, transactional)
-        assert partition.produce(records, producer.versions.produce)["error"] == error
+        assert partition.produce(records, producer.versions.produce)["ErrorCode"] == error
     internal = Partition(producer.brokers, topic="__transaction_state")
-    assert internal.produce(batch(["rejected"]))["error"] == Code.INVALID_TOPIC_EXCEPTION
+    assert internal.produce(batch(["rejected"]))["ErrorCode"] == Code.INVALID_TOPIC_EXCEPTION
     producer.commit()
     assert partition.read() == ["a"]
 
@@ -124,7 +124,7 @@ def test_an_added_partition_without_records_gets_a_marker(brokers: Brokers, part
     partition.append("a")
     assert partition.offset() == 1
     producer.abort()
-    assert (partition.markers(), partition.fetch()["aborted"]) == ([("abort", 0)], [])
+    assert (partition.markers(), partition.fetch()["AbortedTransactions"]) == ([("abort", 0)], [])
 
 
 def test_an_operator_abort_checks_both_epochs(producer: Producer, partition: Partition) -> None:
@@ -133,17 +133,19 @@ def test_an_operator_abort_checks_both_epochs(producer: Producer, partition: Par
     producer.commit()
     producer.send(partition, "aborted")
     (state,) = partition.producers()
-    assert (state["producer_id"], state["epoch"], state["start_offset"]) == (producer.producer_id, producer.epoch, 2)
+    assert (state["ProducerId"], state["ProducerEpoch"]) == (producer.producer_id, producer.epoch)
+    assert state["CurrentTxnStartOffset"] == 2
 
     def abort(**changes: int) -> int:
-        marker = state | {"commit": False, "topics": partition.entry()} | changes
-        response = producer.brokers.call(partition.leader, protocol.WRITE_MARKERS, 1, markers=[marker])
-        return only_partition(response["markers"][0])["error"]
+        marker = producer.marker(partition, CoordinatorEpoch=state["CoordinatorEpoch"]) | changes
+        response = producer.brokers.call(partition.leader, "WriteTxnMarkers", 1, Markers=[marker])
+        return only_partition(response["Markers"][0])["ErrorCode"]
 
-    assert abort(epoch=producer.epoch - 1) == Code.INVALID_PRODUCER_EPOCH
-    assert abort(coordinator_epoch=state["coordinator_epoch"] - 1) == Code.TRANSACTION_COORDINATOR_FENCED
+    assert abort(ProducerEpoch=producer.epoch - 1) == Code.INVALID_PRODUCER_EPOCH
+    assert abort(CoordinatorEpoch=state["CoordinatorEpoch"] - 1) == Code.TRANSACTION_COORDINATOR_FENCED
     assert (partition.offset(), abort()) == (2, Code.NONE)
-    assert (partition.offset(), partition.read(), partition.producers()[0]["start_offset"]) == (4, ["a"], -1)
+    assert (partition.offset(), partition.read()) == (4, ["a"])
+    assert partition.producers()[0]["CurrentTxnStartOffset"] == -1
 
 
 @pytest.mark.parametrize(("outcome", "expected"), [("commit", ["b", "c"]), ("abort", ["c"])])

@@ -1,13 +1,12 @@
 """Group offsets in transactions behave as on Apache Kafka (G-7)."""
 
-
 import pytest
 
 from features.transactions.brokers import Brokers, unique
 from features.transactions.partition import GroupOffset, Partition
 from features.transactions.producer import Producer
-from features.transactions.protocol import V1, Code
-from protocol.contract import codec
+from features.transactions.protocol import V1
+from harness.codes import Code
 from protocol.contract.client import Group
 
 pytestmark = pytest.mark.targets("kafka")
@@ -28,8 +27,9 @@ def test_only_the_pending_partition_is_unstable(producer: Producer, offset: Grou
     offset.commit(1)
     other.commit(2)
     producer.send_offset(offset, 3)
-    everything = offset.call(codec.FETCH, 7, topics=None, require_stable=True)["topics"]
-    found = {topic["name"]: (row["error"], row["offset"]) for topic in everything for row in topic["partitions"]}
+    everything = offset.call("OffsetFetch", 7, Topics=None, RequireStable=True)["Topics"]
+    rows = {topic["Name"]: row for topic in everything for row in topic["Partitions"]}
+    found = {name: (row["ErrorCode"], row["CommittedOffset"]) for name, row in rows.items()}
     assert found == {offset.partition.topic: (Code.UNSTABLE_OFFSET_COMMIT, -1), other.partition.topic: (Code.NONE, 2)}
 
 
@@ -52,15 +52,16 @@ def test_the_later_write_wins_between_two_transactions(producer: Producer, offse
 
 def test_a_stale_group_member_is_fenced(producer: Producer, offset: GroupOffset) -> None:
     producer.add_offsets(offset)
-    assert producer.txn_offset_commit(offset, 1, member="m", generation=1) == Code.ILLEGAL_GENERATION
+    assert producer.txn_offset_commit(offset, 1, MemberId="m", GenerationId=1) == Code.ILLEGAL_GENERATION
     offset.commit(0)
     group = Group(producer.brokers.cluster.bootstrap, offset.group, offset.partition.topic)
-    joined = group.join(instance="static", session_timeout=60_000)
-    current = {"member": joined["member"], "generation": joined["generation"], "instance": "static"}
-    assert group.sync(**current)["error"] == Code.NONE
+    joined = group.join(instance="static", SessionTimeoutMs=60_000)
+    current = {"MemberId": joined["MemberId"], "GenerationId": joined["GenerationId"], "GroupInstanceId": "static"}
+    assert group.sync(joined["MemberId"], joined["GenerationId"], instance="static")["ErrorCode"] == Code.NONE
     for change, error in (
-        ({"generation": joined["generation"] - 1}, Code.ILLEGAL_GENERATION),
-        ({"member": "other", "instance": None}, Code.UNKNOWN_MEMBER_ID), ({"member": "other"}, Code.FENCED_INSTANCE_ID),
+        ({"GenerationId": joined["GenerationId"] - 1}, Code.ILLEGAL_GENERATION),
+        ({"MemberId": "other", "GroupInstanceId": None}, Code.UNKNOWN_MEMBER_ID),
+        ({"MemberId": "other"}, Code.FENCED_INSTANCE_ID),
     ):
         assert producer.txn_offset_commit(offset, 1, **current | change) == error
     assert offset.fetch() == 0
@@ -84,10 +85,13 @@ def test_an_invalid_offset_is_not_pending(producer: Producer, offset: GroupOffse
     assert offset.fetch() == absent.fetch() == -1
 
 
-@pytest.mark.parametrize("api", [codec.DELETE, codec.DELETE_OFFSETS], ids=["group", "offset"])
-def test_a_deletion_covers_pending_offsets(producer: Producer, offset: GroupOffset, api: codec.Api) -> None:
+@pytest.mark.parametrize("api", ["DeleteGroups", "OffsetDelete"], ids=["group", "offset"])
+def test_a_deletion_covers_pending_offsets(producer: Producer, offset: GroupOffset, api: str) -> None:
     producer.send_offset(offset, 1)
-    response = offset.call(api, 0, groups=[offset.group], topics=offset.partition.entry(index=0))
-    assert response.get("groups", [response])[0]["error"] == Code.NONE
+    if api == "DeleteGroups":
+        (response,) = producer.brokers.call(offset.coordinator, api, 0, GroupsNames=[offset.group])["Results"]
+    else:
+        response = offset.call(api, 0, Topics=offset.partition.entry(PartitionIndex=0))
+    assert response["ErrorCode"] == Code.NONE
     producer.commit()
     assert offset.stable() == -1

@@ -9,7 +9,8 @@ from faults.reassign.moves import Moves
 from features.transactions.brokers import LIMIT_S, Brokers
 from features.transactions.partition import COMPACT, GroupOffset, Partition
 from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Code
+from features.transactions.protocol import V1, V2
+from harness.codes import Code
 from harness.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -46,7 +47,7 @@ def test_the_record_at_the_last_stable_offset_is_hidden(producer: Producer, part
     """https://github.com/redpanda-data/redpanda/pull/3036: the read limit was one offset too high."""
     for start in (0, 2):
         producer.send(partition, "aborted")
-        assert not partition.fetch(start, max_bytes=1)["records"]
+        assert not partition.fetch(start, max_bytes=1)["Records"]
         assert partition.read() == []
         producer.abort()
 
@@ -55,7 +56,7 @@ def test_read_uncommitted_delivers_aborted_records(producer: Producer, partition
     """https://github.com/redpanda-data/redpanda/issues/6630: clients applied an aborted list they had not requested."""
     producer.send(partition, "aborted")
     producer.abort()
-    assert partition.fetch(committed=False)["aborted"] is None
+    assert partition.fetch(committed=False)["AbortedTransactions"] is None
     assert partition.read(committed=False) == ["aborted"]
 
 
@@ -89,7 +90,8 @@ def test_a_waiting_fetch_gets_the_aborted_list(producer: Producer, partition: Pa
             with pytest.raises(TimeoutError):
                 waiting.result(0.1)
             producer.abort()
-            assert waiting.result(10)["aborted"] == [{"producer_id": producer.producer_id, "first_offset": start}]
+            aborted = waiting.result(10)["AbortedTransactions"]
+            assert aborted == [{"ProducerId": producer.producer_id, "FirstOffset": start}]
 
 
 def test_a_stable_offset_is_never_stale(producer: Producer, offset: GroupOffset) -> None:
@@ -131,7 +133,7 @@ def test_a_producer_outlives_its_deleted_records(producer: Producer, partition: 
     producer.send(partition, "a")
     producer.commit()
     partition.delete_records(2)
-    assert [state["producer_id"] for state in partition.producers()] == [producer.producer_id]
+    assert [state["ProducerId"] for state in partition.producers()] == [producer.producer_id]
     producer.send(partition, "b")
     producer.commit()
     assert partition.read() == ["b"]

@@ -11,7 +11,7 @@ import lz4.frame
 import snappy
 import zstandard
 
-from protocol.hostile.wire import Batch, varint
+from harness.batches import Batch, sized, varint
 
 #: Timestamps of the three records. The greatest is not the last.
 TIMES = (1_700_000_000_000, 1_700_000_000_020, 1_700_000_000_010)
@@ -35,10 +35,6 @@ class Case:
     topic: str = "plain"
     times: Sequence[int] = TIMES
     value: bytes = VALUE
-
-
-def sized(field: bytes | None) -> bytes:
-    return varint(-1) if field is None else varint(len(field)) + field
 
 
 def records(

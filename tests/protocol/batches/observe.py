@@ -9,10 +9,9 @@ import kafka.record
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from harness import raw, topics
+from harness import raw, requests, topics
 from harness.waiting import until
 from protocol.batches.cases import TOPICS, Case
-from protocol.hostile import wire
 
 DECODERS = {"kafka-python": kafka.record.MemoryRecords, "aiokafka": aiokafka.record.memory_records.MemoryRecords}
 
@@ -63,20 +62,13 @@ def observe(bootstrap: str, topic: str, cases: Sequence[Case]) -> list[Outcome]:
 
 
 def send(address: tuple[str, int], partition: int, case: Case) -> Outcome:
-    query = raw.list_offsets(case.topic, partition)
-    until("a leader", 60, lambda: raw.parse_list_offsets(wire.call(address, raw.LIST_OFFSETS, 2, query)) == (0, 0))
-    request = wire.produce(case.topic, {partition: case.batch.encode()}, timeout_ms=30_000)
-    response = wire.call(address, wire.PRODUCE, 8, request, 30)[14 + len(case.topic) :]
-    error, _, log_append_time, _, count = struct.unpack_from(">hqqqi", response)
-    indexes, at = [], 30
-    for _ in range(count):
-        index, length = struct.unpack_from(">ih", response, at)
-        indexes.append(index)
-        at += 6 + max(length, 0)
-    request = struct.pack(">iiiibiii", -1, 0, 0, 1 << 24, 0, 0, -1, 1) + raw.text(case.topic)
-    request += struct.pack(">iiiqqii", 1, partition, -1, 0, -1, 1 << 24, 0)
-    stored = wire.call(address, wire.FETCH, 10, request, 30)[58 + len(case.topic) :]
-    return Outcome(case, error, indexes, log_append_time, stored)
+    until("a leader", 60, lambda: raw.end_offset(address, case.topic, partition) == (0, 0))
+    produce = requests.produce_batches(case.topic, {partition: case.batch.encode()}, TimeoutMs=30_000)
+    row = requests.only_partition(raw.call(address, "Produce", 8, 30, **produce))
+    fetch = requests.fetch(case.topic, partition=partition, max_bytes=1 << 24)
+    stored = requests.only_partition(raw.call(address, "Fetch", 10, 30, **fetch))["Records"] or b""
+    indexes = [error["BatchIndex"] for error in row["RecordErrors"]]
+    return Outcome(case, row["ErrorCode"], indexes, row["LogAppendTimeMs"], stored)
 
 
 def decode(decoder: type, stored: bytes) -> list[tuple[int, bytes]] | None:

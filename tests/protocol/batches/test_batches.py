@@ -15,10 +15,10 @@ from confluent_kafka.admin import OffsetSpec
 
 from harness import topics
 from harness.cluster import Cluster
+from harness.codes import Code
 from harness.kafka import KafkaNodes, kafka_home
 from protocol.batches.cases import CODECS, TIMES, TOPICS, Case, batch, generate, records, zstd_stream
 from protocol.batches.observe import Outcome, observe
-from protocol.hostile.wire import INVALID_RECORD
 
 TABLE = Path(__file__).with_name("kafka.tsv")
 #: Kafka stores these although some consumer cannot read them. Ottla stores the same records in a readable form.
@@ -33,7 +33,7 @@ def expected(case: Case, kafka: dict[str, str]) -> dict[str, str]:
         return row | {"error": "0", "attributes": codec, "max timestamp": str(max(TIMES))}
     # Kafka's UNKNOWN_SERVER_ERROR is an exception from a codec. Neither code is retriable.
     if kafka["unreadable by"] != "-" or kafka["error"] == "-1":
-        row |= {"error": str(INVALID_RECORD), "attributes": "-", "max timestamp": "-"}
+        row |= {"error": str(Code.INVALID_RECORD), "attributes": "-", "max timestamp": "-"}
         return row | {"record errors": "0,1,2" if "header key" in case.name else "-"}
     # Kafka keeps a producer's delete horizon and unused bits, and with the LogAppendTime bit its max timestamp.
     if ": bit " in case.name and kafka["error"] == "0":
@@ -106,4 +106,4 @@ def test_zstd_batches_fit_the_default_buffer_of_librdkafka(cluster: Cluster) -> 
         for compress, value in ((zstd_stream, bytes(33_000_000)), (CODECS["zstd"], bytes(34_000_000)))
     ]
     found = [(outcome.error, outcome.unreadable) for outcome in observe(cluster.bootstrap, "plain", cases)]
-    assert found == [(0, []), (INVALID_RECORD, [])]
+    assert found == [(0, []), (Code.INVALID_RECORD, [])]

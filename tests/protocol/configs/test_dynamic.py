@@ -121,7 +121,7 @@ def test_coordinators_follow_max_message_bytes(node: OttlaProcesses, requests: C
 
     until("a transaction coordinator", 30, lambda: not init("short"))
     large: dict[str, Callable[[], bool]] = {
-        "classic group": lambda: group.join(3, protocols=[{"name": "range", "metadata": bytes(9000)}])["error"] == 0,
+        "classic group": lambda: not errors(group.join(3, Protocols=[dict(Name="range", Metadata=bytes(9000))])),
         "existing consumer group": lambda: not errors(Member(client, level, names).join()),
         "transaction": lambda: not init(level.ljust(9000, "x")),
     }

@@ -15,10 +15,11 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import cache
 
-from harness.raw import text
-from protocol.hostile import noise, wire
+from harness import raw, requests
+from harness.batches import Batch, valid_batch
+from harness.codec import Address, encode
+from protocol.hostile import noise
 
-Address = tuple[str, int]
 _ADDRESS = "127.0.0.66"
 TOPIC = "victim"
 
@@ -63,21 +64,21 @@ def _unknown(targets: list[Address], _: float) -> int:
     for target in targets:
         for _ in range(50):
             with suppress(OSError):
-                wire.call(target, numbers.randrange(-5, 2000), numbers.randrange(-5, 100), numbers.randbytes(60), 0.5)
+                key, version = numbers.randrange(-5, 2000), numbers.randrange(-5, 100)
+                raw.exchange(target, key, version, numbers.randbytes(60), 0.5)
     return 50 * len(targets)
 
 
 def _batches(targets: list[Address], _: float) -> int:
     """Sends invalid record batches (X-4)."""
     bad = [
-        wire.valid_batch(crc=1), wire.valid_batch(magic=1), wire.valid_batch(base_offset=7),
-        wire.valid_batch(last_delta=9), wire.valid_batch(length=-5), wire.valid_batch(attributes=0x20),
-        wire.valid_batch(attributes=7),
+        valid_batch(crc=1), valid_batch(magic=1), valid_batch(base_offset=7),
+        valid_batch(last_delta=9), valid_batch(length=-5), valid_batch(attributes=0x20),
+        valid_batch(attributes=7),
     ]
     for target in targets:
         for batch in bad:
-            with suppress(OSError):
-                wire.call(target, wire.PRODUCE, 7, wire.produce(TOPIC, {0: batch.encode()}), 2)
+            raw.try_call(target, "Produce", 7, **requests.produce_batches(TOPIC, {0: batch.encode()}))
     return len(bad) * len(targets)
 
 
@@ -86,7 +87,7 @@ def _bombs(targets: list[Address], _: float) -> int:
     batch = _bomb()
     for target in targets:
         with suppress(OSError):
-            wire.call(target, wire.PRODUCE, 7, wire.produce(f"{TOPIC}-opened", {0: batch}), 10)
+            raw.produce(target, f"{TOPIC}-opened", {0: batch})
     time.sleep(0.5)
     return len(targets)
 
@@ -96,7 +97,7 @@ def _bomb() -> bytes:
     pack = zlib.compressobj(1, zlib.DEFLATED, 31)
     zeros = bytes(1 << 20)
     records = b"".join(pack.compress(zeros) for _ in range(100)) + pack.flush()
-    return wire.Batch(records, 1, attributes=1).encode()
+    return Batch(records, 1, attributes=1).encode()
 
 
 def _slow(targets: list[Address], end: float) -> int:
@@ -122,8 +123,7 @@ def _slow(targets: list[Address], end: float) -> int:
 def _unread(targets: list[Address], _: float) -> int:
     """Sends requests without reading the responses (X-6)."""
     with ExitStack() as stack:
-        body = struct.pack(">hhi", 3, 4, 1) + text("raw") + struct.pack(">ib", -1, 0)
-        frame = struct.pack(">i", len(body)) + body
+        frame = encode("Metadata", 4, dict(Topics=None))
         connections = []
         for target in targets:
             for _ in range(20):

@@ -6,7 +6,6 @@ from pathlib import Path
 from harness import raw, topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from protocol.hostile import wire
 
 
 class ExpectationFailed(Exception):
@@ -43,10 +42,7 @@ class World:
     def end(self, partition: int, topic: str | None = None) -> int:
         """Queries the partition's end offset from its leader."""
         name = topic or self.topic
-        response = wire.call(self.leader(partition, name), raw.LIST_OFFSETS, 2, raw.list_offsets(name, partition))
-        if response is None:
-            raise ExpectationFailed("ListOffsets closed the connection")
-        code, offset = raw.parse_list_offsets(response)
+        code, offset = raw.end_offset(self.leader(partition, name), name, partition)
         expect(code == 0, f"ListOffsets returned error {code}")
         return offset
 

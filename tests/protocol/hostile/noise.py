@@ -1,4 +1,4 @@
-"""Sends abusive traffic and prints a summary: `python -m protocol.hostile.noise ATTACK HOST:PORT...`."""
+"""Sends abusive traffic to any port, once: `python -m protocol.hostile.noise ATTACK HOST:PORT...`."""
 
 import itertools
 import random
@@ -10,7 +10,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 
-Address = tuple[str, int]
+from harness.codec import Address, encode, framed, header
+
 #: The HTTP/2 connection preface, which routes the following bytes to the gRPC layer.
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _SETTINGS = b"\0\0\0\4\0\0\0\0\0"
@@ -41,11 +42,10 @@ def _absurd_lengths(targets: list[Address]) -> str:
     sizes = (-1, -(2**31), 0, 1, 3, 2**31 - 1, 100 << 20, (100 << 20) + 1)
     frames = [struct.pack(">i", size) + b"\0\3\0\4\0\0\0\1\0\1x" for size in sizes]
     # Valid frames with invalid contents: an array of 2^31 - 1 elements, or a 32 KiB string in a 30-byte frame.
-    header = struct.pack(">hhi", 3, 4, 1) + struct.pack(">h", 3) + b"raw"
     for body in (
         struct.pack(">i", 2**31 - 1), struct.pack(">i", -2), struct.pack(">ih", 1, 32767), b"\xff" * 12, b"",
     ):
-        frames.append(struct.pack(">i", len(header) + len(body)) + header + body)
+        frames.append(framed(header(3, 4) + body))
     for api, version in itertools.product((0, 1, 2, 18, 19, 36, 57, 1000, -1), (-1, 0, 3, 9, 12, 99)):
         frames.append(struct.pack(">ihhi", 40, api, version, 1) + b"\xff" * 32)
     # HTTP/2 frames of 16 MiB on a stream that is not open.
@@ -116,7 +116,7 @@ def _vanish(targets: list[Address]) -> str:
 
 def _never_reads(targets: list[Address]) -> str:
     """Pipelines many requests without ever reading the responses."""
-    frame = _metadata_of_everything()
+    frame = encode("Metadata", 4, dict(Topics=None))
     asked = 0
     with ExitStack() as stack:
         connections = []
@@ -132,11 +132,6 @@ def _never_reads(targets: list[Address]) -> str:
             writable = select.select([], connections, [], 0.1)[1]
             asked += sum(_try_send(connection, frame) for connection in writable)
     return f"{asked:,} requests on {len(connections)} connections"
-
-
-def _metadata_of_everything() -> bytes:
-    body = struct.pack(">hhi", 3, 4, 1) + struct.pack(">h", 3) + b"raw" + struct.pack(">ib", -1, 0)
-    return struct.pack(">i", len(body)) + body
 
 
 def _send_and_close(target: Address, content: bytes, wait_s: float = 0.0) -> int:

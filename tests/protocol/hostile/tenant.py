@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import cache
 from http.client import HTTPException
 from itertools import count
 
 from features.registry.rest import Rest
 from harness import requests
+from harness.batches import batch_of
 from harness.codec import Client, Message, encode, errors
-from harness.raw import text
 from harness.requests import Kind, Op, acl
-from protocol.hostile import wire
 
 USER, SOURCE = "bob", "127.0.0.66"
 #: A topic of many partitions, and one that validates its payloads. `USER` owns all names with this prefix.
@@ -109,9 +109,12 @@ def pipelined_requests(target: Target) -> Steps:
 
 def large_requests(target: Target) -> Steps:
     """Sends requests with 200,000 denied elements."""
-    data = text("denied") + struct.pack(">i", 1) + text("t") + struct.pack(">i", 200_000) + bytes(800_000)
-    data = struct.pack(">hhih", 9, 1, 0, -1) + data
-    return _hold(target, len(data).to_bytes(4) + data, 8, seconds=1)
+    return _hold(target, _large_request(), 8, seconds=1)
+
+
+@cache
+def _large_request() -> bytes:
+    return encode("OffsetFetch", 1, dict(GroupId="denied", Topics=[dict(Name="t", PartitionIndexes=[0] * 200_000)]))
 
 
 def _repeat(target: Target, api: str, version: int, request: Callable[[str], Message]) -> Steps:
@@ -167,7 +170,7 @@ def slow_validation(target: Target) -> Steps:
     body = {"schemaType": "JSON", "schema": json.dumps(schema)}
     schema_id = Rest(target.registry, basic_auth(USER)).register(f"{VALIDATED}-value", body)
     value = struct.pack(">bi", 0, schema_id) + json.dumps([0] * 2000).encode()
-    batch = wire.Batch(b"".join(wire.record(index, value) for index in range(100)), 100).encode()
+    batch = batch_of([value] * 100).encode()
     data = [dict(Name=VALIDATED, PartitionData=[dict(Records=batch)])]
     yield from _repeat(target, "Produce", 7, lambda _: dict(TransactionalId=None, Acks=1, TopicData=data))
 

@@ -6,9 +6,11 @@ import zlib
 import pytest
 import zstandard
 
-from harness import http, topics
+from harness import http, raw, requests, topics
+from harness.batches import Batch, valid_batch
+from harness.codec import Client, Message
+from harness.codes import Code
 from harness.waiting import until
-from protocol.hostile import wire
 from protocol.hostile.cases import World, expect
 
 _MIB = 1 << 20
@@ -19,37 +21,37 @@ _BOMB_LIMIT_MIB = 700
 def test_bad_batches(world: World) -> None:
     """Each kind of invalid batch gets its error code and appends nothing. A valid batch then succeeds (X-4)."""
     leader = world.leader(0)
-    good = wire.valid_batch()
+    good = valid_batch()
     cut = good.encode()[:-3]
     late = int(time.time() * 1000) + 10 * 3_600_000
     bad = {
-        "bad crc": (wire.valid_batch(crc=1).encode(), {wire.CORRUPT_MESSAGE}),
-        "magic 1": (wire.valid_batch(magic=1).encode(), {wire.INVALID_RECORD}),
-        "magic 9": (wire.valid_batch(magic=9).encode(), {wire.CORRUPT_MESSAGE}),
-        "truncated": (cut, {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
-        "length beyond": (wire.valid_batch(length=1_000_000).encode(), {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
-        "length negative": (wire.valid_batch(length=-5).encode(), {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
-        "base offset": (wire.valid_batch(base_offset=7).encode(), {wire.INVALID_RECORD}),
-        "last offset delta": (wire.valid_batch(last_delta=9).encode(), {wire.INVALID_RECORD}),
-        "count too large": (wire.valid_batch(count=3, last_delta=2).encode(), {wire.INVALID_RECORD}),
-        "count negative": (wire.valid_batch(count=-1, last_delta=1).encode(), {wire.INVALID_RECORD}),
-        "count zero": (wire.Batch(b"", 0).encode(), {wire.INVALID_RECORD}),
-        "control batch": (wire.valid_batch(attributes=0x20).encode(), {wire.INVALID_RECORD}),
-        "unknown codec": (wire.valid_batch(attributes=7).encode(), {wire.CORRUPT_MESSAGE, wire.INVALID_RECORD}),
-        "timestamps ahead": (wire.valid_batch(first_timestamp=late, max_timestamp=late).encode(), {32}),
-        "two batches": (good.encode() * 2, {wire.INVALID_RECORD}),
-        "empty": (b"", {wire.INVALID_RECORD, wire.CORRUPT_MESSAGE}),
-        "null": (None, {wire.INVALID_RECORD, wire.CORRUPT_MESSAGE}),
-        "negative producer epoch": (wire.valid_batch(producer_id=5, producer_epoch=-1).encode(), {wire.INVALID_RECORD}),
+        "bad crc": (valid_batch(crc=1).encode(), {Code.CORRUPT_MESSAGE}),
+        "magic 1": (valid_batch(magic=1).encode(), {Code.INVALID_RECORD}),
+        "magic 9": (valid_batch(magic=9).encode(), {Code.CORRUPT_MESSAGE}),
+        "truncated": (cut, {Code.CORRUPT_MESSAGE, Code.INVALID_RECORD}),
+        "length beyond": (valid_batch(length=1_000_000).encode(), {Code.CORRUPT_MESSAGE, Code.INVALID_RECORD}),
+        "length negative": (valid_batch(length=-5).encode(), {Code.CORRUPT_MESSAGE, Code.INVALID_RECORD}),
+        "base offset": (valid_batch(base_offset=7).encode(), {Code.INVALID_RECORD}),
+        "last offset delta": (valid_batch(last_delta=9).encode(), {Code.INVALID_RECORD}),
+        "count too large": (valid_batch(count=3, last_delta=2).encode(), {Code.INVALID_RECORD}),
+        "count negative": (valid_batch(count=-1, last_delta=1).encode(), {Code.INVALID_RECORD}),
+        "count zero": (Batch(b"", 0).encode(), {Code.INVALID_RECORD}),
+        "control batch": (valid_batch(attributes=0x20).encode(), {Code.INVALID_RECORD}),
+        "unknown codec": (valid_batch(attributes=7).encode(), {Code.CORRUPT_MESSAGE, Code.INVALID_RECORD}),
+        "timestamps ahead": (valid_batch(first_timestamp=late, max_timestamp=late).encode(), {Code.INVALID_TIMESTAMP}),
+        "two batches": (good.encode() * 2, {Code.INVALID_RECORD}),
+        "empty": (b"", {Code.INVALID_RECORD, Code.CORRUPT_MESSAGE}),
+        "null": (None, {Code.INVALID_RECORD, Code.CORRUPT_MESSAGE}),
+        "negative producer epoch": (valid_batch(producer_id=5, producer_epoch=-1).encode(), {Code.INVALID_RECORD}),
     }
     for label, (batch, codes) in bad.items():
         before = world.end(0)
-        found = wire.try_produce(leader, world.topic, {0: batch})
+        found = raw.produce(leader, world.topic, {0: batch})
         code, offset = found[0]
         expect(code in codes, f"{label}: error {code} instead of {codes}")
         expect(offset == -1, f"{label}: a base offset of {offset}")
         expect(world.end(0) == before, f"{label}: something was appended")
-        code, _ = wire.try_produce(leader, world.topic, {0: good.encode()})[0]
+        code, _ = raw.produce(leader, world.topic, {0: good.encode()})[0]
         expect(code == 0, f"a valid batch after {label}: error {code}")
 
 
@@ -72,10 +74,10 @@ def test_decompression_bombs(world: World) -> None:
     before = world.end(0, topic)
     began, rss = time.monotonic(), world.peak_bytes(node)
     for label, (records, codec) in lies.items():
-        batch = wire.Batch(records, 1, attributes=codec).encode()
+        batch = Batch(records, 1, attributes=codec).encode()
         expect(len(batch) < 1_048_588, f"{label}: the bomb itself is too large, {len(batch):,} bytes")
-        code, _ = wire.try_produce(leader, topic, {0: batch})[0]
-        expect(code in (wire.INVALID_RECORD, wire.CORRUPT_MESSAGE), f"{label}: error {code}")
+        code, _ = raw.produce(leader, topic, {0: batch})[0]
+        expect(code in (Code.INVALID_RECORD, Code.CORRUPT_MESSAGE), f"{label}: error {code}")
     grown = (world.peak_bytes(node) - rss) / _MIB
     print(f"    4 bombs in {time.monotonic() - began:.1f} s, memory grew by {grown:.0f} MiB", flush=True)
     expect(grown < _BOMB_LIMIT_MIB, f"memory grew by {grown:.0f} MiB")
@@ -87,28 +89,31 @@ def test_invalid_sequences_and_epochs_are_rejected(world: World) -> None:
     leader = world.leader(1)
 
     def attempt(producer: int, epoch: int, sequence: int) -> int:
-        batch = wire.valid_batch(1, producer_id=producer, producer_epoch=epoch, base_sequence=sequence)
-        return wire.try_produce(leader, world.topic, {1: batch.encode()})[1][0]
+        batch = valid_batch(1, producer_id=producer, producer_epoch=epoch, base_sequence=sequence)
+        return raw.produce(leader, world.topic, {1: batch.encode()})[1][0]
 
-    code, producer, epoch = until(
-        "a producer id", 20, lambda: next((found for found in [wire.init_producer_id(leader)] if found[0] != 14), None)
-    )
+    def init() -> Message | None:
+        response = raw.call(leader, "InitProducerId", 1, **requests.init_producer(None))
+        return None if response["ErrorCode"] == Code.COORDINATOR_LOAD_IN_PROGRESS else response
+
+    response = until("a producer id", 20, init)
+    code, producer, epoch = response["ErrorCode"], response["ProducerId"], response["ProducerEpoch"]
     expect(code == 0, f"InitProducerId returned error {code}")
     expect(attempt(producer, epoch, 0) == 0, "the first batch was rejected")
     end = world.end(1)
     expect(attempt(producer, epoch, 0) == 0, "a retried batch was rejected")
     expect(world.end(1) == end, "a repeated batch was appended")
     for label, arguments, expected in (
-        ("a sequence gap", (producer, epoch, 7), wire.OUT_OF_ORDER_SEQUENCE),
-        ("the largest sequence", (producer, epoch, 2**31 - 1), wire.OUT_OF_ORDER_SEQUENCE),
-        ("a new epoch with a non-zero sequence", (producer, epoch + 1, 5), wire.OUT_OF_ORDER_SEQUENCE),
+        ("a sequence gap", (producer, epoch, 7), Code.OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ("the largest sequence", (producer, epoch, 2**31 - 1), Code.OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ("a new epoch with a non-zero sequence", (producer, epoch + 1, 5), Code.OUT_OF_ORDER_SEQUENCE_NUMBER),
     ):
         found = attempt(*arguments)
         expect(found == expected, f"{label}: error {found} instead of {expected}")
         expect(world.end(1) == end, f"{label}: something was appended")
     expect(attempt(producer, epoch + 1, 0) == 0, "a new epoch at sequence 0 was rejected")
     found = attempt(producer, epoch, 1)
-    expect(found == wire.INVALID_PRODUCER_EPOCH, f"an old epoch: error {found}")
+    expect(found == Code.INVALID_PRODUCER_EPOCH, f"an old epoch: error {found}")
 
 
 def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> None:
@@ -117,11 +122,11 @@ def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> N
     topics.create(world.cluster.bootstrap, topic, 1, {"max.message.bytes": "150"})
     leader = world.leader(0, topic)
     for first, count, expected in (
-        (0, 10, wire.MESSAGE_TOO_LARGE), (10, 5, wire.NOT_ENOUGH_REPLICAS),
-        (0, 5, wire.NONE), (5, 5, wire.NONE), (10, 5, wire.NONE),
+        (0, 10, Code.MESSAGE_TOO_LARGE), (10, 5, Code.NOT_ENOUGH_REPLICAS),
+        (0, 5, Code.NONE), (5, 5, Code.NONE), (10, 5, Code.NONE),
     ):
-        batch = wire.valid_batch(count, producer_id=10**13, producer_epoch=0, base_sequence=first).encode()
-        code, _ = wire.try_produce(leader, topic, {0: batch})[0]
+        batch = valid_batch(count, producer_id=10**13, producer_epoch=0, base_sequence=first).encode()
+        code, _ = raw.produce(leader, topic, {0: batch})[0]
         expect(code == expected, f"records {first} to {first + count - 1}: error {code} instead of {expected}")
     expect(world.end(0, topic) == 15, "records are missing or duplicated")
 
@@ -133,15 +138,13 @@ def test_many_producers(world: World) -> None:
     node = next(n for n in world.cluster.broker_ids if world.address(n) == leader)
     rss = world.cluster.rss_bytes(node)
     count, codes = 6_000, set()
-    with wire.RawConnection(leader, 30) as connection:
+    with Client(leader) as connection:
         for start in range(0, count, 100):
             for producer in range(start, start + 100):
-                batch = wire.valid_batch(1, producer_id=10**12 + producer, producer_epoch=0, base_sequence=0)
-                connection.send(wire.PRODUCE, 7, wire.produce(world.topic, {2: batch.encode()}))
+                batch = valid_batch(1, producer_id=10**12 + producer, producer_epoch=0, base_sequence=0)
+                connection.send("Produce", 7, **requests.produce_batches(world.topic, {2: batch.encode()}))
             for _ in range(100):
-                response = connection.receive(30)
-                expect(response is not None, "the connection was closed")
-                codes.add(wire.produced(response or b"")[2][0])
+                codes.add(requests.produced(connection.receive())[2][0])
     grown = (world.cluster.rss_bytes(node) - rss) / _MIB
     print(f"    {count:,} producer ids, memory grew by {grown:.0f} MiB", flush=True)
     expect(codes == {0}, f"error codes {codes}")

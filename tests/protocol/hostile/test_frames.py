@@ -3,13 +3,16 @@
 import socket
 import struct
 import time
+from collections import Counter
 from contextlib import ExitStack
+from typing import Any
 
 import pytest
 
-from harness import http, raw
-from harness.raw import RawConnection, text
-from protocol.hostile import wire
+from harness import http, raw, requests
+from harness.batches import valid_batch
+from harness.codec import Client, Message, schemas
+from harness.codes import Code
 from protocol.hostile.cases import ExpectationFailed, World, expect
 
 _LARGEST = 2**63 - 1
@@ -39,57 +42,57 @@ def test_frame_lengths(world: World) -> None:
 def test_unknown_apis(world: World) -> None:
     """An unsupported API or version closes the connection, except that ApiVersions responds in v0 (X-3)."""
     for api, version in ((1000, 0), (-1, 0), (4, 0), (3, 99), (3, -1), (0, 2)):
-        expect(wire.call(world.address(1), api, version, b"") is None, f"API {api} v{version} got a response")
-    response = wire.call(world.address(1), 18, 99, b"\0\2x\2x\0")
-    expect(response is not None and struct.unpack_from(">h", response)[0] == 35, "ApiVersions v99: expected 35")
+        expect(not raw.exchange(world.address(1), api, version, b""), f"API {api} v{version} got a response")
+    response = raw.exchange(world.address(1), 18, 99, b"\0\2x\2x\0")
+    expect(int.from_bytes(response[:2]) == Code.UNSUPPORTED_VERSION, f"ApiVersions v99: {response!r}")
 
 
 def test_boundary_values(world: World) -> None:
     """Extreme offsets, timeouts, partition indexes and counts get a response with a suitable error code (X-16)."""
-    leader, edges = world.leader(0), (-(2**63), -1, _LARGEST - 1, _LARGEST)
+    leader, edges, batch = world.leader(0), (-(2**63), -1, _LARGEST - 1, _LARGEST), valid_batch().encode()
     for offset in edges:
-        body = struct.pack(">iiiibi", -1, 0, 1, 1 << 20, 0, 1) + text(world.topic)
-        body += struct.pack(">iiqi", 1, 0, offset, 1 << 20)
-        response = wire.call(leader, wire.FETCH, 4, body)
-        expect(response is not None, f"a fetch at {offset} closes the connection")
-        at = 4 + 4 + 2 + len(world.topic) + 4
-        _, code = struct.unpack_from(">ih", response or b"", at)
-        expect(code == 1, f"a fetch at {offset}: error {code}, not OFFSET_OUT_OF_RANGE")
+        response = raw.call(leader, "Fetch", 4, **requests.fetch(world.topic, offset=offset, MinBytes=1))
+        code = requests.only_partition(response)["ErrorCode"]
+        expect(code == Code.OFFSET_OUT_OF_RANGE, f"a fetch at {offset}: error {code}")
     for timestamp in (*edges, -2, -3, -100):
-        body = struct.pack(">ibi", -1, 0, 1) + text(world.topic) + struct.pack(">iiq", 1, 0, timestamp)
-        expect(wire.call(leader, raw.LIST_OFFSETS, 2, body) is not None, f"ListOffsets at {timestamp} closes")
+        raw.call(leader, "ListOffsets", 2, **requests.list_offsets(world.topic, timestamp=timestamp))
     for partition in (-1, -(2**31), 2**31 - 1):
-        code, _ = wire.try_produce(leader, world.topic, {partition: wire.valid_batch().encode()})[partition]
-        expect(code == wire.UNKNOWN_TOPIC, f"produce to partition {partition}: error {code}")
+        code, _ = raw.produce(leader, world.topic, {partition: batch})[partition]
+        expect(code == Code.UNKNOWN_TOPIC_OR_PARTITION, f"produce to partition {partition}: error {code}")
     for timeout in (-1, 0, -(2**31), 2**31 - 1):
-        response = wire.call(
-            leader, wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.valid_batch().encode()}, -1, timeout)
-        )
-        expect(response is not None, f"produce with a timeout of {timeout} closes")
-        code = wire.produced(response or b"")[0][0]
-        expect(code in (0, 7), f"produce with a timeout of {timeout}: error {code}")
+        code, _ = raw.produce(leader, world.topic, {0: batch}, TimeoutMs=timeout)[0]
+        expect(code in (Code.NONE, Code.REQUEST_TIMED_OUT), f"produce with a timeout of {timeout}: error {code}")
     for acks in (2, -2, 32767, -32768):
-        response = wire.call(leader, wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.valid_batch().encode()}, acks))
-        expect(
-            response is not None and wire.produced(response)[0][0] == 21, f"acks={acks} is not INVALID_REQUIRED_ACKS"
-        )
+        code, _ = raw.produce(leader, world.topic, {0: batch}, Acks=acks)[0]
+        expect(code == Code.INVALID_REQUIRED_ACKS, f"acks={acks}: error {code}")
     for partitions, replication in ((-5, 1), (0, 1), (2**31 - 1, 3), (100_000, 3), (1, 0), (1, 99), (1, -7)):
-        code = wire.create_topic(world.address(1), b"edges", partitions, replication)
+        code = _create(world, b"edges", partitions, replication)
         expect(code not in (0, None), f"{partitions} partitions with {replication} replicas: {code}")
+
+
+def _create(world: World, name: bytes, partitions: int = 1, replication: int = 1) -> int | None:
+    """Returns the error code of CreateTopics, or None if the connection was closed."""
+    response = _call(world, "CreateTopics", 4, **requests.create_topic(name, partitions, replication))
+    return response and response["Topics"][0]["ErrorCode"]
+
+
+def _call(world: World, api: str, version: int, **fields: Any) -> Message | None:
+    """Returns the response of node 1, or None if it closes the connection."""
+    try:
+        return raw.call(world.address(1), api, version, 15, **fields)
+    except ConnectionError:
+        return None
 
 
 def test_a_hundred_thousand_partitions(world: World) -> None:
     """A request for 100,000 unknown partitions gets a response with an error for each (X-16)."""
-    count = 100_000
-    body = struct.pack(">ibi", -1, 0, 1) + text(world.topic) + struct.pack(">i", count)
-    body += b"".join(struct.pack(">iq", number, -1) for number in range(1000, 1000 + count))
-    response = wire.call(world.leader(0), raw.LIST_OFFSETS, 2, body, 30)
-    expect(response is not None and len(response) > count * 20, "no full ListOffsets response")
-    entries = {number: None for number in range(1000, 1000 + count)}
-    response = wire.call(world.leader(0), wire.PRODUCE, 7, wire.produce(world.topic, entries), 30)
-    expect(response is not None, "no response to a Produce with 100,000 partitions")
-    codes = {code for code, _ in wire.produced(response or b"").values()}
-    expect(codes == {wire.UNKNOWN_TOPIC}, f"Produce to 100 000 partitions: {codes}")
+    indexes = range(1000, 101_000)
+    wanted = [dict(Name=world.topic, Partitions=[dict(PartitionIndex=index, Timestamp=-1) for index in indexes])]
+    produce = requests.produce_batches(world.topic, dict.fromkeys(indexes))
+    for api, version, fields in (("ListOffsets", 2, dict(ReplicaId=-1, Topics=wanted)), ("Produce", 7, produce)):
+        rows = requests.partition_rows(raw.call(world.leader(0), api, version, 30, **fields))
+        codes = Counter(row["ErrorCode"] for row in rows)
+        expect(codes == {Code.UNKNOWN_TOPIC_OR_PARTITION: len(indexes)}, f"{api}: {codes}")
 
 
 @pytest.mark.full
@@ -111,7 +114,7 @@ def test_slow_senders_do_not_block_other_requests(world: World) -> None:
                     time.sleep(0.01)
         began = time.monotonic()
         for _ in range(20):
-            code, _ = wire.try_produce(address, world.topic, {0: wire.valid_batch().encode()})[0]
+            code, _ = raw.produce(address, world.topic, {0: valid_batch().encode()})[0]
             expect(code == 0, f"a small produce beside slow frames: error {code}")
         took = time.monotonic() - began
         print(f"    20 produces beside 12 slow frames: {took:.2f} s", flush=True)
@@ -123,7 +126,7 @@ def test_slow_senders_do_not_block_other_requests(world: World) -> None:
 def test_connection_flood(world: World) -> None:
     """Excess connections are closed or delayed, while existing connections and /healthz keep working (X-7)."""
     node = world.cluster.nodes[1]
-    with ExitStack() as stack, RawConnection(world.leader(0)) as good:
+    with ExitStack() as stack, Client(world.leader(0), limit_s=5) as good:
         flood = []
         for number in range(600):
             connection = stack.enter_context(socket.socket())
@@ -141,9 +144,7 @@ def test_connection_flood(world: World) -> None:
         slowest = 0.0
         for _ in range(20):
             began = time.monotonic()
-            good.send(wire.PRODUCE, 7, wire.produce(world.topic, {0: wire.valid_batch().encode()}))
-            response = good.receive(5)
-            expect(response is not None and wire.produced(response)[0][0] == 0, "an open connection is not served")
+            good.succeed("Produce", 7, **requests.produce(world.topic))
             slowest = max(slowest, time.monotonic() - began)
         began = time.monotonic()
         answered = http.get(node.http, "/healthz", 3.0)
@@ -180,15 +181,12 @@ def test_invalid_topic_names_create_no_files(world: World) -> None:
     ]
     before = _files(world)
     for name in names:
-        code = wire.create_topic(world.address(1), name, 1, 1)
-        expect(code in (wire.INVALID_TOPIC, None), f"CreateTopics of {name!r}: {code}")
+        code = _create(world, name)
+        expect(code in (Code.INVALID_TOPIC_EXCEPTION, None), f"CreateTopics of {name!r}: {code}")
         if code is None:
             expect(name == b"\xff\xfe", f"CreateTopics of {name!r} closes the connection")
-        body = struct.pack(">ih", 1, len(name)) + name + b"\1"  # Metadata v4 with auto-creation enabled.
-        wire.call(world.address(1), raw.METADATA, 4, body)
-        body = struct.pack(">hhiih", -1, -1, 1000, 1, len(name)) + name
-        batch = wire.valid_batch().encode()
-        wire.call(world.address(1), wire.PRODUCE, 7, body + struct.pack(">iii", 1, 0, len(batch)) + batch)
+        _call(world, "Metadata", 4, Topics=[dict(Name=name)], AllowAutoTopicCreation=True)
+        _call(world, "Produce", 7, **requests.produce_batches(name, {0: valid_batch().encode()}, TimeoutMs=1000))
     made = {path for path in _files(world) - before if "evil" in path or "red" in path or "a b" in path}
     expect(not made, f"files were created: {made}")
     if "\x1b" in world.log():
@@ -203,23 +201,14 @@ def test_log_injection(world: World) -> None:
     """Client-supplied names cannot inject lines or escape sequences into the log, or flood it (X-11)."""
     marker = "INJECTED"
     evil = f"x\n2026-01-01T00:00:00Z ERROR {marker}\r\x1b[31m\0" + "y" * 20_000
-    name = evil.encode()
-    header = struct.pack(">hhih", 3, 4, 1, len(name)) + name
-    with socket.create_connection(world.address(1), timeout=5) as connection:
-        frame = header + struct.pack(">ib", -1, 0)
-        connection.sendall(struct.pack(">i", len(frame)) + frame)
-        expect(len(connection.recv(4)) == 4, "a long client id is not served")
-    for api, version in ((wire.CREATE_TOPICS, 4), (raw.FIND_COORDINATOR, 1), (raw.OFFSET_FETCH, 5)):
-        body = struct.pack(">h", len(name)) + name + b"\0" * 40
-        wire.call(world.address(1), api, version, body)
-    # JoinGroup v4 body: group id, timeouts, member id, protocol type and one protocol.
-    body = struct.pack(">h", len(name)) + name + struct.pack(">ii", 10_000, 10_000) + text("") + text("consumer")
-    wire.call(world.address(1), 11, 4, body + struct.pack(">i", 1) + text("range") + struct.pack(">i", 0), 15)
-    # ApiVersions v3 carries the client software name and version.
-    software = (
-        bytes([0x80 | (len(name) + 1) & 0x7F, 0x80 | ((len(name) + 1) >> 7) & 0x7F, (len(name) + 1) >> 14]) + name
-    )
-    wire.call(world.address(1), 18, 3, b"\0" + software + software + b"\0")
+    with Client(world.address(1), evil) as client:
+        client.call("Metadata", 4, Topics=None)
+    for api, version in (("CreateTopics", 4), ("FindCoordinator", 1), ("OffsetFetch", 5)):
+        # The name starts a body whose other bytes are zero, which makes some of these requests invalid.
+        raw.exchange(world.address(1), schemas()[api].key, version, len(evil).to_bytes(2) + evil.encode() + bytes(40))
+    join = dict(SessionTimeoutMs=10_000, RebalanceTimeoutMs=10_000, ProtocolType="consumer")
+    _call(world, "JoinGroup", 4, GroupId=evil, Protocols=[dict(Name="range")], **join)
+    _call(world, "ApiVersions", 3, ClientSoftwareName=evil, ClientSoftwareVersion=evil)
     for line in world.log().splitlines():
         expect(not line.startswith("2026-01-01T00:00:00Z"), "the client injected a log line")
         expect("\x1b[31m" not in line and "\0" not in line, "a client-supplied control character was logged")

@@ -11,10 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from harness import http, topics
+from harness import http, raw, topics
 from harness.ottla import OttlaProcesses
-from harness.raw import METADATA
-from protocol.hostile import attacker, wire
+from protocol.hostile import attacker
 
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.timeout(900)]
 
@@ -202,7 +201,7 @@ def _alive(cluster: OttlaProcesses) -> Iterable[str]:
             continue
         if not http.is_ready(node.http):
             yield f"node {number} is not ready"
-        if wire.call((node.host, node.kafka_port), METADATA, 4, b"\xff\xff\xff\xff\0") is None:
+        if raw.try_call((node.host, node.kafka_port), "Metadata", 4, 10, Topics=None) is None:
             yield f"node {number} does not respond"
         log = cluster.log_path(number).read_text(errors="replace")
         if "panic" in log:

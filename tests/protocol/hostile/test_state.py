@@ -1,21 +1,20 @@
 """One tenant cannot fill the coordinators or the producer state, and large state can be listed (X-20)."""
 
-import socket
-import struct
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
+from harness import raw, requests
+from harness.batches import valid_batch
 from harness.cluster import Cluster
-from harness.raw import FIND_COORDINATOR, RawConnection, text
+from harness.codec import Client, Message, encode, errors
+from harness.codes import Code
 from harness.waiting import until
-from protocol.hostile import wire
 
-LIST_GROUPS, DESCRIBE_PRODUCERS, LIST_TRANSACTIONS = 16, 61, 66
-POLICY_VIOLATION, LOADING = 44, {14, 15, 16}
+LOADING = {Code.COORDINATOR_LOAD_IN_PROGRESS, Code.COORDINATOR_NOT_AVAILABLE, Code.NOT_COORDINATOR}
 LIMIT_S = 60
 PARTITIONS = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
 
@@ -27,65 +26,58 @@ def batched(items: Iterable, size: int) -> Iterator[list]:
     return iter(lambda: list(islice(rest, size)), [])
 
 
-class Client(RawConnection):
+class Tenant(Client):
     """An anonymous client, whose address is its tenant."""
 
     def __init__(self, cluster: Cluster, source: str = "127.0.0.1") -> None:
         host, port = cluster.bootstrap.split(":")
         self.address = host, int(port)
-        self._socket = socket.create_connection(self.address, LIMIT_S, (source, 0))
-        self._correlation = 0
+        super().__init__(self.address, source=source, limit_s=LIMIT_S)
 
-    def call_all(self, api: int, version: int, bodies: Iterable[bytes]) -> Iterator[bytes]:
+    def error_codes(self, api: str, version: int, bodies: Iterable[Message]) -> Iterator[int]:
+        """Pipelines the requests, and yields an error code of each response."""
         for some in batched(bodies, 16):
             for body in some:
-                self.send(api, version, body)
-            yield from [self.receive(LIMIT_S) or b"" for _ in some]
-
-    def call(self, api: int, version: int, body: bytes) -> bytes:
-        return next(self.call_all(api, version, [body]))
+                self.send(api, version, **body)
+            yield from [max(errors(self.receive()), default=Code.NONE) for _ in some]
 
     def create(self, kind: str, names: Iterable[str]) -> list[int]:
         """Creates groups with one offset or transactional ids, and returns the error codes."""
-        self.call(FIND_COORDINATOR, 1, text("any") + bytes([kind == "ids"]))
-        offset = struct.pack(">ihi", -1, 0, 1) + text("t") + struct.pack(">iiqh", 1, 0, 7, 0)
-        api, version, rest, at = {
-            "ids": (wire.INIT_PRODUCER_ID, 1, struct.pack(">i", 60_000), 4),
-            "groups": (wire.OFFSET_COMMIT, 5, offset, -2),
-        }[kind]
-        bodies = [text(name) + rest for name in names]
-        codes = [struct.unpack_from(">h", response, at)[0] for response in self.call_all(api, version, bodies)]
+        self.call("FindCoordinator", 1, Key="any", KeyType=kind == "ids")
+        api, version = ("InitProducerId", 1) if kind == "ids" else ("OffsetCommit", 5)
+        bodies = [requests.init_producer(name) if kind == "ids" else requests.commit(name, "t") for name in names]
+        codes = list(self.error_codes(api, version, bodies))
         for index, body in enumerate(bodies):
             if codes[index] in LOADING:
                 codes[index] = until("the coordinator is loaded", LIMIT_S, lambda body=body: [
-                    code for code in struct.unpack_from(">h", self.call(api, version, body), at) if code not in LOADING
+                    code for code in self.error_codes(api, version, [body]) if code not in LOADING
                 ])[0]
         return codes
 
-    def listing(self, kind: str) -> bytes:
-        return self.call(LIST_TRANSACTIONS, 0, b"\0\1\1\0") if kind == "ids" else self.call(LIST_GROUPS, 0, b"")
+    def listing(self, kind: str) -> list[str]:
+        if kind == "ids":
+            return [row["TransactionalId"] for row in self.call("ListTransactions", 0)["TransactionStates"]]
+        return [row["GroupId"] for row in self.call("ListGroups", 0)["Groups"]]
 
     def produce_as(self, producers: range, partitions: int) -> None:
-        batches = (wire.valid_batch(1, producer_id=id, producer_epoch=0, base_sequence=0).encode() for id in producers)
-        bodies = (wire.produce("t", dict.fromkeys(range(partitions), batch), timeout_ms=60_000) for batch in batches)
-        for response in self.call_all(wire.PRODUCE, 7, bodies):
-            assert {code for code, _ in wire.produced(response).values()} == {wire.NONE}
+        batches = (valid_batch(1, producer_id=id, producer_epoch=0, base_sequence=0).encode() for id in producers)
+        entries = (dict.fromkeys(range(partitions), batch) for batch in batches)
+        bodies = (requests.produce_batches("t", entry, TimeoutMs=60_000) for entry in entries)
+        assert set(self.error_codes("Produce", 7, bodies)) == {Code.NONE}
 
-    def producer_count(self, partitions: Iterable[int]) -> int:
+    def producer_count(self, partitions: Sequence[int]) -> int:
         """Derives the number of producers from the size of the response, in which each has 37 bytes."""
-        indexes = [struct.pack(">i", index) for index in partitions]
-        body = b"\0\2\2t" + bytes([len(indexes) + 1]) + b"".join(indexes) + b"\0\0"
-        response = self.call(DESCRIBE_PRODUCERS, 0, body)
-        return (len(response) - 9 * len(indexes)) // 37
+        request = encode("DescribeProducers", 0, dict(Topics=[dict(Name="t", PartitionIndexes=partitions)]))
+        return (len(self.exchange(request[4:])) - 4 - 9 * len(partitions)) // 37
 
 
-def _start(start_cluster: Start, partitions: int, settings: dict[str, str]) -> tuple[Cluster, Client]:
+def _start(start_cluster: Start, partitions: int, settings: dict[str, str]) -> tuple[Cluster, Tenant]:
     cluster = start_cluster(PARTITIONS | settings, brokers=1)
-    client = Client(cluster)
-    assert wire.create_topic(client.address, b"t", partitions, 1) == wire.NONE
-    plain = dict.fromkeys(range(partitions), wire.valid_batch().encode())
+    client = Tenant(cluster)
+    client.succeed("CreateTopics", 4, **requests.create_topic("t", partitions))
+    plain = dict.fromkeys(range(partitions), valid_batch().encode())
     until("the topic is served", LIMIT_S, lambda: not any(
-        code for code, _ in wire.try_produce(client.address, "t", plain).values()
+        code for code, _ in raw.produce(client.address, "t", plain).values()
     ))
     return cluster, client
 
@@ -94,16 +86,16 @@ def test_a_tenant_gets_its_share_once_even_across_a_restart(start_cluster: Start
     cluster, greedy = _start(start_cluster, 1, {"ottla.state.bytes.max": str(2 << 20)})
     names = [f"{number:032000}" for number in range(64)]
     for kind in ("groups", "ids"):
-        assert set(greedy.create(kind, names)) == {wire.NONE, POLICY_VIOLATION}
-        assert greedy.create(kind, names[:1]) == [wire.NONE]
+        assert set(greedy.create(kind, names)) == {Code.NONE, Code.POLICY_VIOLATION}
+        assert greedy.create(kind, names[:1]) == [Code.NONE]
     greedy.close()
     cluster.stop(node := cluster.node_ids[0])
     cluster.restart(node)
-    with Client(cluster) as greedy, Client(cluster, "127.0.0.2") as other:
+    with Tenant(cluster) as greedy, Tenant(cluster, "127.0.0.2") as other:
         for kind in ("groups", "ids"):
-            until("all partitions are loaded", LIMIT_S, lambda kind=kind: names[0].encode() in greedy.listing(kind))
-            assert greedy.create(kind, names[-1:]) == [POLICY_VIOLATION]
-            assert other.create(kind, names[-1:]) == [wire.NONE]
+            until("all partitions are loaded", LIMIT_S, lambda kind=kind: names[0] in greedy.listing(kind))
+            assert greedy.create(kind, names[-1:]) == [Code.POLICY_VIOLATION]
+            assert other.create(kind, names[-1:]) == [Code.NONE]
     until("the refusal is logged", LIMIT_S, lambda: 'tenant="127.0.0.1"' in cluster.log_tail(node, 1_000))
 
 
@@ -130,9 +122,8 @@ def test_listings_have_every_row_once(start_cluster: Start) -> None:
     _, client = _start(start_cluster, 100, {})
     with client:
         for kind in ("groups", "ids"):
-            assert set(client.create(kind, [f"<{number:048}>" for number in range(3_000)])) == {wire.NONE}
-            listing = client.listing(kind)
-            assert [listing.count(f"<{number:048}>".encode()) for number in range(3_000)] == [1] * 3_000
+            assert set(client.create(kind, [f"<{number:048}>" for number in range(3_000)])) == {Code.NONE}
+            assert sorted(client.listing(kind)) == [f"<{number:048}>" for number in range(3_000)]
         client.produce_as(range(10_100), 100)
         assert 1_010_000 <= client.producer_count(range(100)) < 1_010_010
 

@@ -6,10 +6,12 @@ from contextlib import ExitStack
 
 import pytest
 
-from harness import http, raw, topics
+from harness import http, raw, requests, topics
+from harness.batches import valid_batch
+from harness.codec import Client
+from harness.codes import Code
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from protocol.hostile import wire
 
 StartCluster = Callable[..., OttlaProcesses]
 
@@ -22,24 +24,23 @@ def address(cluster: OttlaProcesses, node: int) -> tuple[str, int]:
 def test_client_limits_do_not_stop_replication(start_cluster: StartCluster, limit: str) -> None:
     cluster = start_cluster(only={1: {limit: "1"}})
     with ExitStack() as stack:
-        client = stack.enter_context(raw.RawConnection(address(cluster, 1)))
-        client.send(raw.API_VERSIONS, 0, b"")
-        assert client.receive(10)
+        client = stack.enter_context(Client(address(cluster, 1)))
+        assert client.served()
         for _ in range(60):
-            stack.enter_context(raw.RawConnection(address(cluster, 1))).send(raw.API_VERSIONS, 0, b"")
+            stack.enter_context(Client(address(cluster, 1))).send("ApiVersions", 0)
             stack.enter_context(socket.create_connection(address(cluster, 1)))
         # Followers connect to broker 1 only now, when the first topic is created.
         assert raw.create(address(cluster, 2), "t", 3, 10) is None
         (led,) = (number for number, one in raw.describe([address(cluster, 2)], "t").items() if one.leader == 1)
 
         def replicated() -> bool:
-            client.send(wire.PRODUCE, 7, wire.produce("t", {led: wire.valid_batch().encode()}))
-            return wire.produced(client.receive(10))[led][0] == wire.NONE
+            response = client.call("Produce", 7, **requests.produce_batches("t", {led: valid_batch().encode()}))
+            return requests.produced(response)[led][0] == Code.NONE
 
         until("an acks=all write on the limited broker", 8, replicated)
 
 
-def test_b133_the_shared_port_refuses_connections_until_the_broker_is_live(start_cluster: StartCluster) -> None:
+def test_the_shared_port_refuses_connections_until_the_broker_is_live(start_cluster: StartCluster) -> None:
     cluster = start_cluster()
     topics.create(cluster.bootstrap, "t", 3)
     cluster.kill(1, 2, 3)
@@ -54,13 +55,13 @@ def test_b133_the_shared_port_refuses_connections_until_the_broker_is_live(start
 
 def test_a_rejected_request_is_logged_once_with_api_version_and_client(start_cluster: StartCluster) -> None:
     cluster = start_cluster(brokers=1)
-    requests = {"Fetch": (wire.FETCH, 0), "Metadata": (wire.METADATA, 4), "999": (999, 1)}
-    for api, version in [*requests.values()] * 20:
-        assert wire.call(address(cluster, 1), api, version, b"\1") is None
+    invalid = {"Fetch": (1, 0), "Metadata": (3, 4), "999": (999, 1)}
+    for api, version in [*invalid.values()] * 20:
+        assert not raw.exchange(address(cluster, 1), api, version, b"\1")
     assert http.get(address(cluster, 1), "/") is None
     log = cluster.log_path(1)
     until("a warning about the HTTP request", 10, lambda: "is over the limit" in log.read_text())
     *warnings, _ = (line for line in log.read_text().splitlines() if "closing connection" in line)
-    for line, (name, (_, version)) in zip(warnings, requests.items(), strict=True):
+    for line, (name, (_, version)) in zip(warnings, invalid.items(), strict=True):
         assert f'api="{name}" version={version} ' in line
-        assert 'client_id="raw" address=127.0.0.1' in line
+        assert 'client_id="test" address=127.0.0.1' in line
