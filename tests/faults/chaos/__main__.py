@@ -12,7 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from faults.chaos import kinds, ledger, report, transactions
+from faults.chaos import kinds, report, transactions
 from faults.chaos.episode import Settings, play
 from faults.chaos.fault import FAULTS
 from faults.chaos.load import MEMBERS, require_program
@@ -30,7 +30,7 @@ def main() -> int:
     arguments = _parse()
     if arguments.list:
         for fault in FAULTS.values():
-            print(f"{fault.name:20} {fault.ids:12} {fault.description}")
+            print(f"{fault.name:20} {fault.description}")
         return 0
     target.require_binary(arguments.binary)
     require_verifier()
@@ -43,7 +43,7 @@ def main() -> int:
 
 def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="faults.chaos", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser)
     parser.add_argument("--rig", choices=("namespaces", "compose"), default="namespaces", help="default: %(default)s")
     parser.add_argument("--minutes", type=float, default=10, help="total minutes of faults (default: %(default)s)")
     parser.add_argument("--episode", type=float, default=4, help="minutes per episode (default: %(default)s)")
@@ -65,7 +65,6 @@ def _parse() -> argparse.Namespace:
         help="the members of a share group (default: none; java needs KAFKA_HOME)",
     )
     parser.add_argument("--report", type=Path, default=Path("chaos.html"), help="HTML report (default: %(default)s)")
-    parser.add_argument("--ledger", type=Path, help="append a summary row to this Markdown file")
     parser.add_argument("--list", action="store_true", help="list the faults and exit")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     return parser.parse_args()
@@ -103,8 +102,6 @@ def _outside(arguments: argparse.Namespace) -> int:
         seed += 1
     report.print_summary(outcomes)
     report.write_page(arguments.report, outcomes)
-    if arguments.ledger:
-        ledger.append(arguments.ledger, outcomes)
     return 0 if all(outcome.is_good for outcome in outcomes) else 1
 
 

@@ -80,8 +80,6 @@ class Fault:
     """One kind of fault."""
 
     name: str
-    #: The fault's ids in docs/reference/reliability.md.
-    ids: str
     inject: Injector
     resources: frozenset[Resource]
     #: Whether the fault targets all nodes instead of one.
@@ -105,15 +103,13 @@ FAULTS: dict[str, Fault] = {}
 
 
 def fault(
-    name: str, ids: str, *resources: Resource, all_nodes: bool = False, seconds: tuple[float, float] = (1.0, 8.0),
+    name: str, *resources: Resource, all_nodes: bool = False, seconds: tuple[float, float] = (1.0, 8.0),
     local: bool = False, stall_s: float = 15.0, replaced_after_s: float | None = None,
 ) -> Callable[[Injector], Injector]:
     """Registers a function that injects a fault, probes it, waits and then removes it."""
 
     def register(inject: Injector) -> Injector:
-        FAULTS[name] = Fault(
-            name, ids, inject, frozenset(resources), all_nodes, seconds, local, stall_s, replaced_after_s
-        )
+        FAULTS[name] = Fault(name, inject, frozenset(resources), all_nodes, seconds, local, stall_s, replaced_after_s)
         return inject
 
     return register

@@ -1,4 +1,4 @@
-"""The transactional chaos workload: exactly-once copy jobs whose processes are killed, paused and fenced (N-25)."""
+"""The transactional chaos workload: exactly-once copy jobs whose processes are killed, paused and fenced."""
 
 import shutil
 import signal

@@ -85,9 +85,5 @@ class TestWatching:
 class TestDocumented:
     def test_the_page_has_every_fault(self) -> None:
         page = _DOCS.read_text()
-        missing = [
-            fault.name
-            for fault in FAULTS.values()
-            if f"| `{fault.name}` | {fault.ids} | {fault.description} |" not in page
-        ]
+        missing = [name for name, fault in FAULTS.items() if f"| `{name}` | {fault.description} |" not in page]
         assert missing == []

@@ -1,4 +1,4 @@
-//! Checks that a seed produces the same run every time, within and across processes (D-6).
+//! Checks that a seed produces the same run every time, within and across processes.
 
 use std::process::Command;
 

@@ -17,7 +17,7 @@ def restart(act: Injection, node: int) -> None:
     act.rig.cluster.restart(node)
 
 
-@fault("power", "N-4", Resource.PROCESS, Resource.DISK, seconds=(0.0, 6.0), local=True, replaced_after_s=4.0)
+@fault("power", Resource.PROCESS, Resource.DISK, seconds=(0.0, 6.0), local=True, replaced_after_s=4.0)
 def power(act: Injection) -> None:
     """one node loses power, and with it all unsynced data"""
     lose_power(act)
@@ -64,19 +64,19 @@ def _shimmed(act: Injection, plan: str, containing: str) -> None:
         shim.clear()
 
 
-@fault("slow-disk", "N-14", Resource.DISK, seconds=(3.0, 15.0), local=True, stall_s=25.0)
+@fault("slow-disk", Resource.DISK, seconds=(3.0, 15.0), local=True, stall_s=25.0)
 def slow_disk(act: Injection) -> None:
     """each sync in the log directory takes between 50 ms and the whole duration of the fault"""
     _shimmed(act, f"at=/log/ sync-delay={act.random.choice((50, 300, 1000, 60_000))}", "/log/")
 
 
-@fault("slow-metadata", "N-14", Resource.DISK, seconds=(3.0, 10.0), local=True, stall_s=25.0)
+@fault("slow-metadata", Resource.DISK, seconds=(3.0, 10.0), local=True, stall_s=25.0)
 def slow_metadata(act: Injection) -> None:
     """each sync in the metadata directory takes between 50 ms and 1 s"""
     _shimmed(act, f"at=/metadata/ sync-delay={act.random.choice((50, 300, 1000))}", "/metadata/")
 
 
-@fault("io-error", "N-15", Resource.DISK, Resource.PROCESS, seconds=(1.0, 6.0), local=True)
+@fault("io-error", Resource.DISK, Resource.PROCESS, seconds=(1.0, 6.0), local=True)
 def io_error(act: Injection) -> None:
     """syncs or writes in the log directory fail; the directory stays offline until the node restarts"""
     act.may_exit.add(act.node)
@@ -84,7 +84,7 @@ def io_error(act: Injection) -> None:
     restart(act, act.node)
 
 
-@fault("io-error-metadata", "N-15", Resource.DISK, Resource.PROCESS, seconds=(1.0, 6.0), local=True)
+@fault("io-error-metadata", Resource.DISK, Resource.PROCESS, seconds=(1.0, 6.0), local=True)
 def io_error_metadata(act: Injection) -> None:
     """syncs in the metadata directory fail, which makes the node exit"""
     act.may_exit.add(act.node)
@@ -93,7 +93,7 @@ def io_error_metadata(act: Injection) -> None:
 
 
 # A node cannot start on a full disk, so claim its process to keep other faults from restarting it.
-@fault("full-disk", "N-13", Resource.DISK, Resource.PROCESS, seconds=(2.0, 10.0), local=True)
+@fault("full-disk", Resource.DISK, Resource.PROCESS, seconds=(2.0, 10.0), local=True)
 def full_disk(act: Injection) -> None:
     """the log directory's disk fills up completely, then space is freed"""
     disk = act.rig.disks[act.node].log
@@ -105,7 +105,7 @@ def full_disk(act: Injection) -> None:
         disk.release()
 
 
-@fault("full-metadata", "N-13", Resource.DISK, Resource.PROCESS, seconds=(2.0, 10.0), local=True)
+@fault("full-metadata", Resource.DISK, Resource.PROCESS, seconds=(2.0, 10.0), local=True)
 def full_metadata(act: Injection) -> None:
     """the metadata directory's disk fills up completely; the node exits with an error if a write fails"""
     act.may_exit.add(act.node)
@@ -121,13 +121,13 @@ def full_metadata(act: Injection) -> None:
         restart(act, act.node)
 
 
-@fault("clock", "N-16", Resource.DISK, seconds=(2.0, 12.0), local=True)
+@fault("clock", Resource.DISK, seconds=(2.0, 12.0), local=True)
 def clock(act: Injection) -> None:
     """a node's wall clock jumps forward or backward by seconds, hours or a month, then returns"""
     _shimmed(act, f"clock={act.random.choice(_CLOCK_JUMPS_S)}", "")
 
 
-@fault("wipe", "N-17", Resource.PROCESS, Resource.DISK, Resource.DATA, seconds=(0.0, 5.0), local=True)
+@fault("wipe", Resource.PROCESS, Resource.DISK, Resource.DATA, seconds=(0.0, 5.0), local=True)
 def wipe(act: Injection) -> None:
     """a node restarts with an empty log directory, an empty metadata directory, or both"""
     act.rig.cluster.kill(act.node)
@@ -150,7 +150,7 @@ def empty(directory: Path) -> None:
             path.unlink()
 
 
-@fault("derived-files", "N-18", Resource.PROCESS, Resource.DISK, seconds=(0.0, 2.0), local=True)
+@fault("derived-files", Resource.PROCESS, Resource.DISK, seconds=(0.0, 2.0), local=True)
 def derived_files(act: Injection) -> None:
     """a stopped node's indexes, checkpoints and producer snapshots are deleted, truncated or corrupted (S-3)"""
     # A new cluster has no index or checkpoint files yet.

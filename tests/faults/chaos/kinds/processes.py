@@ -9,7 +9,7 @@ from faults.chaos.fault import Injection, Resource, fault
 _SHORT_S, _LONG_S = (0.2, 1.5), (3.0, 10.0)
 
 
-@fault("kill", "N-1, N-21", Resource.PROCESS, seconds=(0.0, 8.0), replaced_after_s=4.0)
+@fault("kill", Resource.PROCESS, seconds=(0.0, 8.0), replaced_after_s=4.0)
 def kill(act: Injection) -> None:
     """one node is killed with SIGKILL and restarted"""
     act.rig.cluster.kill(act.node)
@@ -18,7 +18,7 @@ def kill(act: Injection) -> None:
     act.rig.cluster.restart(act.node)
 
 
-@fault("stop", "N-2", Resource.PROCESS, seconds=(0.0, 3.0), stall_s=3.0, replaced_after_s=1.0)
+@fault("stop", Resource.PROCESS, seconds=(0.0, 3.0), stall_s=3.0, replaced_after_s=1.0)
 def stop(act: Injection) -> None:
     """one node is shut down gracefully with SIGTERM and restarted"""
     act.rig.cluster.stop(act.node)
@@ -27,13 +27,13 @@ def stop(act: Injection) -> None:
     act.rig.cluster.restart(act.node)
 
 
-@fault("hiccup", "N-3", Resource.PROCESS, seconds=_SHORT_S)
+@fault("hiccup", Resource.PROCESS, seconds=_SHORT_S)
 def hiccup(act: Injection) -> None:
     """a node is paused for less than the broker session timeout"""
     _pause(act)
 
 
-@fault("pause", "N-3, N-21", Resource.PROCESS, seconds=_LONG_S, replaced_after_s=6.0)
+@fault("pause", Resource.PROCESS, seconds=_LONG_S, replaced_after_s=6.0)
 def pause(act: Injection) -> None:
     """a node is paused for longer than the broker session timeout, then resumed"""
     _pause(act)
@@ -49,7 +49,7 @@ def _pause(act: Injection) -> None:
         cluster.resume(act.node)
 
 
-@fault("starve", "N-26", Resource.PROCESS, seconds=(5.0, 12.0), stall_s=25.0)
+@fault("starve", Resource.PROCESS, seconds=(5.0, 12.0), stall_s=25.0)
 def starve(act: Injection) -> None:
     """a node is paused 95% of the time"""
     cluster, end = act.rig.cluster, time.monotonic() + act.seconds
@@ -64,7 +64,7 @@ def starve(act: Injection) -> None:
     act.seen(stops > 20, f"paused {stops} times for 95 of every 100 ms")
 
 
-@fault("few-files", "N-26", Resource.PROCESS, seconds=(3.0, 10.0), local=True)
+@fault("few-files", Resource.PROCESS, seconds=(3.0, 10.0), local=True)
 def few_files(act: Injection) -> None:
     """a node runs out of file descriptors and cannot open files or accept connections"""
     pid, refusals = act.rig.pid(act.node), _count_emfile(act)

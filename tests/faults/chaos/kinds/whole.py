@@ -21,7 +21,7 @@ _STALE = "ottla_broker_stale_directories_total"
 _APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
 
 
-@fault("kill-all", "N-22", Resource.PROCESS, all_nodes=True, seconds=(0.0, 3.0), stall_s=60.0)
+@fault("kill-all", Resource.PROCESS, all_nodes=True, seconds=(0.0, 3.0), stall_s=60.0)
 def kill_all(act: Injection) -> None:
     """all nodes are killed simultaneously, then restarted in random order with random delays"""
     act.rig.cluster.kill(*act.nodes)
@@ -35,7 +35,7 @@ def kill_all(act: Injection) -> None:
 
 
 @fault(
-    "power-all", "N-4", Resource.PROCESS, Resource.DISK, all_nodes=True, seconds=(0.0, 2.0), local=True, stall_s=60.0
+    "power-all", Resource.PROCESS, Resource.DISK, all_nodes=True, seconds=(0.0, 2.0), local=True, stall_s=60.0
 )
 def power_all(act: Injection) -> None:
     """all nodes lose power simultaneously"""
@@ -43,7 +43,7 @@ def power_all(act: Injection) -> None:
 
 
 # Only one node loses data. Claiming every node's process already excludes the other data-loss faults.
-@fault("restore", "R-22", Resource.PROCESS, Resource.DISK, all_nodes=True, local=True, stall_s=60.0)
+@fault("restore", Resource.PROCESS, Resource.DISK, all_nodes=True, local=True, stall_s=60.0)
 def restore(act: Injection) -> None:
     """all nodes are killed in turn; the last one returns first, on an older copy of its log directory"""
     cluster = act.rig.cluster
@@ -71,7 +71,7 @@ def restore(act: Injection) -> None:
     act.seen(detected, f"node {stale} reports a stale directory")
 
 
-@fault("majority", "N-21", Resource.PROCESS, all_nodes=True, seconds=(1.0, 8.0), stall_s=60.0)
+@fault("majority", Resource.PROCESS, all_nodes=True, seconds=(1.0, 8.0), stall_s=60.0)
 def majority(act: Injection) -> None:
     """two of the three nodes are killed, so the controller quorum is lost"""
     gone = tuple(act.random.sample(act.nodes, 2))
@@ -84,7 +84,7 @@ def majority(act: Injection) -> None:
         act.rig.cluster.wait_ready(node)
 
 
-@fault("storm", "N-19", Resource.PROCESS, all_nodes=True, seconds=(15.0, 40.0), stall_s=60.0, replaced_after_s=0.0)
+@fault("storm", Resource.PROCESS, all_nodes=True, seconds=(15.0, 40.0), stall_s=60.0, replaced_after_s=0.0)
 def storm(act: Injection) -> None:
     """every node is killed repeatedly, at random intervals of 2 to 10 s"""
     end, kills = time.monotonic() + act.seconds, 0
@@ -101,7 +101,7 @@ def storm(act: Injection) -> None:
         act.rig.cluster.wait_ready(node)
 
 
-@fault("rolling", "N-20", Resource.PROCESS, all_nodes=True, stall_s=3.0, replaced_after_s=0.0)
+@fault("rolling", Resource.PROCESS, all_nodes=True, stall_s=3.0, replaced_after_s=0.0)
 def rolling(act: Injection) -> None:
     """a rolling restart with SIGTERM, waiting for each node to rejoin every ISR"""
     for node in act.nodes:
@@ -112,7 +112,7 @@ def rolling(act: Injection) -> None:
             topics.wait_in_sync(act.rig.cluster, topic)
 
 
-@fault("moves", "N-23", all_nodes=True, seconds=(5.0, 15.0), stall_s=15.0)
+@fault("moves", all_nodes=True, seconds=(5.0, 15.0), stall_s=15.0)
 def moves(act: Injection) -> None:
     """partition reassignments remove and re-add replicas, including leaders"""
     mover = Moves(act.rig.cluster.bootstrap, act.random.choice(act.topics))
@@ -135,7 +135,7 @@ def _others(act: Injection, replicas: tuple[int, ...]) -> tuple[int, ...]:
 
 # Claims DATA so that no concurrent fault wipes a voter: the other two nodes must keep a quorum. Only the `namespaces`
 # rig takes snapshots often enough for this fault.
-@fault("absent", "N-24", Resource.PROCESS, Resource.DATA, seconds=(0.0, 1.0), local=True)
+@fault("absent", Resource.PROCESS, Resource.DATA, seconds=(0.0, 1.0), local=True)
 def absent(act: Injection) -> None:
     """a node is down while the controllers take snapshots and purge the log entries that it missed"""
     act.rig.cluster.kill(act.node)

@@ -1,4 +1,4 @@
-//! Records client operations as a history and checks it with the history verifier (D-5).
+//! Records client operations as a history and checks it with the history verifier.
 //!
 //! The format is the one that clients of real clusters write. Topics are named by their id, so a
 //! recreated topic counts as a different topic.
@@ -223,7 +223,7 @@ impl Journal {
         let Some(recorder) = self.recorder else {
             return;
         };
-        let mut report = |message: String| found.push(Violation::new("D-5", message));
+        let mut report = |message: String| found.push(Violation::new("history", message));
         if let Some(error) = self.failed {
             return report(format!("the history cannot be written: {error}"));
         }
