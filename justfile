@@ -2,6 +2,8 @@
 
 export CARGO_TARGET_DIR := env("CARGO_TARGET_DIR", env("XDG_CACHE_HOME", env("HOME") / ".cache") / "ottla-target")
 
+# The cargo profile of tests. Benchmarks and long searches use `release`.
+profile := env("OTTLA_PROFILE", "quick")
 cargo := "deploy/cargo.sh"
 compose := `docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose` + " -f deploy/docker-compose.yml"
 
@@ -10,9 +12,7 @@ default:
 
 # Builds the binary, puts it into an image and starts three nodes.
 up:
-    {{ cargo }} build --release --package ottla
-    deploy/build-image.sh "$CARGO_TARGET_DIR/release/ottla"
-    {{ compose }} up --detach
+    deploy/up.sh
 
 # Stops the three nodes and removes their data.
 down:
@@ -73,21 +73,21 @@ costs *ARGUMENTS:
 
 # Checks a recorded history for lost, duplicated or reordered records (docs/internals/verifier.md).
 verify HISTORY:
-    {{ cargo }} run --release --package ottla-verifier -- {{ HISTORY }}
+    {{ cargo }} run --profile {{ profile }} --package ottla-verifier -- {{ HISTORY }}
 
-# Injects random faults into three nodes under load, verifies the history and records the result.
+# Injects random faults into three nodes under load and verifies the history.
 chaos MINUTES="10" *ARGUMENTS="":
-    {{ cargo }} build --release --package ottla --package ottla-verifier --package ottla-chaos
-    tests/python.sh -m faults.chaos --minutes {{ MINUTES }} --ledger docs/internals/chaos.md {{ ARGUMENTS }}
+    {{ cargo }} build --profile {{ profile }} --package ottla --package ottla-verifier --package ottla-chaos
+    tests/python.sh -m faults.chaos --minutes {{ MINUTES }} {{ ARGUMENTS }}
 
 # Simulates ROUNDS simultaneous power failures of three nodes under load.
 power ROUNDS="20" *ARGUMENTS="":
-    {{ cargo }} build --release --package ottla --package ottla-verifier
+    {{ cargo }} build --profile {{ profile }} --package ottla --package ottla-verifier
     tests/python.sh -m faults.chaos.power --rounds {{ ROUNDS }} {{ ARGUMENTS }}
 
 # Replays one simulation seed.
 sim SEED:
-    {{ cargo }} run --release --package ottla-sim -- replay {{ SEED }}
+    {{ cargo }} run --profile {{ profile }} --package ottla-sim -- replay {{ SEED }}
 
 # Runs the simulator with random seeds for MINUTES.
 sim-hunt MINUTES:
@@ -99,7 +99,7 @@ model *BOUNDS:
 
 # Checks that the tests detect each injected bug (docs/internals/mutants.md).
 mutants *ARGUMENTS:
-    {{ cargo }} build --release --package ottla-verifier
+    {{ cargo }} build --profile {{ profile }} --package ottla-verifier
     tests/python.sh -m faults.mutants {{ ARGUMENTS }}
 
 # Fuzzes one decoder until Ctrl-C or for MINUTES; needs cargo-fuzz and nightly Rust.

@@ -28,7 +28,7 @@ from harness.scenario import Skipped
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--baseline", type=Path, help="compare with this binary of Ottla, not with Kafka")
     parser.add_argument("--workloads", default=",".join(WORKLOADS), help="default: %(default)s")
     parser.add_argument("--modes", default=",".join(MODES), help="default: %(default)s")

@@ -32,7 +32,7 @@ _LIMIT_S = 600
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.compaction", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--mib", type=int, default=1024, help="MiB before compression (default: %(default)s)")
     parser.add_argument("--keys", type=int, default=1_000_000, help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")

@@ -32,7 +32,7 @@ _LIMIT_S = 120
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.console", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--rounds", type=int, default=101, help="loads of each page (default: %(default)s)")
     parser.add_argument("--topics", type=int, default=1000, help="in the large cluster (default: %(default)s)")
     parser.add_argument("--search-mib", type=int, default=1024, help="0 skips the search (default: %(default)s)")

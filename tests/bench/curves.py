@@ -31,7 +31,7 @@ _LIMIT_S = 300.0
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.curves", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--curves", default=",".join(CURVES), help="default: %(default)s")
     parser.add_argument("--systems", default="Kafka,Ottla", help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")

@@ -30,7 +30,7 @@ _RATE = 5000
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.defaults", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--baseline", type=Path, help="another Ottla binary to compare with")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--seconds", type=float, default=6, help="duration of each run (default: %(default)s)")

@@ -34,7 +34,7 @@ _SETTINGS = {"offsets.topic.num.partitions": "6", "log.flush.interval.messages":
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.groups", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--members", type=int, default=1_000, help="default: %(default)s")
     parser.add_argument("--partitions", type=int, default=10_000, help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")

@@ -30,7 +30,7 @@ _MIB = 1 << 20
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.isolation", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--seconds", type=float, default=20, help="per phase (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--page", type=Path, help="update the table in this Markdown file")

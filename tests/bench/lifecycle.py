@@ -42,7 +42,7 @@ NamedResult = tuple[str, str, float]
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.lifecycle", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--systems", default="Kafka,Ottla", help="default: %(default)s")
     parser.add_argument(
         "--partitions", default="1000,10000",

@@ -38,7 +38,7 @@ _CHECKS["payload"] = {"ottla.value.payload.validation": "true"}
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.registry", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--schemas", type=int, default=50_000, help="default: %(default)s")
     parser.add_argument("--records", type=int, default=1_000_000, help="per run (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")

@@ -29,7 +29,7 @@ _CALLS = re.compile(r"^\s*[\d.]+\s+[\d.]+\s+\d+\s+(\d+)\s+(?:\d+\s+)?(\w+)$", re
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.requests", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--requests", type=int, default=2_000, help="requests of each kind (default: %(default)s)")
     parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
     arguments = parser.parse_args()

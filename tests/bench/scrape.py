@@ -34,7 +34,7 @@ _PARTITIONS_PER_TOPIC, _PARTITIONS_PER_GROUP = 100, 10
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.scrape", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--topics", type=int, default=100, help="with 100 partitions and 10 groups each (default: 100)")
     parser.add_argument("--mib", type=int, default=512, help="MiB per run (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")

@@ -38,7 +38,7 @@ _MANY_ACLS = "10,000 ACLs"
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.security", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--mib", type=int, default=256, help="MiB per run (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--without-kafka", action="store_true", help="measure only Ottla")

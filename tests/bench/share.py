@@ -31,7 +31,7 @@ _LIMIT_S = 300
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.share", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--records", type=int, default=1_500_000, help="default: %(default)s")
     parser.add_argument("--record-bytes", type=int, default=100, help="default: %(default)s")

@@ -37,7 +37,7 @@ _LIMIT_S = 120
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.transactions", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser, target.BENCHMARKS)
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--seconds", type=float, default=2, help="duration of each run (default: %(default)s)")
     parser.add_argument("--warm-up", type=float, default=60, help="seconds of load on Kafka (default: %(default)s)")

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from harness.target import default_binary
+from harness.target import build_hint, default_binary
 
 #: Any JSON value.
 Fields = Any
@@ -135,7 +135,7 @@ def verifier() -> Path:
 def require_verifier() -> None:
     """Exits with a build hint if the verifier is missing, before any time is spent on a run."""
     if not verifier().is_file():
-        sys.exit(f"{verifier()} is missing: cargo build --release -p ottla-verifier")
+        sys.exit(build_hint(verifier()))
 
 
 def run_verifier(path: Path) -> tuple[int, str]:

@@ -12,22 +12,44 @@ from harness.cluster import Cluster
 from harness.kafka import KafkaNodes, kafka_home
 from harness.ottla import OttlaProcesses
 
+#: The cargo profiles whose binaries are used by default.
+TESTS, BENCHMARKS = "quick", "release"
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
+
+def add_arguments(parser: argparse.ArgumentParser, profile: str = TESTS) -> None:
     """Adds `--target` and `--binary`."""
     parser.add_argument(
         "--target", choices=("processes", "compose", "kafka"), default="processes",
         help="ottla server processes (default), docker compose, or the Apache Kafka of KAFKA_HOME",
     )
-    parser.add_argument(
-        "--binary", type=Path, default=default_binary(), help="the ottla binary (default: %(default)s)"
-    )
+    add_binary_argument(parser, profile)
 
 
-def default_binary() -> Path:
-    """Returns OTTLA_BINARY, or else the path of the release build."""
-    target = Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ottla-target"))
-    return Path(os.environ.get("OTTLA_BINARY", target / "release/ottla"))
+def add_binary_argument(parser: argparse.ArgumentParser, profile: str = TESTS) -> None:
+    """Adds `--binary`."""
+    parser.add_argument("--binary", type=Path, default=default_binary(profile), help="default: %(default)s")
+
+
+def cargo_profile(default: str = TESTS) -> str:
+    """Returns OTTLA_PROFILE, or else `default`."""
+    return os.environ.get("OTTLA_PROFILE", default)
+
+
+def build_directory(profile: str = TESTS) -> Path:
+    """Returns the directory into which cargo builds binaries."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"))
+    return Path(os.environ.get("CARGO_TARGET_DIR", cache / "ottla-target")) / cargo_profile(profile)
+
+
+def default_binary(profile: str = TESTS) -> Path:
+    """Returns OTTLA_BINARY, or else the path of the build."""
+    return Path(os.environ.get("OTTLA_BINARY", build_directory(profile) / "ottla"))
+
+
+def build_hint(binary: Path) -> str:
+    """Returns the message for a missing binary, which is named like its package."""
+    profile = BENCHMARKS if binary.parent.name == BENCHMARKS else cargo_profile()
+    return f"{binary} is missing: run deploy/cargo.sh build --profile {profile} -p {binary.name}"
 
 
 def make(arguments: argparse.Namespace, extra: Mapping[str, str] | None = None, brokers: int = 3) -> Cluster:
@@ -61,4 +83,4 @@ def create(target: str, binary: Path, extra: Mapping[str, str] | None = None, **
 def require_binary(binary: Path) -> None:
     """Exits with a build hint if the binary is missing."""
     if not binary.is_file():
-        sys.exit(f"{binary} is missing: run cargo build --release -p ottla, or pass --binary")
+        sys.exit(build_hint(binary))

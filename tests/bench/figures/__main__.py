@@ -28,7 +28,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.figures", description=__doc__)
     names = sorted({name for figure in FIGURES for name in figure.names})
     parser.add_argument("figures", nargs="*", metavar="FIGURE", help=f"any of {', '.join(names)} (default: all)")
-    target.add_arguments(parser)
+    target.add_arguments(parser, target.BENCHMARKS)
     parser.add_argument("--limit", type=float, help="replace the hard limit of the selected figures")
     parser.add_argument("--repeat", type=int, default=10, help="measurements per figure (default: %(default)s)")
     parser.add_argument("--markdown", action="store_true", help="print the table as Markdown")

@@ -6,7 +6,6 @@ Halfway through each run, the node that leads `_schemas` is killed and the schem
 import argparse
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.serialization import MessageField, SerializationContext
@@ -23,7 +22,7 @@ from harness.properties import REGISTRY
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="examples.schemas", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser)
     parser.add_argument("--flights", type=int, default=FLIGHTS, help="default: %(default)s")
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)

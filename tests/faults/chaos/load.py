@@ -22,7 +22,7 @@ from harness.groups.group import CONSUMER_PROTOCOL, Group
 from harness.history import History
 from harness.load import SteadyLoad, number_in
 from harness.recorded import Polls
-from harness.target import default_binary
+from harness.target import build_hint, default_binary
 from harness.topics import CLIENT
 from harness.waiting import LimitExceeded, until
 
@@ -49,7 +49,7 @@ def program() -> Path:
 def require_program() -> None:
     """Exits with a build hint if `ottla-chaos` is missing."""
     if not program().is_file():
-        sys.exit(f"{program()} is missing: cargo build --release -p ottla-chaos")
+        sys.exit(build_hint(program()))
 
 
 #: Disable timestamp validation: a broker whose clock was set back would reject records as too far in the future.

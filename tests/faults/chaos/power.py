@@ -42,7 +42,7 @@ _POSSIBLE_LOSS = "ottla_controller_possible_loss_elections_total"
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="faults.chaos.power", description=__doc__)
-    parser.add_argument("--binary", type=Path, default=target.default_binary(), help="default: %(default)s")
+    target.add_binary_argument(parser)
     parser.add_argument("--rounds", type=int, default=20, help="default: %(default)s")
     parser.add_argument("--flush", choices=("ack", "page"), default="ack", help="default: %(default)s")
     parser.add_argument("--rate", type=float, default=1_000, help="records per second (default: %(default)s)")

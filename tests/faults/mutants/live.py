@@ -11,9 +11,9 @@ from pathlib import Path
 
 from faults.mutants import commits, lag, owners, power
 from faults.mutants.catalogue import Mutant
-from faults.mutants.simulation import target_directory
 from harness.history import History, run_verifier
 from harness.ottla import Launch, OttlaProcesses
+from harness.target import build_directory, cargo_profile
 from harness.waiting import LimitExceeded
 
 #: The environment variable that selects a mutant. Binaries built without mutants do not contain this string.
@@ -58,9 +58,9 @@ class LiveResult:
 
 def build() -> Path:
     """Builds the server with mutants as `ottla-with-mutants`, then rebuilds the normal binary."""
-    plain = target_directory() / "release/ottla"
+    plain = build_directory() / "ottla"
     mutated = plain.with_name("ottla-with-mutants")
-    command = ["deploy/cargo.sh", "build", "--locked", "--release", "--workspace", "--bin", "ottla"]
+    command = ["deploy/cargo.sh", "build", "--locked", "--profile", cargo_profile(), "--workspace", "--bin", "ottla"]
     try:
         subprocess.run([*command, "--features", "ottla-mutants/mutants"], check=True)
         shutil.move(plain, mutated)

@@ -1,11 +1,12 @@
 """Runs `ottla-sim-mutants`, which simulates each mutant in turn and prints one JSON result per line."""
 
 import json
-import os
 import subprocess
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+
+from harness.target import build_directory, cargo_profile
 
 _PROGRAM = "ottla-sim-mutants"
 #: The simulator's name for the baseline run without a mutant.
@@ -35,15 +36,10 @@ class SimResult:
         return f"{self.caught_by}: {seeds}" if self.caught_by else f"**survives** {seeds}"
 
 
-def target_directory() -> Path:
-    """Returns cargo's target directory."""
-    return Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ottla-target"))
-
-
 def build() -> None:
     """Builds `ottla-sim-mutants`, the simulator with the mutants feature."""
     # --workspace resolves the same dependency features as the main build, so its artifacts are reused.
-    command = ["deploy/cargo.sh", "build", "--locked", "--release", "--workspace", "--bin", _PROGRAM]
+    command = ["deploy/cargo.sh", "build", "--locked", "--profile", cargo_profile(), "--workspace", "--bin", _PROGRAM]
     subprocess.run([*command, "--features", "ottla-sim/mutants"], check=True)
 
 
@@ -53,7 +49,7 @@ class SimulatorError(Exception):
 
 def run(names: Sequence[str], seeds: int) -> Iterator[SimResult]:
     """Yields results as they arrive, the baseline last. Mutants that cannot be simulated are omitted."""
-    yield from results([target_directory() / "release" / _PROGRAM, "--seeds", str(seeds), *names])
+    yield from results([build_directory() / _PROGRAM, "--seeds", str(seeds), *names])
 
 
 def results(command: Sequence[str | Path]) -> Iterator[SimResult]:
