@@ -15,6 +15,7 @@
 mod alarm;
 mod bench;
 mod committer;
+mod error;
 mod latencies;
 mod measurements;
 mod pace;
@@ -27,7 +28,8 @@ mod report;
 mod run;
 mod writer;
 
-pub use bench::{Bench, BenchError, Running};
+pub use bench::{Bench, Running};
+pub use error::BenchError;
 pub use plan::{Plan, Workload};
 pub use plot::plot;
 pub use report::{Percentile, Report, ThroughputSample, TransactionReport};

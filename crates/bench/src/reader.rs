@@ -8,7 +8,7 @@ use ottla_client::{
 use tokio::time::Instant;
 
 use crate::{
-    bench::BenchError,
+    error::BenchError,
     measurements::{Amount, Measurements},
     pace::Pace,
     run::Run,

@@ -6,7 +6,7 @@ use ottla_client::{Consumer, ConsumerConfig, ConsumerError, OffsetSpec, TopicPar
 use tokio::time::Instant;
 
 use crate::{
-    bench::BenchError,
+    error::BenchError,
     measurements::{Amount, Measurements},
     payload::Stamps,
     reader::{POLL_TIMEOUT, offsets},

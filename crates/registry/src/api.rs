@@ -3,7 +3,6 @@
 mod call;
 mod configs;
 mod deletion;
-mod limits;
 mod routes;
 mod schemas;
 mod subjects;
@@ -37,11 +36,11 @@ use ottla_budget::{Budget, Lease};
 use crate::{
     error::{Code, Error, MEDIA_TYPE, Result},
     host::Caller,
+    limits,
     store::{Registry, Write},
     subject::NAME_BYTES_MAX,
 };
 use call::{Reply, Request};
-pub(crate) use limits::Limits;
 use routes::Route;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

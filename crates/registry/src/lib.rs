@@ -18,6 +18,7 @@ mod compact;
 mod content;
 mod error;
 mod host;
+mod limits;
 mod record;
 mod references;
 mod settings;

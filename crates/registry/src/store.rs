@@ -21,10 +21,10 @@ use ottla_budget::{Tenant, Usage};
 use ottla_client::{ClientConfig, TopicId};
 
 use crate::{
-    api::Limits,
     cache::Cache,
     error::{Code, Result},
     host::Host,
+    limits::Limits,
     record::Record,
     snapshot::Snapshot,
 };

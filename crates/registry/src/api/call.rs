@@ -8,12 +8,12 @@ use serde_json::Value;
 use ottla_access::{Operation, Resource};
 use ottla_budget::Tenant;
 
-use super::limits::Charged;
 use crate::{
     candidate::Proceed,
     content::Version,
     error::{Code, Error, Result},
     host::Caller,
+    limits::Charged,
     record::Record,
     settings::Mode,
     snapshot::Snapshot,

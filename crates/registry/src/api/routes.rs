@@ -13,14 +13,13 @@ use ottla_access::Operation::{self, AlterConfigs, Delete, Describe, Write};
 
 use super::{
     call::{Call, Reply, Request},
-    configs, deletion,
-    limits::Charged,
-    schemas, subjects,
+    configs, deletion, schemas, subjects,
 };
 use crate::{
     candidate::Proceed,
     error::{Error, Result},
     host::Caller,
+    limits::Charged,
     snapshot::Snapshot,
     subject::{self, context_of, context_prefix, qualify},
 };

@@ -8,9 +8,9 @@ use futures::{FutureExt as _, stream};
 use super::*;
 use crate::{
     SubjectName, Validator,
-    api::limits::{Limits, SMALL_RESPONSE_BYTES, check_time},
     cache::Cache,
     error::Code,
+    limits::{Limits, SMALL_RESPONSE_BYTES, check_time},
 };
 
 fn record(name: &str, field: &str, of: &str) -> Value {

@@ -20,25 +20,25 @@ const TURN: Duration = Duration::from_secs(1);
 /// Time after which a handler does not continue with the next version.
 const HANDLER_TIME_MAX: Duration = Duration::from_secs(5);
 /// Smaller responses are not charged, so slow readers cannot block them. A connection has one.
-pub(super) const SMALL_RESPONSE_BYTES: usize = 64 << 10;
+pub(crate) const SMALL_RESPONSE_BYTES: usize = 64 << 10;
 
 pub(crate) struct Limits {
-    pub(super) bodies: Budget,
-    pub(super) body_timeout: Duration,
-    pub(super) responses: Budget,
+    pub(crate) bodies: Budget,
+    pub(crate) body_timeout: Duration,
+    pub(crate) responses: Budget,
     /// Threads for handlers that parse schemas, and for the others, so that expensive schemas delay
     /// neither look-ups nor the broker. Of two threads a tenant gets one.
-    pub(super) parsers: Budget,
-    pub(super) readers: Budget,
+    pub(crate) parsers: Budget,
+    pub(crate) readers: Budget,
     /// Serializes this node's writes.
-    pub(super) writers: Budget,
+    pub(crate) writers: Budget,
 }
 
 /// A body, and the lease on its memory.
 #[derive(Default)]
-pub(super) struct Charged {
-    pub(super) bytes: Vec<u8>,
-    pub(super) _memory: Option<Lease>,
+pub(crate) struct Charged {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) _memory: Option<Lease>,
 }
 
 impl AsRef<[u8]> for Charged {
@@ -73,7 +73,7 @@ impl Limits {
     }
 
     /// Waits for the memory of a body, which is the maximum if its length is unknown, and reads it.
-    pub(super) async fn read_body(&self, tenant: &Tenant, body: Body) -> Result<Charged> {
+    pub(crate) async fn read_body(&self, tenant: &Tenant, body: Body) -> Result<Charged> {
         let too_large =
             || Code::TooLarge.with(format!("The request exceeds {BODY_BYTES_MAX} bytes."));
         let length = match body.size_hint().exact().map(usize::try_from) {
@@ -117,7 +117,7 @@ impl Limits {
     }
 
     /// Charges a large response until it is sent or its connection closes.
-    pub(super) fn charge_response(&self, tenant: &Tenant, mut body: String) -> Result<Bytes> {
+    pub(crate) fn charge_response(&self, tenant: &Tenant, mut body: String) -> Result<Bytes> {
         body.shrink_to_fit();
         if body.len() <= SMALL_RESPONSE_BYTES {
             return Ok(Bytes::from(body));
@@ -133,7 +133,7 @@ impl Limits {
 
 /// Returns `error` after skipping what arrives of a refused body in a short time. Closing a
 /// connection with unread data resets it, and the client would miss the response.
-pub(super) async fn discard(body: Body, error: Error) -> Error {
+pub(crate) async fn discard(body: Body, error: Error) -> Error {
     let mut chunks = body.into_data_stream();
     let skip = async { while let Some(Ok(_)) = chunks.next().await {} };
     let _ = timeout(TURN, skip).await;
@@ -141,7 +141,7 @@ pub(super) async fn discard(body: Body, error: Error) -> Error {
 }
 
 /// Fails if a handler that has had one of `threads` for `elapsed` must stop.
-pub(super) fn check_time(threads: &Budget, elapsed: Duration) -> Result<()> {
+pub(crate) fn check_time(threads: &Budget, elapsed: Duration) -> Result<()> {
     if elapsed > HANDLER_TIME_MAX {
         let reason = "Checking the subject's versions takes too long. Delete old versions.";
         return Err(Code::TooLarge.with(reason));
