@@ -10,8 +10,9 @@ use crate::budget::DecompressionBudget;
 use crate::compression::Encoder;
 use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_FROM, Codec};
 use crate::recode::stream;
+use crate::rules::{BatchSummary, InvalidBatch, ProduceRules};
 use crate::stamp::{put, stamp_max_timestamp};
-use crate::validate::{BatchSummary, InvalidBatch, ProduceRules, validate_and_summarize};
+use crate::validate::validate_and_summarize;
 
 /// With its default `receive.message.max.bytes`, librdkafka decompresses zstd to at most this size.
 const ZSTD_BYTES_MAX: usize = 100_000_000;

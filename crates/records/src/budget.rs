@@ -4,7 +4,7 @@
 //! * The whole request has the same limit as a single batch. Otherwise a small request could hold
 //!   many decompression bombs, each occupying a core for a second.
 
-use crate::validate::{DECOMPRESSED_BYTES_MAX, InvalidBatch};
+use crate::rules::{DECOMPRESSED_BYTES_MAX, InvalidBatch};
 
 /// Maximum bytes that one request may decompress on a network thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;

@@ -13,8 +13,8 @@ use crate::header::{
     BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM, Codec, LENGTH_PREFIX, TimestampType,
 };
 use crate::record::{RecordIter, offset_and_timestamp};
+use crate::rules::DECOMPRESSED_BYTES_MAX;
 use crate::stamp::{put, stamp_max_timestamp};
-use crate::validate::DECOMPRESSED_BYTES_MAX;
 use crate::varint;
 
 /// A stored batch with its records decompressed.

@@ -25,6 +25,7 @@ mod header;
 mod primitives;
 mod recode;
 mod record;
+mod rules;
 mod stamp;
 mod stream;
 mod validate;
@@ -46,6 +47,7 @@ pub use header::{
 pub use primitives::{FormatError, Reader};
 pub use recode::first_record_since;
 pub use record::{Header, Record, RecordIter};
+pub use rules::{InvalidBatch, ProduceRules, RecordError};
 pub use stamp::{stamp, stamp_log_append_time, stamp_max_timestamp};
 pub use stream::{BadBatch, StreamCheck};
-pub use validate::{InvalidBatch, ProduceRules, RecordError, validate_client_batch};
+pub use validate::validate_client_batch;

@@ -14,7 +14,7 @@ use crate::compression::{Decoded, Encoder, with_source};
 use crate::decode::batch_body;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec};
 use crate::record::{RawRecord, RecordSummary, check_attributes, offset_and_timestamp};
-use crate::validate::{BatchSummary, InvalidBatch, ProduceRules, RecordValidator};
+use crate::rules::{BatchSummary, InvalidBatch, ProduceRules, RecordValidator};
 use crate::varint;
 
 const VARINT_BYTES_MAX: usize = 10;
