@@ -11,7 +11,6 @@ use std::sync::{Arc, atomic::AtomicU8};
 
 use arc_swap::ArcSwap;
 use futures::{FutureExt as _, future::BoxFuture};
-use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -22,7 +21,7 @@ use crate::{
     cleaner::Cleaner,
     clock::Clock,
     config::BrokerConfig,
-    disk::Disk,
+    disk::{Disk, Disks},
     env::{Env, Peers},
     handle::{BrokerHandle, Shared},
     journal,
@@ -63,46 +62,52 @@ pub enum StartError {
 /// The clock and executors of a broker: the only inputs that differ in the simulator.
 pub(crate) struct Platform {
     pub(crate) clock: Clock,
-    pub(crate) flush_pool: Arc<WorkerPool>,
+    /// One for each log directory.
+    pub(crate) flush_pools: Vec<Arc<WorkerPool>>,
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) cleaner_pool: Arc<WorkerPool>,
     /// The runtime for connections to leaders; `None` if the simulator provides the network.
     pub(crate) runtime: Option<Handle>,
 }
 
-/// The components of one broker. They keep the log directory locked, unlike a [`BrokerHandle`].
+/// The components of one broker. They keep the log directories locked, unlike a [`BrokerHandle`].
 pub(crate) struct Parts {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) disk: Arc<Disk>,
+    pub(crate) disks: Arc<Disks>,
     pub(crate) peers: Peers,
-    /// The state of the log directory when it was opened.
-    pub(crate) opened: OpenedDir,
     /// Cancels the background tasks and replica streams.
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
 }
 
 impl Parts {
-    /// Opens the log directory and connects the broker's components. Blocks on disk I/O.
+    /// Opens the log directories and connects the broker's components. Blocks on disk I/O.
     pub(crate) fn open(
         mut config: BrokerConfig,
         platform: Platform,
     ) -> Result<Arc<Parts>, StartError> {
-        let (log_dir, opened) = open_log_dir(&mut config)?;
+        let log_dirs = open_log_dirs(&mut config)?;
         let config = Arc::new(config);
         let settings = Arc::new(ArcSwap::from_pointee(Settings::new(&config)));
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
         let router = Arc::new(Router::new(mailboxes.collect()));
-        let link = new_link(
-            &config,
-            &settings,
-            &platform.clock,
-            &router,
-            &log_dir,
-            &platform.io_pool,
-        );
+        let flush_threads = config.server.threads.flush_threads + config.shard_count();
+        let disks = log_dirs.into_iter().zip(platform.flush_pools).enumerate();
+        let disks = disks.map(|(number, (log_dir, flush_pool))| {
+            let (io_pool, router) = (Arc::clone(&platform.io_pool), Arc::clone(&router));
+            Arc::new(Disk::new(
+                number,
+                log_dir,
+                flush_pool,
+                io_pool,
+                router,
+                flush_threads,
+            ))
+        });
+        let disks = Arc::new(disks.collect());
+        let link = new_link(&config, &settings, &platform.clock, &router, &disks);
         let fetchers = Fetchers::new(
             config.broker_id,
             link.clone(),
@@ -120,13 +125,6 @@ impl Parts {
             tasks.clone(),
             stop.clone(),
         ));
-        let disk = Arc::new(Disk::new(
-            log_dir,
-            platform.flush_pool,
-            platform.io_pool,
-            Arc::clone(&router),
-            config.server.threads.flush_threads + config.shard_count(),
-        ));
         let cleaner = Cleaner::new(
             platform.cleaner_pool,
             Arc::clone(&router),
@@ -138,16 +136,14 @@ impl Parts {
             image: link.metadata().clone(),
             state: AtomicU8::new(BrokerState::Starting as u8),
             registry: Arc::default(),
-            io_pool: Arc::clone(&disk.io_pool),
+            io_pool: platform.io_pool,
             cleaner: Arc::new(cleaner),
             lookup_permits: Arc::new(Semaphore::new(
                 (config.server.threads.io_threads / 2).max(1),
             )),
             fetchers: Arc::downgrade(&fetchers),
-            log_dir: Arc::downgrade(&disk.log_dir),
+            disks: Arc::downgrade(&disks),
             producer_ids: tokio::sync::Mutex::default(),
-            space: Arc::clone(&disk.space),
-            space_bytes: Mutex::new(None),
             scrubbing: Scrubbing::default(),
             config,
             settings,
@@ -161,9 +157,8 @@ impl Parts {
         };
         Ok(Arc::new(Parts {
             shared,
-            disk,
+            disks,
             peers,
-            opened,
             stop,
             tasks,
         }))
@@ -186,7 +181,6 @@ impl Parts {
                 clock: shared.clock.clone(),
                 metrics: Arc::clone(&shared.metrics),
                 mailbox: Arc::clone(shared.router.mailbox(number)),
-                disk: Arc::clone(&self.disk),
                 cleaner: Arc::clone(&shared.cleaner),
                 peers: self.peers.clone(),
                 link: shared.link.clone(),
@@ -196,6 +190,7 @@ impl Parts {
                 number,
                 count,
                 env,
+                Arc::clone(&self.disks),
                 registry,
                 shared.settings.load_full(),
                 first_subscription,
@@ -213,39 +208,53 @@ impl Parts {
         self: &Arc<Self>,
         recovery: BoxFuture<'static, Option<Recovered>>,
     ) -> Vec<(&'static str, BoxFuture<'static, ()>)> {
-        let (shared, disk) = (|| Arc::clone(&self.shared), || Arc::clone(&self.disk));
-        let failure_watch = maintenance::report_failure(shared(), disk(), self.opened.directory_id);
-        let (recovered, is_recovered) = tokio::sync::oneshot::channel();
+        let shared = || Arc::clone(&self.shared);
+        let (recovered, is_recovered) = tokio::sync::watch::channel(false);
         let recovery = recovery.inspect(move |result| {
             let _ = recovered.send(result.is_some());
         });
-        let journal = journal::maintain(disk(), self.shared.clock.clone(), is_recovered);
-        vec![
-            ("startup", Arc::clone(self).start_up(recovery).boxed()),
-            ("maintenance", maintenance::run(shared(), disk()).boxed()),
-            ("disk failure watch", failure_watch.boxed()),
-            ("journal maintenance", journal.boxed()),
-            ("stall watch", stall::run(shared(), disk()).boxed()),
-            ("deleted topics", retained::run(shared(), disk()).boxed()),
-            ("scrubber", scrubber::run(shared()).boxed()),
-        ]
+        let mut tasks = vec![("startup", Arc::clone(self).start_up(recovery).boxed())];
+        for disk in self.disks.iter() {
+            let (disk, clock) = (|| Arc::clone(disk), self.shared.clock.clone());
+            let failure_watch = maintenance::report_failure(shared(), disk());
+            let journal = journal::maintain(disk(), clock, is_recovered.clone());
+            tasks.extend([
+                ("maintenance", maintenance::run(shared(), disk()).boxed()),
+                ("disk failure watch", failure_watch.boxed()),
+                ("journal maintenance", journal.boxed()),
+            ]);
+        }
+        let stall_watch = stall::run(shared(), Arc::clone(&self.disks));
+        tasks.push(("stall watch", stall_watch.boxed()));
+        let retained = |disk| retained::run(shared(), Arc::clone(disk)).boxed();
+        tasks.extend(
+            self.disks
+                .iter()
+                .map(|disk| ("deleted topics", retained(disk))),
+        );
+        tasks.push(("scrubber", scrubber::run(shared()).boxed()));
+        tasks
     }
 }
 
-/// Opens the log directory and checks its cluster id, or adopts that id if none is configured.
-fn open_log_dir(config: &mut BrokerConfig) -> Result<(Arc<LogDir>, OpenedDir), StartError> {
-    let files = Arc::clone(&config.files);
-    let (mut log_dir, opened) = LogDir::open(&config.log_dir, config.broker_id, files)?;
-    log_dir.enable_journal(config.journal);
-    if let Some(found) = opened.cluster_id.clone() {
-        let expected = config
-            .server
-            .cluster_id
-            .get_or_insert(found.clone())
-            .clone();
-        if expected != found {
-            return Err(StartError::ClusterId { expected, found });
+/// Opens the log directories and checks their cluster id, or adopts that id if none is configured.
+fn open_log_dirs(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedDir)>, StartError> {
+    let mut all = Vec::new();
+    for dir in &config.log_dirs {
+        let files = Arc::clone(&dir.files);
+        let (mut log_dir, opened) = LogDir::open(&dir.path, config.broker_id, files)?;
+        log_dir.enable_journal(config.journal);
+        if let Some(found) = opened.cluster_id.clone() {
+            let expected = config
+                .server
+                .cluster_id
+                .get_or_insert(found.clone())
+                .clone();
+            if expected != found {
+                return Err(StartError::ClusterId { expected, found });
+            }
         }
+        all.push((log_dir, opened));
     }
-    Ok((Arc::new(log_dir), opened))
+    Ok(all)
 }

@@ -19,12 +19,18 @@ pub type TuneLog =
     Arc<dyn Fn(&str, Option<&BTreeMap<String, String>>, &mut LogConfig) + Send + Sync>;
 
 #[derive(Clone)]
+pub struct LogDirConfig {
+    pub path: PathBuf,
+    /// The file system of the directory. Tests use an in-memory one.
+    pub files: Arc<dyn Files>,
+}
+
+#[derive(Clone)]
 pub struct BrokerConfig {
     pub server: ServerConfig,
     pub(crate) broker_id: BrokerId,
-    pub log_dir: PathBuf,
-    /// The file system of the log directory. Tests use an in-memory one.
-    pub files: Arc<dyn Files>,
+    /// The log directories; at least one.
+    pub log_dirs: Vec<LogDirConfig>,
     /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
     pub controllers: Vec<(Option<BrokerId>, String)>,
     /// The security protocols and credentials for connections to other nodes.
@@ -62,8 +68,10 @@ impl BrokerConfig {
         let admission_bytes_max = queued_bytes.unwrap_or(ADMISSION_BYTES_WITHOUT_BUDGET);
         BrokerConfig {
             broker_id: server.node_id,
-            log_dir: server.log_dir.clone(),
-            files: Arc::new(OsFiles),
+            log_dirs: vec![LogDirConfig {
+                path: server.log_dir.clone(),
+                files: Arc::new(OsFiles),
+            }],
             controllers: Vec::new(),
             connectors: ottla_link::Connectors::default(),
             endpoints: Vec::new(),

@@ -11,50 +11,74 @@ use std::sync::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use ottla_storage::{DeletedSegment, LogDir};
+use ottla_storage::{DeletedSegment, DiskSpace, LogDir, OpenedDir};
 use ottla_types::MonotonicMs;
 
-use crate::{mailbox::Router, worker_pool::WorkerPool};
+use crate::{mailbox::Router, metrics::MetricsSnapshot, worker_pool::WorkerPool};
 pub(crate) use {flushes::Flushes, log_starts::LogStarts};
 
-/// One log directory, with its thread pools, free-space state and pending background writes.
+/// All disks of a broker, by [`Disk::number`].
+pub(crate) type Disks = Vec<Arc<Disk>>;
+
+/// One log directory, with its journal, flush pool, free-space state and pending background writes.
 ///
 /// The directory stays locked while a `Disk` exists.
 pub(crate) struct Disk {
+    /// The directory's position in the configuration.
+    pub(crate) number: usize,
     pub(crate) log_dir: Arc<LogDir>,
+    /// The state of the directory when it was opened.
+    pub(crate) opened: OpenedDir,
     /// Thread pool for fsync, and for creating and closing logs.
     pub(crate) flush_pool: Arc<WorkerPool>,
-    /// Thread pool for reads, file deletions and checkpoints.
+    /// The broker's thread pool for reads, file deletions and checkpoints.
     pub(crate) io_pool: Arc<WorkerPool>,
-    pub(crate) space: Arc<Space>,
+    pub(crate) space: Space,
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) trash: Arc<Trash>,
     pub(crate) log_starts: Arc<LogStarts>,
     /// Notified when the journal's maintenance has work.
     pub(crate) journal_work: Notify,
     /// Notified when the log directory fails (S-6).
-    pub(crate) failed: Arc<Notify>,
+    pub(crate) failed: Notify,
 }
 
 impl Disk {
     pub(crate) fn new(
-        log_dir: Arc<LogDir>,
+        number: usize,
+        (log_dir, opened): (LogDir, OpenedDir),
         flush_pool: Arc<WorkerPool>,
         io_pool: Arc<WorkerPool>,
         router: Arc<Router>,
         flush_threads: usize,
     ) -> Disk {
+        let log_dir = Arc::new(log_dir);
         Disk {
             log_starts: Arc::new(LogStarts::new(&log_dir, Arc::clone(&io_pool), router)),
+            number,
             log_dir,
+            opened,
             flush_pool,
             io_pool,
-            space: Arc::default(),
+            space: Space::default(),
             flushes: Arc::new(Flushes::new(flush_threads.max(1))),
             trash: Arc::default(),
             journal_work: Notify::new(),
-            failed: Arc::default(),
+            failed: Notify::new(),
         }
+    }
+
+    /// Adds this disk to the broker's gauges and counters.
+    pub(crate) fn count_in(&self, sum: &mut MetricsSnapshot) {
+        let (log_dir, journal) = (&self.log_dir, self.log_dir.journal_stats());
+        sum.offline_log_directories += usize::from(log_dir.failed());
+        sum.stray_partitions += log_dir.stray_count();
+        sum.retained_bytes +=
+            log_dir.with_retained(|logs| logs.values().map(|log| log.size_bytes).sum::<u64>());
+        sum.journal.size_bytes += journal.size_bytes;
+        sum.journal.writes += journal.writes;
+        sum.journal.written_bytes += journal.written_bytes;
+        sum.journal.overflows += journal.overflows;
     }
 }
 
@@ -77,6 +101,10 @@ pub(crate) struct Space {
     appended_bytes: AtomicU64,
     stalled: AtomicBool,
     became_full: Notify,
+    /// The result of the last check of the file system.
+    pub(crate) measured: Mutex<Option<DiskSpace>>,
+    /// Whether that check blocked producers.
+    pub(crate) is_low: AtomicBool,
 }
 
 impl Space {

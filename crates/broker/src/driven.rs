@@ -26,8 +26,10 @@ use crate::{
     assembly::{Parts, Platform, StartError},
     clock::Clock,
     config::BrokerConfig,
+    disk::Disk,
     handle::BrokerHandle,
     journal::JournalSync,
+    link_host::record_registration,
     recovery::Recovered,
     shard::Shard,
     worker_pool::WorkerPool,
@@ -68,9 +70,10 @@ impl DrivenBroker {
             u64::from(incarnation),
         );
         let io_pool = Arc::new(WorkerPool::manual());
+        let flush_pool = |_| Arc::new(WorkerPool::manual());
         let platform = Platform {
             clock: Clock::Driven(clock),
-            flush_pool: Arc::new(WorkerPool::manual()),
+            flush_pools: config.log_dirs.iter().map(flush_pool).collect(),
             cleaner_pool: Arc::clone(&io_pool),
             io_pool,
             runtime: None,
@@ -107,7 +110,8 @@ impl DrivenBroker {
     pub fn recover(&mut self) -> Result<usize, LogDirError> {
         let no_retries = CancellationToken::new();
         no_retries.cancel();
-        let recovered = self.parts.recover(&no_retries)?;
+        let mut recovered = Recovered::default();
+        self.parts.recover(&no_retries, &mut recovered)?;
         let damaged = recovered.damaged.len();
         if let Some(startup) = self.recovered.take() {
             let _ = startup.send(recovered);
@@ -117,8 +121,7 @@ impl DrivenBroker {
 
     /// Persists the broker epoch of an accepted registration and passes it to the controller link.
     pub fn on_registered(&self, incarnation: Uuid, epoch: BrokerEpoch) {
-        let persisted = self.parts.disk.log_dir.record_registration(epoch);
-        let persisted = persisted.map_err(|error| error.to_string());
+        let persisted = record_registration(&self.parts.disks, epoch);
         self.link().on_registered(incarnation, epoch, persisted);
     }
 
@@ -147,22 +150,22 @@ impl DrivenBroker {
     pub fn step(&mut self, shard: usize) {
         // Only `stop` posts an input that ends a shard.
         let _ = self.shards[shard].step(self.parts.shared.router.mailbox(shard).take());
-        self.syncs.lock().extend(self.shards[shard].begin_sync());
+        let syncs = std::iter::from_fn(|| self.shards[shard].begin_sync());
+        self.syncs.lock().extend(syncs);
     }
 
     /// Takes the next queued disk job. The stall watch sees a flush as in flight until it has run.
     #[must_use]
     pub fn take_job(&self) -> Option<Job> {
-        let disk = &self.parts.disk;
-        let sync = self
-            .syncs
-            .lock()
-            .pop()
-            .map(|sync| -> Job { Box::new(move || Arc::clone(&sync.shard).post(sync.run())) });
-        let Some(flush) = sync.or_else(|| disk.flush_pool.take()) else {
-            return disk.io_pool.take();
+        let sync = self.syncs.lock().pop().map(|sync| {
+            let flushes = Arc::clone(&sync.disk.flushes);
+            (Box::new(|| sync.run_and_post()) as Job, flushes)
+        });
+        let queued = |disk: &Arc<Disk>| Some((disk.flush_pool.take()?, Arc::clone(&disk.flushes)));
+        let Some((flush, flushes)) = sync.or_else(|| self.parts.disks.iter().find_map(queued))
+        else {
+            return self.parts.shared.io_pool.take();
         };
-        let flushes = Arc::clone(&disk.flushes);
         let slot = flushes.begin(self.parts.shared.clock.now());
         Some(Box::new(move || {
             flush();
@@ -183,8 +186,8 @@ impl DrivenBroker {
     /// A log could not be closed or the directory could not be written. No clean-shutdown marker
     /// exists then.
     pub fn stop(self) -> Result<(), LogDirError> {
-        self.parts.disk.flush_pool.run_inline();
-        self.parts.disk.io_pool.run_inline();
+        (self.parts.disks.iter()).for_each(|disk| disk.flush_pool.run_inline());
+        self.parts.shared.io_pool.run_inline();
         let closed = self.parts.close_shards();
         for (mut shard, mailbox) in self.shards.into_iter().zip(self.parts.shared.router.all()) {
             if let Some(end) = shard.step(mailbox.take()) {
@@ -192,7 +195,7 @@ impl DrivenBroker {
             }
         }
         self.parts
-            .close_log_dir(&closed.now_or_never().unwrap_or_default())
+            .close_log_dirs(&closed.now_or_never().unwrap_or_default())
     }
 }
 
@@ -207,7 +210,7 @@ mod tests {
     #[test]
     fn a_stuck_barrier_does_not_hold_other_callers_past_their_deadline() {
         let mut config = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]);
-        config.files = Arc::new(MemFiles::new());
+        config.log_dirs[0].files = Arc::new(MemFiles::new());
         let clock = Arc::new(DrivenClock::default());
         let broker = DrivenBroker::open(config, Arc::clone(&clock), 1).unwrap();
         broker

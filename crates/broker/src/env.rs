@@ -1,13 +1,12 @@
-//! The broker services that partitions use: disk, replica streams, controller link and metrics.
+//! The broker services that partitions use: replica streams, controller link and metrics.
 
 use std::sync::Arc;
 
 use ottla_link::Link;
 
 use crate::{
-    cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk::Disk, mailbox::Mailbox,
-    metrics::BrokerMetrics, replica_fetcher::Fetchers, replica_stream::FollowerStreams,
-    throttle::ReplicationThrottle,
+    cleaner::Cleaner, clock::Clock, config::BrokerConfig, mailbox::Mailbox, metrics::BrokerMetrics,
+    replica_fetcher::Fetchers, replica_stream::FollowerStreams, throttle::ReplicationThrottle,
 };
 
 /// The broker services available to a shard and its partitions.
@@ -17,7 +16,6 @@ pub(crate) struct Env {
     pub(crate) metrics: Arc<BrokerMetrics>,
     /// The shard's own mailbox, where background jobs post their results.
     pub(crate) mailbox: Arc<Mailbox>,
-    pub(crate) disk: Arc<Disk>,
     pub(crate) cleaner: Arc<Cleaner>,
     pub(crate) peers: Peers,
     pub(crate) link: Link,

@@ -9,7 +9,6 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, watch},
     time::Instant,
@@ -18,21 +17,20 @@ use tokio::{
 use ottla_link::{ControllerError, Link, MetadataCache, QuorumDescription};
 use ottla_metadata::{Command, CommandError, Image, Outcome};
 use ottla_records::BatchHeader;
-use ottla_storage::{LogDir, LogReader};
+use ottla_storage::LogReader;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
 
 use crate::{
     admission::Admission,
     api::{
-        Acks, BrokerState, ListOffsetsError, LogDirInfo, NotServed, ProduceEntry, ReplicaRole,
-        ReplicaStatus,
+        Acks, BrokerState, ListOffsetsError, NotServed, ProduceEntry, ReplicaRole, ReplicaStatus,
     },
     append_condition::VerificationGuard,
     cleaner::Cleaner,
     clock::Clock,
     completion::ProduceFuture,
     config::BrokerConfig,
-    disk::Space,
+    disk::{Disk, Disks},
     mailbox::Router,
     metrics::{BrokerMetrics, MetricsSnapshot},
     rejected::{BatchSequence, BatchTarget},
@@ -61,19 +59,20 @@ pub(crate) struct Shared {
     pub(crate) lookup_permits: Arc<Semaphore>,
     pub(crate) link: Link,
     pub(crate) fetchers: Weak<Fetchers>,
-    /// Weak, so that a handle that outlives the broker does not keep the log directory locked.
-    pub(crate) log_dir: Weak<LogDir>,
+    /// Weak, so that a handle that outlives the broker does not keep the log directories locked.
+    pub(crate) disks: Weak<Disks>,
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
-    pub(crate) space: Arc<Space>,
-    pub(crate) space_bytes: Mutex<Option<(u64, u64)>>,
     pub(crate) scrubbing: Scrubbing,
 }
 
 impl Shared {
-    fn log_dir_failed(&self) -> bool {
-        self.log_dir
-            .upgrade()
-            .is_some_and(|log_dir| log_dir.failed())
+    /// Returns the disks; none after the broker has stopped.
+    pub(crate) fn disks(&self) -> Arc<Disks> {
+        self.disks.upgrade().unwrap_or_default()
+    }
+
+    pub(crate) fn any_disk(&self, holds: impl Fn(&Disk) -> bool) -> bool {
+        self.disks().iter().any(|disk| holds(disk))
     }
 }
 
@@ -152,14 +151,15 @@ impl BrokerHandle {
     }
 
     /// Returns whether the broker is running, unfenced, in recent contact with the controller, and
-    /// has a healthy log directory.
+    /// has healthy log directories.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.state() == BrokerState::Running
             && self.shared.link.session().borrow().unfenced
             && self.shared.link.has_live_session()
-            && !self.shared.log_dir_failed()
-            && !self.shared.space.stalled()
+            && !self
+                .shared
+                .any_disk(|disk| disk.log_dir.failed() || disk.space.stalled())
     }
 
     /// Returns the reason if the controllers have permanently rejected this broker.
@@ -401,18 +401,6 @@ impl BrokerHandle {
         ids
     }
 
-    /// Returns the path, health and free space of the log directory.
-    #[must_use]
-    pub fn log_dir_info(&self) -> LogDirInfo {
-        let space = *self.shared.space_bytes.lock();
-        LogDirInfo {
-            path: self.shared.config.log_dir.clone(),
-            failed: self.shared.log_dir_failed(),
-            total_bytes: space.map(|(total, _)| total),
-            usable_bytes: space.map(|(_, usable)| usable),
-        }
-    }
-
     /// Starts a CRC check of all local logs at the maximum scrub rate.
     pub fn scrub(&self) {
         self.shared.scrubbing.request();
@@ -429,16 +417,6 @@ impl BrokerHandle {
             damaged,
             ..self.shared.scrubbing.status()
         }
-    }
-
-    /// Returns the directory of a local replica, or `None` if there is no such replica or its log
-    /// directory has failed (S-6).
-    #[must_use]
-    pub fn partition_dir(&self, id: PartitionId) -> Option<std::path::PathBuf> {
-        self.shared
-            .registry
-            .get(id)?
-            .dir(&self.shared.config.log_dir)
     }
 
     #[must_use]
@@ -462,18 +440,12 @@ impl BrokerHandle {
             cleaner: shared.cleaner.gauges(),
             metadata_lag: shared.link.metadata_lag(),
             fenced: !shared.link.session().borrow().unfenced,
-            offline_log_directories: usize::from(shared.log_dir_failed()),
-            stray_partitions: shared.log_dir.upgrade().map_or(0, |dir| dir.stray_count()),
-            retained_bytes: shared.log_dir.upgrade().map_or(0, |dir| {
-                dir.with_retained(|logs| logs.values().map(|log| log.size_bytes).sum())
-            }),
-            journal: shared
-                .log_dir
-                .upgrade()
-                .map(|dir| dir.journal_stats())
-                .unwrap_or_default(),
             ..MetricsSnapshot::default()
         };
+        shared
+            .disks()
+            .iter()
+            .for_each(|disk| disk.count_in(&mut snapshot));
         for handle in shared.registry.all().values() {
             let view = handle.view.load();
             snapshot.partition_count += 1;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 use tracing::warn;
 
 use ottla_storage::FlushJob;
@@ -34,7 +34,7 @@ pub(crate) fn submit_flush(
     });
 }
 
-/// The flushes of one shard that share a sync of the journal.
+/// The flushes of one shard that share a sync of a disk's journal.
 pub(crate) struct JournalSync {
     pub(crate) jobs: Vec<(PartitionId, FlushJob)>,
     pub(crate) disk: Arc<Disk>,
@@ -43,6 +43,11 @@ pub(crate) struct JournalSync {
 }
 
 impl JournalSync {
+    /// Runs the sync and posts its result to the shard.
+    pub(crate) fn run_and_post(self) {
+        Arc::clone(&self.shard).post(self.run());
+    }
+
     /// Writes and syncs the journal, and returns the message for the shard.
     pub(crate) fn run(self) -> Input {
         let (disk, clock) = (&self.disk, &self.clock);
@@ -57,6 +62,7 @@ impl JournalSync {
             submit_flush(disk, clock, &self.shard, id, job);
         }
         Input::Journaled {
+            disk: disk.number,
             done: synced.done,
             micros: clock.micros().saturating_sub(begun),
         }
@@ -64,8 +70,12 @@ impl JournalSync {
 }
 
 /// Maintains the journal from the end of log recovery until the log directory fails.
-pub(crate) async fn maintain(disk: Arc<Disk>, clock: Clock, is_recovered: oneshot::Receiver<bool>) {
-    if is_recovered.await != Ok(true) {
+pub(crate) async fn maintain(
+    disk: Arc<Disk>,
+    clock: Clock,
+    mut is_recovered: watch::Receiver<bool>,
+) {
+    if is_recovered.wait_for(|done| *done).await.is_err() {
         return;
     }
     while !disk.log_dir.failed() {

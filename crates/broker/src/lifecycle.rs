@@ -42,12 +42,15 @@ impl Broker {
     /// # Errors
     /// See [`StartError`]. Later failures are logged and show in [`BrokerHandle::state`].
     pub async fn start(config: BrokerConfig) -> Result<Broker, StartError> {
+        let flush_threads = config.server.threads.flush_threads;
+        let flush_pool = |_| WorkerPool::start("flush", flush_threads).map(Arc::new);
         let platform = Platform {
             clock: Clock::new(),
-            flush_pool: Arc::new(WorkerPool::start(
-                "flush",
-                config.server.threads.flush_threads,
-            )?),
+            flush_pools: config
+                .log_dirs
+                .iter()
+                .map(flush_pool)
+                .collect::<io::Result<_>>()?,
             io_pool: Arc::new(WorkerPool::start("io", config.server.threads.io_threads)?),
             cleaner_pool: Arc::new(WorkerPool::start_in_background("cleaner", 1)?),
             runtime: Some(tokio::runtime::Handle::current()),
@@ -102,24 +105,20 @@ impl Broker {
         self.parts.handle()
     }
 
-    #[must_use]
-    pub fn directory_id(&self) -> Uuid {
-        self.parts.opened.directory_id
-    }
-
     /// Moves this broker's leaderships to other brokers while it keeps serving.
     ///
     /// Returns immediately if no other broker can take over, after a few seconds if there is no
     /// active controller, and at the latest after `ottla.shutdown.timeout.ms`.
     pub async fn controlled_shutdown(&self) {
         self.parts.hand_over().await;
+        self.parts.leave().await;
     }
 
     /// Fails pending requests, flushes and closes the logs, and writes the clean-shutdown marker.
     pub async fn stop(mut self) {
         let marks = self.parts.close_shards().await;
         self.join().await;
-        match spawn_blocking(move || self.parts.close_log_dir(&marks)).await {
+        match spawn_blocking(move || self.parts.close_log_dirs(&marks)).await {
             Ok(Ok(())) => info!("stopped"),
             Ok(Err(error)) => error!(%error, "write clean shutdown marker"),
             Err(error) => error!(%error, "close log directory"),
@@ -145,8 +144,8 @@ impl Broker {
             for shard in shards {
                 let _ = shard.join();
             }
-            parts.disk.flush_pool.close();
-            parts.disk.io_pool.close();
+            parts.disks.iter().for_each(|disk| disk.flush_pool.close());
+            parts.shared.io_pool.close();
             parts.shared.cleaner.pool.close();
         });
         let _ = joining.await;
@@ -156,19 +155,24 @@ impl Broker {
 /// Recovers the logs on a blocking thread, retrying if the directory cannot be listed (P-11).
 /// Returns `None` if the broker is stopping or its log directory has failed.
 async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
+    let mut recovered = Recovered::default();
     loop {
         let attempt = Arc::clone(&parts);
-        match spawn_blocking(move || attempt.recover(&attempt.stop)).await {
+        let attempt = move || (attempt.recover(&attempt.stop, &mut recovered), recovered);
+        recovered = match spawn_blocking(attempt).await {
             // Logs that were skipped because of the shutdown must not be reported as damaged.
             Ok(_) if parts.stop.is_cancelled() => return None,
-            Ok(Ok(recovered)) => return Some(recovered),
-            Ok(Err(error)) => error!(%error, "recover logs"),
+            Ok((Ok(()), recovered)) => return Some(recovered),
+            Ok((Err(error), so_far)) => {
+                error!(%error, "recover logs");
+                so_far
+            }
             Err(error) => {
                 error!(%error, "log recovery panicked");
                 return None;
             }
-        }
-        if parts.disk.log_dir.failed() {
+        };
+        if parts.disks[recovered.disks].log_dir.failed() {
             return None;
         }
         tokio::time::sleep(RECOVERY_RETRY_DELAY).await;

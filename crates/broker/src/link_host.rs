@@ -8,15 +8,14 @@ use futures::future::BoxFuture;
 use ottla_link::{Host, Link, LinkConfig};
 use ottla_metadata::{Changed, Image};
 use ottla_replication::{IsrProposal, IsrResponse};
-use ottla_storage::LogDir;
-use ottla_types::{BrokerEpoch, MonotonicMs, PartitionId, WallClockMs};
+use ottla_types::{BrokerEpoch, Level, MonotonicMs, PartitionId, WallClockMs};
 
 use crate::{
     clock::Clock,
     config::BrokerConfig,
+    disk::Disks,
     mailbox::{Input, Router},
     settings::Settings,
-    worker_pool::WorkerPool,
 };
 
 /// Creates the broker's controller link without starting it.
@@ -25,8 +24,7 @@ pub(crate) fn new_link(
     settings: &Arc<ArcSwap<Settings>>,
     clock: &Clock,
     router: &Arc<Router>,
-    log_dir: &Arc<LogDir>,
-    io_pool: &Arc<WorkerPool>,
+    disks: &Arc<Disks>,
 ) -> Link {
     let link_config = LinkConfig {
         broker_id: config.broker_id,
@@ -41,8 +39,7 @@ pub(crate) fn new_link(
         settings: Arc::clone(settings),
         clock: clock.clone(),
         router: Arc::clone(router),
-        log_dir: Arc::downgrade(log_dir),
-        io_pool: Arc::downgrade(io_pool),
+        disks: Arc::downgrade(disks),
     };
     Link::new(link_config, host)
 }
@@ -54,12 +51,29 @@ struct LinkHost {
     settings: Arc<ArcSwap<Settings>>,
     clock: Clock,
     router: Arc<Router>,
-    log_dir: Weak<LogDir>,
-    io_pool: Weak<WorkerPool>,
+    disks: Weak<Disks>,
+}
+
+impl LinkHost {
+    /// Records a newly finalized level in the log directories. After a failure, the next image retries.
+    fn raise_level(&self, level: Level) {
+        let Some(disks) = self.disks.upgrade() else {
+            return;
+        };
+        for disk in disks.iter().filter(|disk| disk.log_dir.level() < level) {
+            let log_dir = Arc::clone(&disk.log_dir);
+            disk.io_pool.submit(move || {
+                if let Err(error) = log_dir.raise_level(level) {
+                    tracing::warn!(%level, %error, "cannot record the level in the log directory");
+                }
+            });
+        }
+    }
 }
 
 impl Host for LinkHost {
     fn on_image(&self, image: Arc<Image>, changed: Changed) {
+        self.raise_level(image.level());
         let settings = Arc::new(self.settings.load().next(&self.config, image, &changed));
         self.settings.store(Arc::clone(&settings));
         let changed = Arc::new(changed);
@@ -82,11 +96,18 @@ impl Host for LinkHost {
     }
 
     fn persist_epoch(&self, epoch: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>> {
-        let log_dir = self.log_dir.clone();
-        let write = move || Some(log_dir.upgrade()?.record_registration(epoch));
+        let disks = self.disks.clone();
+        let write = move || Some(record_registration(&*disks.upgrade()?, epoch));
         Box::pin(async move {
-            let written = self.io_pool.upgrade()?.run(write).await??;
-            Some(written.map_err(|error| error.to_string()))
+            let io_pool = Arc::clone(&self.disks.upgrade()?.first()?.io_pool);
+            io_pool.run(write).await?
         })
     }
+}
+
+/// Persists the broker epoch in every log directory.
+pub(crate) fn record_registration(disks: &Disks, epoch: BrokerEpoch) -> Result<(), String> {
+    let mut log_dirs = disks.iter().map(|disk| &disk.log_dir);
+    let written = log_dirs.try_for_each(|log_dir| log_dir.record_registration(epoch));
+    written.map_err(|error| error.to_string())
 }

@@ -1,10 +1,12 @@
-//! Periodic maintenance of the log directory: checkpoints, free space checks, removal of deleted
+//! Periodic maintenance of a log directory: checkpoints, free space checks, removal of deleted
 //! segments, and reporting a failed disk.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tracing::{error, info, warn};
-use uuid::Uuid;
 
 use ottla_storage::PartitionMarks;
 use ottla_types::MonotonicMs;
@@ -32,9 +34,11 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let mut next_checkpoint = clock.now().plus_ms(interval_ms);
     let mut written = Vec::new();
     let mut limits = SpaceLimits::default();
-    let mut clock_monitor = ClockMonitor::default();
+    let mut clock_monitor = (disk.number == 0).then(ClockMonitor::default);
     while !disk.log_dir.failed() {
-        clock_monitor.check(&shared);
+        if let Some(monitor) = &mut clock_monitor {
+            monitor.check(&shared);
+        }
         check_space(&shared, &disk, &mut limits).await;
         let (trash, now) = (Arc::clone(&disk.trash), clock.now());
         // On a full disk, deleted segments do not wait for `file.delete.delay.ms`.
@@ -55,16 +59,19 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
 }
 
 /// Waits for the log directory to fail, then notifies the controller and the shards.
-pub(crate) async fn report_failure(shared: Arc<Shared>, disk: Arc<Disk>, directory_id: Uuid) {
+pub(crate) async fn report_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
     disk.failed.notified().await;
+    let directory_id = disk.opened.directory_id;
     error!(%directory_id, "log directory failed");
     shared.link.report_offline_directory(directory_id);
-    shared.router.post_all(|| Input::DirectoryFailed);
+    shared
+        .router
+        .post_all(|| Input::DirectoryFailed { disk: disk.number });
 }
 
 /// Writes the offset checkpoints if they changed. A late or lost checkpoint is harmless (S-4).
 async fn checkpoint(shared: &Shared, disk: &Disk, written: &mut Vec<PartitionMarks>) {
-    let marks = published_marks(&shared.registry);
+    let marks = published_marks(&shared.registry, disk.number);
     if marks == *written {
         return;
     }
@@ -95,7 +102,7 @@ async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
         return;
     };
     let (config, usable_bytes) = (&shared.config, space.usable_bytes);
-    *shared.space_bytes.lock() = Some((space.total_bytes, usable_bytes));
+    *disk.space.measured.lock() = Some(space);
     let replication_min = config.server.storage.replication_free_bytes_min;
     // Internal topics stop above the half that the cleaner needs to compact them.
     let internal_min = replication_min.min(config.server.storage.produce_free_bytes_min) / 4 * 3;
@@ -113,7 +120,9 @@ async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
             (false, minimum) => usable_bytes.saturating_sub(minimum).saturating_add(1),
         }));
     let [produce_blocked, replication_blocked, internal_blocked] = blocked;
-    shared.link.set_no_space(produce_blocked);
+    disk.space.is_low.store(produce_blocked, Ordering::Relaxed);
+    // The metadata has one state per broker.
+    (shared.link).set_no_space(shared.any_disk(|disk| disk.space.is_low.load(Ordering::Relaxed)));
     if before != blocked {
         info!(
             usable_bytes,
@@ -159,11 +168,12 @@ impl SpaceLimits {
     }
 }
 
-/// Returns the offsets to checkpoint for every open log, from the published partition views.
-fn published_marks(registry: &PartitionRegistry) -> Vec<PartitionMarks> {
+/// Returns the offsets to checkpoint for every open log of a disk, from the published partition views.
+fn published_marks(registry: &PartitionRegistry, disk: usize) -> Vec<PartitionMarks> {
     let all = registry.all();
     let mut marks: Vec<PartitionMarks> = all
         .values()
+        .filter(|handle| handle.disk == disk)
         .filter_map(|handle| {
             let view = handle.view.load();
             view.reader.as_ref()?;

@@ -40,6 +40,7 @@ use tracing::info;
 
 use crate::{
     api::{LeaderHint, ProduceError},
+    disk::Disk,
     env::Env,
     mailbox::RecoveredLog,
     metrics::TopicMetrics,
@@ -72,6 +73,7 @@ pub(crate) struct Partition {
     /// The topic id, pre-encoded for replication messages.
     topic_id: Bytes,
     handle: Arc<PartitionHandle>,
+    disk: Arc<Disk>,
     settings: Arc<TopicSettings>,
     metadata: Metadata,
     /// The replica's log, or `None` after it has failed or was closed.
@@ -129,6 +131,7 @@ struct Changes {
 impl Partition {
     pub(crate) fn new(
         env: &Env,
+        disk: Arc<Disk>,
         recovered: RecoveredLog,
         settings: Arc<TopicSettings>,
         first_subscription: u64,
@@ -159,7 +162,8 @@ impl Partition {
         let mut partition = Partition {
             id,
             topic_id: ottla_rpc::convert::uuid_bytes(id.topic_id.uuid()),
-            handle: Arc::new(PartitionHandle::new(id, topic, topic_metrics)),
+            handle: Arc::new(PartitionHandle::new(id, topic, disk.number, topic_metrics)),
+            disk,
             settings,
             metadata: Metadata::default(),
             log_start: LogStart::new(&log),
@@ -193,6 +197,10 @@ impl Partition {
 
     pub(crate) fn handle(&self) -> &Arc<PartitionHandle> {
         &self.handle
+    }
+
+    pub(crate) fn disk(&self) -> &Arc<Disk> {
+        &self.disk
     }
 
     /// Returns whether any metadata image has assigned the partition since the broker started.
@@ -317,12 +325,12 @@ impl Partition {
         self.flush.failed = false;
         self.check_damage(env, now);
         self.append_missed_markers(env, now);
-        if self.follower.no_space && !self.is_replication_blocked(env) {
+        if self.follower.no_space && !self.is_replication_blocked() {
             self.follower.no_space = false;
             self.follower.ack_due = true;
         }
-        if self.follower.stalled != env.disk.space.stalled() {
-            self.follower.stalled = env.disk.space.stalled();
+        if self.follower.stalled != self.disk.space.stalled() {
+            self.follower.stalled = self.disk.space.stalled();
             self.follower.ack_due = true;
         }
         // Do not resubscribe while the disk is full, because the records could not be stored.
@@ -459,7 +467,7 @@ impl Partition {
         }
         self.complete_committed();
         self.advance_confirmations(env);
-        self.advance_log_start(env);
+        self.advance_log_start();
         if std::mem::take(&mut self.changes.readable) {
             self.handle.wake();
         }

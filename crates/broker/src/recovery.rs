@@ -31,9 +31,11 @@ use crate::{
 /// Delay before retrying after running out of disk space or file descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The result of recovering all logs in the log directory.
+/// The result of recovering the logs.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
+    /// The number of disks that are done. A retry continues with the next one.
+    pub(crate) disks: usize,
     /// Replicas that lost flushed records, or whose log cannot be opened.
     pub(crate) damaged: Vec<PartitionId>,
     /// Every partition with a directory, also a retained one, whether or not its log could be opened.
@@ -41,15 +43,16 @@ pub(crate) struct Recovered {
     pub(crate) counters: UsedCounters,
 }
 
-/// Opens every log and hands it to its shard. Blocks on disk I/O, so it must not run on an async
-/// thread.
+/// Opens every log of a disk, hands it to its shard and adds it to `recovered`. Blocks on disk I/O, so
+/// it must not run on an async thread. After an error, no log of this disk is open.
 pub(crate) fn recover(
     config: &BrokerConfig,
-    log_dir: &LogDir,
+    (disk, log_dir): (usize, &LogDir),
     router: &Router,
     clock: &Clock,
     stop: &CancellationToken,
-) -> Result<Recovered, LogDirError> {
+    recovered: &mut Recovered,
+) -> Result<(), LogDirError> {
     let found = list_with_retries(log_dir, stop)?;
     if let Err(error) = log_dir.purge_deleted() {
         warn!(%error, "remove deleted partitions");
@@ -89,17 +92,23 @@ pub(crate) fn recover(
     let truncated = logs
         .filter(|(_, recovery)| recovery.truncated_bytes > 0)
         .count();
-    let recovered = hand_to_shards(opened, log_dir, router);
+    hand_to_shards(opened, (disk, log_dir), router, recovered);
+    recovered.disks += 1;
     let (damaged, ms) = (recovered.damaged.len(), clock.now().ms_since(started));
     info!(logs = found.len(), truncated, damaged, ms, "logs recovered");
-    Ok(recovered)
+    Ok(())
 }
 
 type OpenedLog = (Arc<str>, PartitionId, Result<(Log, Recovery), LogError>);
 
 /// Corrects the checkpoints of the opened logs and posts each log to its shard.
-fn hand_to_shards(opened: Vec<OpenedLog>, log_dir: &LogDir, router: &Router) -> Recovered {
-    let (mut recovered, mut ahead) = (Recovered::default(), Vec::new());
+fn hand_to_shards(
+    opened: Vec<OpenedLog>,
+    (disk, log_dir): (usize, &LogDir),
+    router: &Router,
+    recovered: &mut Recovered,
+) {
+    let mut ahead = Vec::new();
     log_dir.with_retained(|logs| recovered.found.extend(logs.keys()));
     let mut by_shard: Vec<Vec<RecoveredLog>> = router.all().iter().map(|_| Vec::new()).collect();
     for (topic, id, result) in opened {
@@ -110,7 +119,7 @@ fn hand_to_shards(opened: Vec<OpenedLog>, log_dir: &LogDir, router: &Router) -> 
             Err(error) => {
                 recovered.damaged.push(id);
                 error!(%topic, partition = %id.partition, %error, "recover log");
-                router.of(id).post(Input::Unopened { id, topic });
+                router.of(id).post(Input::Unopened { disk, id, topic });
                 continue;
             }
         };
@@ -149,9 +158,8 @@ fn hand_to_shards(opened: Vec<OpenedLog>, log_dir: &LogDir, router: &Router) -> 
         warn!(%error, "lower checkpoints to the log end offsets");
     }
     for (shard, logs) in by_shard.into_iter().enumerate() {
-        router.mailbox(shard).post(Input::Adopt(logs));
+        router.mailbox(shard).post(Input::Adopt { disk, logs });
     }
-    recovered
 }
 
 /// Lists the partitions on disk, retrying transient errors (P-11). Skips unreadable partitions,
@@ -216,13 +224,13 @@ mod tests {
             FlushMode::Page => "log.flush.interval.messages=1000",
         };
         let mut config = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[flush]);
-        config.files = Arc::new(files.clone());
+        config.log_dirs[0].files = Arc::new(files.clone());
         config
     }
 
     fn open(config: &BrokerConfig) -> LogDir {
-        let files = Arc::clone(&config.files);
-        LogDir::open(&config.log_dir, config.broker_id, files)
+        let dir = config.log_dirs[0].clone();
+        LogDir::open(&dir.path, config.broker_id, dir.files)
             .unwrap()
             .0
     }
@@ -258,8 +266,17 @@ mod tests {
     fn start(config: &BrokerConfig) -> usize {
         let router = Router::new(vec![Arc::new(Mailbox::new(1 << 20, 100))]);
         let stop = CancellationToken::new();
-        let found = recover(config, &open(config), &router, &Clock::new(), &stop);
-        found.unwrap().damaged.len()
+        let (log_dir, mut found) = (open(config), Recovered::default());
+        recover(
+            config,
+            (0, &log_dir),
+            &router,
+            &Clock::new(),
+            &stop,
+            &mut found,
+        )
+        .unwrap();
+        found.damaged.len()
     }
 
     #[test]

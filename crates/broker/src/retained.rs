@@ -189,9 +189,18 @@ impl BrokerHandle {
             let is_open = ids.iter().any(|id| shared.registry.contains(*id));
             if self.state() == BrokerState::Running && !is_open {
                 let _permit = shared.lookup_permits.acquire().await;
-                let (log_dir, name, ids) =
-                    (shared.log_dir.upgrade()?, topic.name.clone(), ids.clone());
-                let check = move || check_logs(&log_dir, &name, &ids);
+                let (disks, name, ids) = (shared.disks.upgrade()?, topic.name.clone(), ids.clone());
+                let check = move || {
+                    let intact = disks
+                        .iter()
+                        .map(|disk| check_logs(&disk.log_dir, &name, &ids));
+                    Some(
+                        Option::<Vec<_>>::from_iter(intact)?
+                            .into_iter()
+                            .flatten()
+                            .collect(),
+                    )
+                };
                 if let Some(partitions) = shared.io_pool.run(check).await? {
                     let broker_id = self.broker_id();
                     return Some(IntactLogs {

@@ -8,6 +8,7 @@ mod assignment;
 mod cleaning;
 mod deleting;
 mod end;
+mod journals;
 mod opening;
 mod threads;
 
@@ -22,8 +23,8 @@ use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 
 use crate::{
     api::{NotServed, ProduceError},
+    disk::{Disk, Disks},
     env::Env,
-    journal::JournalSync,
     log_limits::LogLimits,
     mailbox::{Batch, FrameInput, Input, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
@@ -44,11 +45,19 @@ const PARK_MS: u64 = 1_000;
 /// Maximum number of subscriptions waiting for metadata. Further ones are rejected.
 const PARKED_MAX: usize = 65_536;
 
+/// Where the directory of a log that is not open is, or would be.
+#[derive(Clone)]
+struct Location {
+    topic: Arc<str>,
+    disk: Arc<Disk>,
+}
+
 /// The state owned by one shard thread.
 pub(crate) struct Shard {
     number: usize,
     shards: usize,
     env: Env,
+    disks: Arc<Disks>,
     registry: Arc<PartitionRegistry>,
     /// First subscription id for a new replica. It exceeds every id used by an earlier process or by
     /// a deleted replica, so that their late frames are ignored.
@@ -57,20 +66,18 @@ pub(crate) struct Shard {
     partitions: BTreeMap<PartitionId, Box<Partition>>,
     /// Partitions that received input in this round and must publish their changes at its end.
     touched: BTreeSet<PartitionId>,
-    /// Partitions whose appends wait for the next journal sync.
-    unsynced: BTreeSet<PartitionId>,
-    is_syncing: bool,
+    journals: journals::Journals,
     parked: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
     /// The settings as of `image`.
     settings: Arc<Settings>,
     unclaimed: UnclaimedBatches,
-    /// Assigned partitions whose log could not be opened yet, with their topic names.
-    missing: BTreeMap<PartitionId, Arc<str>>,
+    /// Assigned partitions whose log could not be opened yet.
+    missing: BTreeMap<PartitionId, Location>,
     /// Earliest retry time for logs that failed to open with a persistent error.
     retry_open_at: BTreeMap<PartitionId, MonotonicMs>,
-    /// Removed partitions whose directory could not be deleted yet, with their topic names.
-    pending_deletions: BTreeMap<PartitionId, Arc<str>>,
+    /// Removed partitions whose directory could not be deleted yet.
+    pending_deletions: BTreeMap<PartitionId, Location>,
     /// The final state of those among them whose topic may be undeleted.
     final_states: BTreeMap<PartitionId, FinalState>,
     /// Undeleted partitions whose log is missing or damaged, although the metadata relies on it.
@@ -94,6 +101,7 @@ impl Shard {
         number: usize,
         shards: usize,
         env: Env,
+        disks: Arc<Disks>,
         registry: Arc<PartitionRegistry>,
         settings: Arc<Settings>,
         first_subscription: u64,
@@ -111,8 +119,8 @@ impl Shard {
             env,
             partitions: BTreeMap::new(),
             touched: BTreeSet::new(),
-            unsynced: BTreeSet::new(),
-            is_syncing: false,
+            journals: journals::Journals::new(disks.len()),
+            disks,
             parked: Vec::new(),
             image: Arc::clone(&settings.image),
             settings,
@@ -143,31 +151,6 @@ impl Shard {
         }
         self.finish_round(now);
         None
-    }
-
-    /// Starts the flushes that wait for the journal, unless a sync is in flight. Call it after each
-    /// round, run the sync without blocking the shard, and post its result.
-    pub(crate) fn begin_sync(&mut self) -> Option<JournalSync> {
-        if self.is_syncing {
-            return None;
-        }
-        let waiting = std::mem::take(&mut self.unsynced).into_iter();
-        let begin = |id| {
-            Some((
-                id,
-                self.partitions
-                    .get_mut(&id)?
-                    .begin_journaled_flush(&self.env)?,
-            ))
-        };
-        let jobs: Vec<_> = waiting.filter_map(begin).collect();
-        self.is_syncing = !jobs.is_empty();
-        self.is_syncing.then(|| JournalSync {
-            jobs,
-            disk: Arc::clone(&self.env.disk),
-            clock: self.env.clock.clone(),
-            shard: Arc::clone(&self.env.mailbox),
-        })
     }
 
     /// Returns when the shard must run next even without input.
@@ -253,12 +236,13 @@ impl Shard {
 
     fn handle(&mut self, now: Now, input: Input) {
         match input {
-            Input::Adopt(logs) => {
-                logs.into_iter().for_each(|log| self.adopt(log));
+            Input::Adopt { disk, logs } => {
+                logs.into_iter().for_each(|log| self.adopt(disk, log));
                 self.publish_registry();
             }
-            Input::Unopened { id, topic } => {
-                self.missing.insert(id, topic);
+            Input::Unopened { disk, id, topic } => {
+                let disk = Arc::clone(&self.disks[disk]);
+                self.missing.insert(id, Location { topic, disk });
             }
             Input::Image { settings, changed } => self.on_image(now, settings, &changed),
             Input::Frames(frames) => self.on_frames(now, frames),
@@ -281,8 +265,8 @@ impl Shard {
             Input::Flushed { id, done, micros } => {
                 self.with(id, |p, env| p.on_flushed(env, now, *done, micros))
             }
-            Input::Journaled { done, micros } => {
-                self.is_syncing = false;
+            Input::Journaled { disk, done, micros } => {
+                self.journals.on_synced(disk);
                 for (id, done) in done {
                     self.with(id, |p, env| p.on_flushed(env, now, done, micros));
                 }
@@ -317,8 +301,10 @@ impl Shard {
             Input::CleanAdmitted(id) => self.on_clean_admitted(now, id),
             Input::CleanStep(running, step) => self.on_clean_step(now, running, step),
             Input::SpaceChanged => self.with_all(|p, env| p.on_tick(env, now)),
-            Input::DirectoryFailed => self.with_all(|p, env| {
-                p.fail(env, &ottla_storage::DiskError::DirectoryFailed);
+            Input::DirectoryFailed { disk } => self.with_all(|p, env| {
+                if p.disk().number == disk {
+                    p.fail(env, &ottla_storage::DiskError::DirectoryFailed);
+                }
             }),
             Input::Close { .. } | Input::Kill => {}
         }
@@ -385,8 +371,7 @@ impl Shard {
             if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
-            self.unsynced
-                .extend(partition.awaits_journal().then_some(*id));
+            self.journals.enqueue(*id, partition);
         }
         if now.at >= self.next_maintenance {
             self.next_maintenance = now.at.plus_ms(
@@ -429,8 +414,7 @@ impl Shard {
             if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
-            self.unsynced
-                .extend(partition.awaits_journal().then_some(id));
+            self.journals.enqueue(id, partition);
         }
     }
 }

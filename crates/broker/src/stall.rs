@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use ottla_types::MonotonicMs;
 use tracing::{info, warn};
 
-use crate::{disk::Disk, handle::Shared, mailbox::Input};
+use crate::{disk::Disks, handle::Shared, mailbox::Input};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Flush duration at which the disk counts as stalled.
@@ -42,20 +42,25 @@ impl StallDetector {
 }
 
 /// Monitors flush durations and reports stalls to the controller and the shards.
-pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
-    let mut detector = StallDetector::default();
+pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
+    let mut detectors = Vec::from_iter(disks.iter().map(|_| StallDetector::default()));
     loop {
         let now = shared.clock.now();
-        let flush_ms = disk.flushes.longest_ms(now);
-        let stalled = detector.update(now, flush_ms);
-        if stalled != disk.space.stalled() {
+        for (disk, detector) in disks.iter().zip(&mut detectors) {
+            let flush_ms = disk.flushes.longest_ms(now);
+            let stalled = detector.update(now, flush_ms);
+            if stalled == disk.space.stalled() {
+                continue;
+            }
+            let path = disk.log_dir.path().display();
             if stalled {
-                warn!(flush_ms, "disk has stalled, giving up leaderships");
+                warn!(%path, flush_ms, "disk has stalled, giving up leaderships");
             } else {
-                info!("disk has recovered from a stall");
+                info!(%path, "disk has recovered from a stall");
             }
             disk.space.set_stalled(stalled);
-            shared.link.set_stalled(stalled);
+            // The metadata has one state per broker.
+            (shared.link).set_stalled(disks.iter().any(|disk| disk.space.stalled()));
             shared.router.post_all(|| Input::SpaceChanged);
         }
         shared.clock.sleep(CHECK_INTERVAL).await;

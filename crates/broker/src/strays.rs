@@ -19,12 +19,15 @@ pub enum StrayError {
 }
 
 impl BrokerHandle {
-    /// Describes the stray partitions in the log directory.
+    /// Describes the stray partitions in the log directories.
     ///
     /// # Errors
     /// See [`StrayError`].
     pub async fn list_strays(&self) -> Result<Vec<Stray>, StrayError> {
-        self.on_log_dir(|log_dir| Ok(log_dir.list_strays()?)).await
+        let strays = self
+            .on_log_dirs(|log_dir| Ok(log_dir.list_strays()?))
+            .await?;
+        Ok(strays.into_iter().flatten().collect())
     }
 
     /// Permanently deletes the given stray partitions. Unknown ids are ignored.
@@ -38,22 +41,24 @@ impl BrokerHandle {
         if let Some(stray) = importing {
             return Err(StrayError::Importing(stray));
         }
-        self.on_log_dir(move |log_dir| log_dir.purge_strays(&ids))
+        self.on_log_dirs(move |log_dir| log_dir.purge_strays(&ids))
             .await
+            .map(drop)
     }
 
-    async fn on_log_dir<T: Send + 'static>(
+    async fn on_log_dirs<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&LogDir) -> Result<T, LogDirError> + Send + 'static,
-    ) -> Result<T, StrayError> {
+        work: impl Fn(&LogDir) -> Result<T, LogDirError> + Send + 'static,
+    ) -> Result<Vec<T>, StrayError> {
         // Take a permit, so that slow directory scans leave I/O threads free for fetches.
         let _permit = self.shared.lookup_permits.acquire().await;
-        let log_dir = self
+        let disks = self
             .shared
-            .log_dir
+            .disks
             .upgrade()
             .ok_or(StrayError::ShuttingDown)?;
-        let result = self.shared.io_pool.run(move || work(&log_dir)).await;
+        let job = move || Result::from_iter(disks.iter().map(|disk| work(&disk.log_dir)));
+        let result = self.shared.io_pool.run(job).await;
         Ok(result.ok_or(StrayError::ShuttingDown)??)
     }
 }

@@ -71,7 +71,7 @@ impl TransactionView {
 impl View {
     /// Returns the offset below which every transaction has a replicated marker (T-8).
     pub(crate) fn last_stable_offset(&self) -> Offset {
-        // The transaction state is not refreshed before the first round or after the log has failed.
+        // The transaction state is not refreshed after the log has failed.
         self.transactions
             .last_stable_offset
             .max(self.log_start_offset)
@@ -92,15 +92,12 @@ impl View {
     /// Panics if the view's offsets are out of order (R-17), because fetches would return wrong
     /// data.
     pub(crate) fn check(&self) {
-        let marks = [
-            self.log_start_offset,
-            self.last_stable_offset(),
-            self.high_watermark,
-            self.log_end_offset,
-        ];
+        let (start, end) = (self.log_start_offset, self.log_end_offset);
+        let (stable, high_watermark) = (self.transactions.last_stable_offset, self.high_watermark);
         assert!(
-            marks.is_sorted(),
-            "log start, last stable offset, high watermark and log end are out of order: {marks:?}"
+            (start..=end).contains(&high_watermark) && (stable <= high_watermark || self.failed),
+            "offsets are out of order: log {start}..{end}, last stable offset {stable}, \
+             high watermark {high_watermark}"
         );
     }
 
@@ -179,6 +176,8 @@ impl Waiter {
 pub(crate) struct PartitionHandle {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
+    /// The number of the disk that holds the log.
+    pub(crate) disk: usize,
     pub(crate) topic_metrics: Arc<TopicMetrics>,
     pub(crate) view: ArcSwap<View>,
     /// The number of producers in the log, which the shard updates about once a second.
@@ -201,11 +200,13 @@ impl PartitionHandle {
     pub(crate) fn new(
         id: PartitionId,
         topic: Arc<str>,
+        disk: usize,
         topic_metrics: Arc<TopicMetrics>,
     ) -> PartitionHandle {
         PartitionHandle {
             id,
             topic,
+            disk,
             topic_metrics,
             view: ArcSwap::default(),
             producer_count: AtomicUsize::new(0),
@@ -320,7 +321,7 @@ mod tests {
             topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
             partition: PartitionIndex(partition),
         };
-        PartitionHandle::new(id, Arc::from("t"), Arc::default())
+        PartitionHandle::new(id, Arc::from("t"), 0, Arc::default())
     }
 
     #[tokio::test]

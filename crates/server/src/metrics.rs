@@ -40,12 +40,15 @@ pub(crate) use recent::Recent;
 #[derive(Debug, Default)]
 pub(crate) struct NodeMetrics {
     pub(crate) started_at_seconds: f64,
+    /// The level of `ottla.version` in this node's metadata; zero until it has any.
+    pub(crate) finalized_level: i16,
+    pub(crate) supported_level_max: i16,
     /// The certificate expiry of each TLS listener, in Unix seconds.
     pub(crate) certificate_expiries: Vec<(String, i64)>,
     pub(crate) budgets: Vec<ottla_budget::Usage>,
     pub(crate) recent: recent::Window,
     pub(crate) named: Option<NamedMetrics>,
-    pub(crate) health: Option<(BrokerState, LogDirInfo)>,
+    pub(crate) health: Option<(BrokerState, Vec<LogDirInfo>)>,
     pub(crate) broker: Option<MetricsSnapshot>,
     pub(crate) groups: Option<GroupMetrics>,
     pub(crate) transactions: Option<TransactionMetrics>,
@@ -67,6 +70,12 @@ impl Collector for NodeMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let encoder = &mut encoder;
         process::encode(encoder, self.started_at_seconds)?;
+        encode::metrics! { encoder;
+            gauge "ottla_feature_level_finalized" = i32::from(self.finalized_level),
+                "Finalized level of ottla.version, as far as this node knows.";
+            gauge "ottla_feature_level_supported_max" = i32::from(self.supported_level_max),
+                "Highest level of ottla.version that this node supports.";
+        }?;
         encode::gauge_family(
             encoder,
             "ottla_tls_certificate_expiry_timestamp_seconds",
@@ -80,8 +89,8 @@ impl Collector for NodeMetrics {
             broker::encode(encoder, stats)?;
             self.recent.broker(encoder)?;
         }
-        if let Some((state, log_dir)) = &self.health {
-            broker::health(encoder, *state, log_dir)?;
+        if let Some((state, log_dirs)) = &self.health {
+            broker::health(encoder, *state, log_dirs)?;
         }
         if let Some(named) = &self.named {
             named.encode_into(encoder)?;

@@ -1,8 +1,8 @@
-//! DescribeLogDirs: returns this broker's log directory and the sizes of its replicas.
+//! DescribeLogDirs: returns this broker's log directories and the sizes of their replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_broker::{ReplicaRole, ReplicaStatus};
+use ottla_broker::{LogDirInfo, ReplicaRole, ReplicaStatus};
 use ottla_gateway::RequestContext;
 use ottla_metadata::Image;
 use ottla_translate::lookup;
@@ -21,27 +21,34 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let (image, dir) = (cx.image(), cx.broker().log_dir_info());
+    let image = cx.image();
     let bytes = |bytes: Option<u64>| bytes.map_or(-1, |n| i64::try_from(n).unwrap_or(i64::MAX));
-    let row = DescribeLogDirsResult::default()
-        .with_log_dir(dir.path.display().to_string().into())
-        .with_total_bytes(bytes(dir.total_bytes))
-        .with_usable_bytes(bytes(dir.usable_bytes));
-    let row = if dir.failed {
-        row.with_error_code(ErrorCode::KafkaStorageError.code())
-    } else {
-        row.with_topics(topics(cx, &image, &request))
+    let row = |(number, dir): (usize, LogDirInfo)| {
+        let row = DescribeLogDirsResult::default()
+            .with_log_dir(dir.path.display().to_string().into())
+            .with_total_bytes(bytes(dir.total_bytes))
+            .with_usable_bytes(bytes(dir.usable_bytes));
+        if dir.failed {
+            row.with_error_code(ErrorCode::KafkaStorageError.code())
+        } else {
+            row.with_topics(topics(cx, &image, &request, number))
+        }
     };
-    let strays = crate::topics::strays::list(cx, &request.unknown_tagged_fields).await;
-    DescribeLogDirsResponse::default()
-        .with_results(vec![row])
-        .with_unknown_tagged_fields(strays)
+    let rows = cx
+        .broker()
+        .log_dirs()
+        .into_iter()
+        .enumerate()
+        .map(row)
+        .collect();
+    DescribeLogDirsResponse::default().with_results(rows)
 }
 
 fn topics(
     cx: &RequestContext,
     image: &Image,
     request: &DescribeLogDirsRequest,
+    log_dir: usize,
 ) -> Vec<DescribeLogDirsTopic> {
     let wanted: Option<BTreeSet<PartitionId>> = request.topics.as_ref().map(|topics| {
         let ids = topics.iter().flat_map(|topic| {
@@ -56,7 +63,8 @@ fn topics(
         if let (Some(name), Some(status)) = (
             image.topic_name(id.topic_id),
             cx.broker().replica_status(id),
-        ) {
+        ) && cx.broker().log_dir_of(id) == Some(log_dir)
+        {
             by_topic
                 .entry(name)
                 .or_default()

@@ -7,18 +7,24 @@ use futures::future::join_all;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-use ottla_metadata::Image;
-use ottla_storage::{LogDirError, PartitionMarks};
+use ottla_metadata::{Command, Image};
+use ottla_storage::LogDirError;
 use ottla_types::BrokerId;
 
 use super::Parts;
-use crate::{api::BrokerState, mailbox::Input};
+use crate::{
+    api::BrokerState,
+    disk::Disk,
+    mailbox::{ClosedMarks, Input},
+};
 
 const HAND_OVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a controlled shutdown waits for an active controller, for example during a failover.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a broker that has handed over everything waits for the others to get the new metadata.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a stopping broker waits to be fenced.
+const FENCE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl Parts {
     /// Requests a controlled shutdown and waits until the controller has moved the leaderships.
@@ -57,9 +63,37 @@ impl Parts {
         }
     }
 
+    /// Has the controller fence this broker, and waits until the other brokers no longer list it.
+    /// Clients would otherwise be sent to a closed port until the controller notices.
+    pub(crate) async fn leave(&self) {
+        let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
+        let session = *link.session().borrow();
+        let is_alone = link
+            .metadata()
+            .load()
+            .live_brokers()
+            .all(|it| it.broker_id == broker_id);
+        let Some(broker_epoch) = link
+            .broker_epoch()
+            .filter(|_| session.connected && !is_alone)
+        else {
+            return;
+        };
+        // Without this, the next heartbeat would unfence the broker again.
+        link.want_shutdown();
+        let fence = Command::FenceBroker {
+            broker_id,
+            broker_epoch,
+        };
+        let deadline = self.shared.clock.instant() + FENCE_TIMEOUT;
+        if let Err(error) = link.execute(fence, deadline).await {
+            info!(%error, "stopping without being fenced");
+        }
+    }
+
     /// Makes every shard fail its pending requests, then flush and close its logs. The returned
     /// future yields the final offsets of the logs that closed cleanly.
-    pub(crate) fn close_shards(&self) -> impl Future<Output = Vec<PartitionMarks>> + use<> {
+    pub(crate) fn close_shards(&self) -> impl Future<Output = Vec<ClosedMarks>> + use<> {
         self.advance_state(BrokerState::ShuttingDown);
         let closed = join_all(self.shared.router.all().iter().map(|mailbox| {
             let (done, closed) = oneshot::channel();
@@ -71,9 +105,19 @@ impl Parts {
 
     /// Writes the final checkpoints and, if the broker is registered and its disk is healthy, the
     /// clean-shutdown marker (S-5). All other disk work must have stopped.
-    pub(crate) fn close_log_dir(&self, marks: &[PartitionMarks]) -> Result<(), LogDirError> {
-        let log_dir = &self.disk.log_dir;
-        log_dir.write_checkpoints(marks)?;
+    pub(crate) fn close_log_dirs(&self, marks: &[ClosedMarks]) -> Result<(), LogDirError> {
+        let closed = self
+            .disks
+            .iter()
+            .map(|disk| self.close_log_dir(disk, marks));
+        // One directory's error must not keep the others from closing.
+        Vec::from_iter(closed).into_iter().collect()
+    }
+
+    fn close_log_dir(&self, disk: &Disk, marks: &[ClosedMarks]) -> Result<(), LogDirError> {
+        let log_dir = &disk.log_dir;
+        let own = marks.iter().filter(|(number, _)| *number == disk.number);
+        log_dir.write_checkpoints(&Vec::from_iter(own.map(|(_, marks)| marks.clone())))?;
         match self.shared.link.broker_epoch() {
             Some(epoch) if !log_dir.failed() => log_dir.mark_clean_shutdown(Some(epoch)),
             Some(_) | None => Ok(()),

@@ -13,38 +13,43 @@ use uuid::Uuid;
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, DirectoryEpoch, Image, Registration,
 };
-use ottla_storage::LogDirError;
+use ottla_storage::{LogDir, LogDirError};
 use ottla_types::PartitionId;
 
 use super::Parts;
 use crate::{
     api::BrokerState,
+    handle::Shared,
     recovery::{self, Recovered},
 };
 
 impl Parts {
     /// Requests a registration that reports whether the previous shutdown may have lost data.
     pub(crate) fn register(&self, incarnation: Uuid) {
-        let (config, opened) = (&self.shared.config, &self.opened);
+        let config = &self.shared.config;
+        // The metadata has one state per broker, so the worst directory decides.
+        let opened = || self.disks.iter().map(|disk| &disk.opened);
         let default_mode = self.shared.settings.load().defaults.flush_mode;
-        let power_cut = !opened.clean_shutdown && opened.boot_id_changed && !opened.new_directory;
+        let power_cut =
+            opened().any(|it| !it.clean_shutdown && it.boot_id_changed && !it.new_directory);
         self.shared.link.register(Registration {
             broker_id: config.broker_id,
             cluster_id: config.server.cluster_id.clone(),
-            formation_id: opened.formation_id,
+            formation_id: opened().find_map(|it| it.formation_id),
             incarnation,
-            replaces: opened.previous_broker_epoch,
-            directory_ids: vec![opened.directory_id],
+            replaces: opened().map(|it| it.previous_broker_epoch).min().flatten(),
+            directory_ids: opened().map(|it| it.directory_id).collect(),
             endpoints: config.endpoints.clone(),
             replication_address: config.replication_address.clone(),
             rack: config.server.broker_rack.clone(),
-            unclean: opened.new_directory,
+            supported_levels: config.server.cluster.supported_levels,
+            unclean: opened().any(|it| it.new_directory),
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),
             power_cut: power_cut.then_some(default_mode),
             default_flush_mode: default_mode,
             directory_epoch: DirectoryEpoch {
-                recorded: opened.recorded_broker_epoch,
+                recorded: opened().map(|it| it.recorded_broker_epoch).min().flatten(),
                 will_record: true,
                 stale: false,
             },
@@ -53,11 +58,23 @@ impl Parts {
         });
     }
 
-    /// Recovers all logs and hands them to the shards. Blocks, and retries transient errors until
-    /// `stop` is cancelled.
-    pub(crate) fn recover(&self, stop: &CancellationToken) -> Result<Recovered, LogDirError> {
-        let (shared, log_dir) = (&self.shared, &self.disk.log_dir);
-        recovery::recover(&shared.config, log_dir, &shared.router, &shared.clock, stop)
+    /// Recovers the logs of the disks that `recovered` lacks, and hands them to the shards. Blocks, and
+    /// retries transient errors until `stop` is cancelled.
+    pub(crate) fn recover(
+        &self,
+        stop: &CancellationToken,
+        recovered: &mut Recovered,
+    ) -> Result<(), LogDirError> {
+        let Shared {
+            config,
+            router,
+            clock,
+            ..
+        } = &*self.shared;
+        self.disks[recovered.disks..].iter().try_for_each(|disk| {
+            let disk = (disk.number, &*disk.log_dir);
+            recovery::recover(config, disk, router, clock, stop, recovered)
+        })
     }
 
     /// Takes the broker from `Starting` to `Running`.
@@ -140,7 +157,7 @@ impl Parts {
         };
         link.metadata().until(is_current).await;
         let image = link.metadata().load_full();
-        let has_strays = self.disk.log_dir.stray_count() > 0;
+        let has_strays = self.disks.iter().any(|it| it.log_dir.stray_count() > 0);
         let (mut missing, mut lost) = (Vec::new(), Vec::new());
         for (id, record) in image.partitions_of(broker_id) {
             let is_electable = record.isr.contains(&broker_id)
@@ -157,7 +174,7 @@ impl Parts {
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
                 // Without that proof, the log may never have been created.
-                let had_records = self.disk.log_dir.has_vanished(id);
+                let had_records = self.disks.iter().any(|it| it.log_dir.has_vanished(id));
                 if had_records { &mut lost } else { &mut missing }.push(id);
             }
         }
@@ -175,24 +192,30 @@ impl Parts {
         let broker = image.broker(self.shared.config.broker_id);
         if broker.is_some_and(|broker| broker.directory_epoch.stale) {
             self.shared.metrics.stale_directories.inc();
-            error!(path = %self.disk.log_dir.path().display(),
+            let paths = self
+                .disks
+                .iter()
+                .map(|it| it.log_dir.path().display().to_string());
+            error!(path = %Vec::from_iter(paths).join(","),
                 "log directory is an older copy: its replicas cannot lead until they have caught up");
         }
     }
 
-    /// Persists the cluster id (S-10) and the machine's boot id in the log directory.
+    /// Persists the cluster id (S-10) and the machine's boot id in the log directories.
     async fn persist_cluster_id(&self) {
         let image = self.shared.link.metadata().load_full();
         let Some(cluster_id) = image.cluster_id.clone() else {
             return;
         };
-        let log_dir = Arc::clone(&self.disk.log_dir);
-        let write = self.disk.io_pool.run(move || {
+        let disks = Arc::clone(&self.disks);
+        let write = move |log_dir: &LogDir| {
             log_dir.set_cluster(&cluster_id, image.formation_id)?;
             // The old boot id is the evidence of a power failure. Replace it only now that the
             // controller has accepted the registration.
             log_dir.confirm_boot()
-        });
+        };
+        let write_all = move || disks.iter().try_for_each(|disk| write(&disk.log_dir));
+        let write = self.shared.io_pool.run(write_all);
         if let Some(Err(error)) = write.await {
             warn!(%error, "persist cluster id and boot id");
         }

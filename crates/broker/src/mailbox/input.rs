@@ -125,6 +125,9 @@ pub(crate) struct RunningPass {
     pub(crate) resume_micros: u64,
 }
 
+/// The final offsets of a cleanly closed log, with the number of its disk.
+pub(crate) type ClosedMarks = (usize, PartitionMarks);
+
 /// The result of confirming leadership through the ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Confirmation {
@@ -139,9 +142,13 @@ pub(crate) enum Confirmation {
 /// A message to a shard, other than a produced batch or a follower's acknowledgement.
 pub(crate) enum Input {
     /// Take ownership of logs that were recovered at startup.
-    Adopt(Vec<RecoveredLog>),
+    Adopt {
+        disk: usize,
+        logs: Vec<RecoveredLog>,
+    },
     /// A log was found at startup but could not be opened.
     Unopened {
+        disk: usize,
         id: PartitionId,
         topic: Arc<str>,
     },
@@ -186,8 +193,9 @@ pub(crate) enum Input {
         done: Box<FlushDone>,
         micros: u64,
     },
-    /// The shard's journal sync ended, and completed these flushes.
+    /// The shard's sync of a disk's journal ended, and completed these flushes.
     Journaled {
+        disk: usize,
         done: Vec<(PartitionId, FlushDone)>,
         micros: u64,
     },
@@ -214,13 +222,15 @@ pub(crate) enum Input {
     CleanAdmitted(PartitionId),
     /// The cleaner pool completed a step of a compaction pass.
     CleanStep(Box<RunningPass>, Result<CleanStep, CleanError>),
-    /// The disk became full or stalled, or recovered.
+    /// A disk became full or stalled, or recovered.
     SpaceChanged,
-    /// The log directory failed, so all of its replicas must go offline.
-    DirectoryFailed,
+    /// A log directory failed, so all of its replicas must go offline.
+    DirectoryFailed {
+        disk: usize,
+    },
     /// Fail pending requests, close the logs and stop the shard.
     Close {
-        done: oneshot::Sender<Vec<PartitionMarks>>,
+        done: oneshot::Sender<Vec<ClosedMarks>>,
     },
     /// Stop the shard without flushing, to simulate a crash.
     Kill,

@@ -43,7 +43,7 @@ impl Partition {
         });
         let time = env.link.time().bounds;
         // Coordinators write into the disk's reserve, and only compaction gives it back (G-11).
-        let rolled = if self.metadata.is_internal && env.disk.space.is_blocked(Writer::Producer) {
+        let rolled = if self.metadata.is_internal && self.disk.space.is_blocked(Writer::Producer) {
             log.roll_for_cleaning(FULL_DISK_SEGMENT_BYTES, now.wall)
         } else {
             Ok(())
@@ -102,7 +102,7 @@ impl Partition {
                 info!(%topic, %partition, clean_offset = %log.cleaner_marks().clean, read_bytes = stats.read_bytes, written_bytes = stats.written_bytes, removed_records = stats.removed_records, elapsed_ms, "log compacted");
             }
             Err(CleanError::Interrupted) => {}
-            Err(error) if env.disk.log_dir.failed() => self.fail(env, &error),
+            Err(error) if self.disk.log_dir.failed() => self.fail(env, &error),
             Err(error) => {
                 let retry_ms = env
                     .cleaner
@@ -125,7 +125,7 @@ impl Partition {
         warn!(topic = %self.handle.topic, partition = %self.id.partition, %end, reason, "refilling compacted replica from its leader");
         env.metrics.cleaner_refills.inc();
         let outcome = log.truncate_fully_and_start_at(start);
-        let outcome = outcome.and_then(|()| self.persist_reset_log_start(env, start));
+        let outcome = outcome.and_then(|()| self.persist_reset_log_start(start));
         self.after_truncation(env, now, outcome);
     }
 }

@@ -57,7 +57,7 @@ impl Partition {
         if !self.flush.awaits_journal
             && let Some(job) = self.begin_flush()
         {
-            submit_flush(&env.disk, &env.clock, &env.mailbox, self.id, job);
+            submit_flush(&self.disk, &env.clock, &env.mailbox, self.id, job);
         }
     }
 

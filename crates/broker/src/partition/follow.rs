@@ -77,7 +77,7 @@ impl Partition {
             self.quarantine_damage(env, now);
             return;
         }
-        if let Err(error) = self.persist_lowered_log_start(env) {
+        if let Err(error) = self.persist_lowered_log_start() {
             self.on_log_error(env, &error);
             self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             return;
@@ -97,7 +97,7 @@ impl Partition {
             log_start_offset: Some(self.persisted_log_start().get()),
             unsubscribe: false,
             no_space: self.follower.no_space,
-            stalled: env.disk.space.stalled(),
+            stalled: self.disk.space.stalled(),
         };
         env.peers.fetchers.subscribe(leader, message);
     }
@@ -137,11 +137,11 @@ impl Partition {
         let FrameInput {
             header, records, ..
         } = input;
-        if self.is_replication_blocked(env) {
+        if self.is_replication_blocked() {
             self.on_no_space(env, now);
             return;
         }
-        if let Err(error) = self.persist_start_inside_batch(env, header) {
+        if let Err(error) = self.persist_start_inside_batch(header) {
             self.on_log_error(env, &error);
             self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             return;
@@ -162,7 +162,7 @@ impl Partition {
             Ok(()) => {
                 let bytes = records.iter().map(Bytes::len).sum();
                 env.metrics.replication_bytes_in.add_len(bytes);
-                env.disk.space.on_appended(bytes);
+                self.disk.space.on_appended(bytes);
             }
             Err(error) => self.on_append_failed(env, now, &error),
         }
@@ -175,8 +175,8 @@ impl Partition {
         }
     }
 
-    pub(super) fn is_replication_blocked(&self, env: &Env) -> bool {
-        env.disk.space.is_blocked(match self.metadata.is_internal {
+    pub(super) fn is_replication_blocked(&self) -> bool {
+        self.disk.space.is_blocked(match self.metadata.is_internal {
             true => Writer::Internal,
             false => Writer::Follower,
         })
@@ -185,7 +185,7 @@ impl Partition {
     fn on_append_failed(&mut self, env: &Env, now: Now, error: &AppendError) {
         match error {
             AppendError::NoSpace => {
-                env.disk.space.mark_full();
+                self.disk.space.mark_full();
                 self.on_no_space(env, now);
             }
             AppendError::TooManyFiles => {
@@ -260,7 +260,7 @@ impl Partition {
         self.record_truncation(env, offset);
         let Some(log) = self.log.as_mut() else { return };
         let outcome = log.truncate_fully_and_start_at(offset);
-        let outcome = outcome.and_then(|()| self.persist_reset_log_start(env, offset));
+        let outcome = outcome.and_then(|()| self.persist_reset_log_start(offset));
         self.after_truncation(env, now, outcome);
     }
 
@@ -326,7 +326,7 @@ impl Partition {
                 marks.flushed_offset.get()
             },
             no_space: self.follower.no_space,
-            stalled: env.disk.space.stalled(),
+            stalled: self.disk.space.stalled(),
             confirm: self.follower.confirm_seen,
             log_start_offset: Some(self.persisted_log_start().get()),
         };

@@ -293,7 +293,7 @@ impl Partition {
         };
         let (id, subscription, from) = (self.id, session.subscription, session.next);
         let mailbox = Arc::clone(&env.mailbox);
-        env.disk.io_pool.submit(move || {
+        self.disk.io_pool.submit(move || {
             let result = reader.read(from, log_end, bytes, true);
             let read = ChunkRead {
                 id,

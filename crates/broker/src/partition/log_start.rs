@@ -246,7 +246,7 @@ impl Partition {
             Ok(deleted) => {
                 // Delay removing the segment files, because fetches may still be reading them.
                 let due = now.at.plus_ms(self.settings.log.file_delete_delay_ms);
-                env.disk.trash.put(deleted, due);
+                self.disk.trash.put(deleted, due);
             }
             Err(error) => self.on_log_error(env, &error),
         }
@@ -267,18 +267,14 @@ impl Partition {
 
     /// Records that the log was reset to start at `offset`. Rewrites the checkpoint if it is
     /// higher, because recovery would otherwise treat the new records as deleted.
-    pub(super) fn persist_reset_log_start(
-        &mut self,
-        env: &Env,
-        offset: Offset,
-    ) -> Result<(), LogError> {
+    pub(super) fn persist_reset_log_start(&mut self, offset: Offset) -> Result<(), LogError> {
         let Some(log) = self.log.as_ref() else {
             return Ok(());
         };
         self.log_start.generation = log.generation();
         self.log_start.in_flight = None;
         if offset < self.log_start.persisted {
-            env.disk.log_dir.write_log_starts()?;
+            self.disk.log_dir.write_log_starts()?;
         }
         self.log_start.persisted = offset;
         Ok(())
@@ -286,11 +282,9 @@ impl Partition {
 
     /// Retries a failed checkpoint of a lowered log start offset. The follower must not subscribe
     /// until this succeeds.
-    pub(super) fn persist_lowered_log_start(&mut self, env: &Env) -> Result<(), LogError> {
+    pub(super) fn persist_lowered_log_start(&mut self) -> Result<(), LogError> {
         match self.log.as_ref().map(Log::log_start_offset) {
-            Some(start) if start < self.log_start.persisted => {
-                self.persist_reset_log_start(env, start)
-            }
+            Some(start) if start < self.log_start.persisted => self.persist_reset_log_start(start),
             Some(_) | None => Ok(()),
         }
     }
@@ -298,14 +292,10 @@ impl Partition {
     /// Checkpoints the log start offset before an empty log appends a batch that begins below it.
     /// That append replaces the first segment, whose file name is the only durable record of an
     /// acknowledged DeleteRecords if the disk was too full for a log start file.
-    pub(super) fn persist_start_inside_batch(
-        &self,
-        env: &Env,
-        frame: &FrameHeader,
-    ) -> Result<(), LogError> {
+    pub(super) fn persist_start_inside_batch(&self, frame: &FrameHeader) -> Result<(), LogError> {
         let start = self.replica.marks().log_start_offset;
         if matches!(frame.kind, FrameKind::Data { base_offset, .. } if base_offset < start) {
-            env.disk.log_dir.write_log_starts()?;
+            self.disk.log_dir.write_log_starts()?;
         }
         Ok(())
     }
@@ -328,12 +318,12 @@ impl Partition {
 
     /// Requests a checkpoint if the log start offset has advanced, and completes the DeleteRecords
     /// requests that all live replicas have applied.
-    pub(super) fn advance_log_start(&mut self, env: &Env) {
+    pub(super) fn advance_log_start(&mut self) {
         if let Some(log) = self.log.as_ref() {
             let start = log.log_start_offset();
             if start > self.log_start.persisted && self.log_start.in_flight < Some(start) {
                 self.log_start.in_flight = Some(start);
-                env.disk
+                self.disk
                     .log_starts
                     .persist(self.id, self.log_start.generation, start);
             }

@@ -13,7 +13,7 @@ use super::Partition;
 impl Partition {
     /// Handles a failed log operation. Takes the replica offline if the log directory has failed.
     pub(super) fn on_log_error(&mut self, env: &Env, error: &ottla_storage::LogError) {
-        if env.disk.log_dir.failed() {
+        if self.disk.log_dir.failed() {
             self.fail(env, error);
         } else {
             warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "log operation failed");
@@ -28,8 +28,8 @@ impl Partition {
         }
         error!(topic = %self.handle.topic, partition = %self.id.partition, %error, "log failed");
         self.take_offline(env, &ProduceError::Storage);
-        if env.disk.log_dir.failed() {
-            env.disk.failed.notify_one();
+        if self.disk.log_dir.failed() {
+            self.disk.failed.notify_one();
         } else {
             env.link.reregister_with_damage(&[self.id]);
         }

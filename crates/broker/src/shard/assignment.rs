@@ -79,12 +79,13 @@ impl Shard {
     }
 
     /// Takes ownership of an opened log and creates its partition.
-    pub(super) fn adopt(&mut self, recovered: RecoveredLog) {
+    pub(super) fn adopt(&mut self, disk: usize, recovered: RecoveredLog) {
         let id = recovered.id;
         let settings = Arc::clone(self.settings.of(&recovered.topic));
         let metrics = self.registry.topic_metrics(&recovered.topic);
         let mut partition = Partition::new(
             &self.env,
+            Arc::clone(&self.disks[disk]),
             recovered,
             settings,
             self.first_subscription,

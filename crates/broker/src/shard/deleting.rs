@@ -11,22 +11,27 @@ use ottla_storage::{Disposal, FinalState, LogDirError};
 use ottla_types::PartitionId;
 use tracing::{info, warn};
 
-use super::Shard;
-use crate::{api::ProduceError, partition::Now};
+use super::{Location, Shard};
+use crate::{api::ProduceError, disk::Disk, partition::Now};
 
 impl Shard {
     /// Removes a partition whose topic was deleted or whose replica was reassigned.
     pub(super) fn delete(&mut self, now: Now, id: PartitionId) {
         self.incomplete.remove(&id);
         let Some(mut partition) = self.partitions.remove(&id) else {
-            if let Some(topic) = self.missing.remove(&id) {
+            if let Some(location) = self.missing.remove(&id) {
                 // The log was never opened, but its directory may exist and would block a
                 // re-created topic.
-                self.pending_deletions.insert(id, topic);
+                self.pending_deletions.insert(id, location);
                 self.retry_deletions();
             }
             return;
         };
+        let location = Location {
+            topic: Arc::clone(&partition.handle().topic),
+            disk: Arc::clone(partition.disk()),
+        };
+        let Location { topic, disk } = &location;
         self.touched.remove(&id);
         self.removed.push(id);
         // If the partition returns, its subscription ids must not match late frames for the old
@@ -42,12 +47,12 @@ impl Shard {
         // A purge that this process did not see coming may be that of a forgotten undelete.
         let mut outlived_deletion = !partition.has_metadata()
             && self.image.deleted_topics.contains(&id.topic_id)
-            && (self.env.disk.log_dir).was_undeleted(&partition.handle().topic, id.partition);
+            && disk.log_dir.was_undeleted(topic, id.partition);
         let marks = partition.marks().filter(|_| is_retained);
         if let Some(mut log) = partition.end(&self.env, &error) {
             let last_state = self.image.retained_partition(id);
             outlived_deletion |= last_state.is_some_and(|last| {
-                let log_dir = &self.env.disk.log_dir;
+                let log_dir = &disk.log_dir;
                 // A deletion counts as a removal in the epoch that an undelete begins.
                 let removal = last.leader_epoch.next();
                 let disposal = log_dir.disposal_after(log.topic(), id.partition, removal);
@@ -60,17 +65,14 @@ impl Shard {
             });
             self.final_states
                 .extend(final_state.map(|state| (id, state)));
-            self.env.disk.log_dir.release_log(log);
+            disk.log_dir.release_log(log);
         }
-        if self.env.disk.log_dir.failed() {
+        if disk.log_dir.failed() {
             return;
         }
-        let topic = &partition.handle().topic;
         // Controllers that were restored to a time before an undelete must not purge its log.
         if outlived_deletion
-            && self
-                .env
-                .disk
+            && disk
                 .log_dir
                 .dispose(topic, id, Disposal::KeepAsStray)
                 .is_ok_and(|done| done)
@@ -78,37 +80,48 @@ impl Shard {
             return;
         }
         if is_retained {
-            self.pending_deletions.insert(id, Arc::clone(topic));
+            self.pending_deletions.insert(id, location);
             return;
         }
-        let disposed = self.dispose(topic, id).unwrap_or_else(|error| {
+        let disposed = self.dispose(&location, id).unwrap_or_else(|error| {
             warn!(%topic, partition = %id.partition, %error, "log removal failed");
             false
         });
         if disposed {
             self.purge_due = true;
         } else {
-            self.pending_deletions.insert(id, Arc::clone(topic));
+            self.pending_deletions.insert(id, location);
         }
     }
 
     /// Sets aside the closed logs of topics that may be undeleted. This runs concurrently, because
     /// each log needs several fsyncs. Failures are retried at the next tick.
     pub(super) fn retain_logs(&mut self) {
+        for disk in Arc::clone(&self.disks).iter() {
+            self.retain_logs_on(disk);
+        }
+    }
+
+    fn retain_logs_on(&mut self, disk: &Disk) {
         let is_retained = |id: &PartitionId| self.image.retained_topics.contains_key(&id.topic_id);
         let logs = self
             .pending_deletions
             .iter()
-            .filter(|(id, _)| is_retained(id));
-        let logs =
-            logs.map(|(id, topic)| (*id, Arc::clone(topic), self.final_states.get(id).copied()));
+            .filter(|(id, at)| at.disk.number == disk.number && is_retained(id));
+        let logs = logs.map(|(id, at)| {
+            (
+                *id,
+                Arc::clone(&at.topic),
+                self.final_states.get(id).copied(),
+            )
+        });
         let logs: Vec<_> = logs.collect();
-        if logs.is_empty() || self.env.disk.log_dir.failed() {
+        if logs.is_empty() || disk.log_dir.failed() {
             return;
         }
-        let (log_dir, count) = (Arc::clone(&self.env.disk.log_dir), logs.len());
+        let (log_dir, count) = (Arc::clone(&disk.log_dir), logs.len());
         let (done, all_done) = std::sync::mpsc::channel();
-        self.env.disk.flush_pool.for_each(count, move |number| {
+        disk.flush_pool.for_each(count, move |number| {
             let (id, topic, state) = &logs[number];
             match log_dir.dispose(topic, *id, Disposal::Retain(*state)) {
                 Ok(true) => drop(done.send(*id)),
@@ -128,14 +141,15 @@ impl Shard {
 
     /// Deletes a closed log, or keeps it as a stray directory. Returns false if the operation must
     /// be retried.
-    fn dispose(&self, topic: &str, id: PartitionId) -> Result<bool, LogDirError> {
+    fn dispose(&self, location: &Location, id: PartitionId) -> Result<bool, LogDirError> {
+        let Location { topic, disk } = location;
         if self.image.retained_topics.contains_key(&id.topic_id) {
             return Ok(false); // See `retain_logs`.
         }
         if self.is_assigned(&self.image, id) {
             return Ok(true); // The partition came back before its log was removed.
         }
-        let log_dir = &self.env.disk.log_dir;
+        let log_dir = &disk.log_dir;
         let disposal = if self.image.deleted_topics.contains(&id.topic_id) {
             Disposal::Delete
         } else if let Some(removal) = self.image.last_removal(id, self.env.config.broker_id) {
@@ -157,13 +171,8 @@ impl Shard {
             && self.readded.get(&id) != Some(&removal)
             && let Some(partition) = self.partitions.get(&id)
         {
-            let topic = &partition.handle().topic;
-            match self
-                .env
-                .disk
-                .log_dir
-                .record_readded(topic, id.partition, removal)
-            {
+            let (topic, disk) = (&partition.handle().topic, partition.disk());
+            match disk.log_dir.record_readded(topic, id.partition, removal) {
                 Ok(()) => drop(self.readded.insert(id, removal)),
                 Err(error) => {
                     warn!(%topic, partition = %id.partition, %error, "could not record the re-added replica")
@@ -175,12 +184,14 @@ impl Shard {
     /// Retries failed log deletions. A directory's name cannot be reused until its deletion
     /// succeeds.
     pub(super) fn retry_deletions(&mut self) {
-        if self.pending_deletions.is_empty() || self.env.disk.log_dir.failed() {
+        let is_offline = |at: &Location| at.disk.log_dir.failed();
+        if self.pending_deletions.values().all(is_offline) {
             return;
         }
         let mut pending_deletions = std::mem::take(&mut self.pending_deletions);
         let before = pending_deletions.len();
-        pending_deletions.retain(|id, topic| !matches!(self.dispose(topic, *id), Ok(true)));
+        pending_deletions
+            .retain(|id, at| is_offline(at) || !matches!(self.dispose(at, *id), Ok(true)));
         self.pending_deletions = pending_deletions;
         if self.pending_deletions.len() < before {
             // Retry failed opens now, because the deleted directory may have blocked a re-created
@@ -190,16 +201,18 @@ impl Shard {
         self.purge_due = true;
     }
 
-    /// Removes all directories that were renamed for deletion, in one job on the I/O pool.
+    /// Removes all directories that were renamed for deletion, in one job per disk on the I/O pool.
     pub(super) fn purge_deleted(&mut self) {
         if !std::mem::take(&mut self.purge_due) {
             return;
         }
-        let log_dir = Arc::clone(&self.env.disk.log_dir);
-        self.env.disk.io_pool.submit(move || {
-            if let Err(error) = log_dir.purge_deleted() {
-                warn!(%error, "could not remove deleted log directories");
-            }
-        });
+        for disk in self.disks.iter() {
+            let log_dir = Arc::clone(&disk.log_dir);
+            disk.io_pool.submit(move || {
+                if let Err(error) = log_dir.purge_deleted() {
+                    warn!(%error, "could not remove deleted log directories");
+                }
+            });
+        }
     }
 }

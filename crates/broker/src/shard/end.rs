@@ -4,13 +4,16 @@ use ottla_storage::PartitionMarks;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::{api::ProduceError, mailbox::ProduceInput};
+use crate::{
+    api::ProduceError,
+    mailbox::{ClosedMarks, ProduceInput},
+};
 
 use super::Shard;
 
 /// A request to stop a shard, gracefully or as if killed.
 pub(crate) enum End {
-    Close(oneshot::Sender<Vec<PartitionMarks>>),
+    Close(oneshot::Sender<Vec<ClosedMarks>>),
     Kill,
 }
 
@@ -25,8 +28,8 @@ impl Shard {
     /// Fails pending requests, flushes and closes all logs, and sends the offsets of the cleanly
     /// closed logs to `done`.
     ///
-    /// The logs are closed concurrently on the flush pool.
-    fn close(mut self, done: oneshot::Sender<Vec<PartitionMarks>>) {
+    /// The logs are closed concurrently on the flush pools.
+    fn close(mut self, done: oneshot::Sender<Vec<ClosedMarks>>) {
         self.reject_queued(&ProduceError::ShuttingDown);
         let (closed, all_closed) = std::sync::mpsc::channel();
         for (id, mut partition) in std::mem::take(&mut self.partitions) {
@@ -34,15 +37,16 @@ impl Shard {
             let Some(log) = partition.end(&self.env, &ProduceError::OutcomeUnknown) else {
                 continue;
             };
-            let closed = closed.clone();
-            self.env.disk.flush_pool.submit(move || {
+            let (closed, disk) = (closed.clone(), partition.disk().number);
+            partition.disk().flush_pool.submit(move || {
                 let end = log.log_end_offset();
                 match log.close() {
                     Ok(()) => {
-                        let _ = closed.send(mark.map(|mark| PartitionMarks {
+                        let mark = mark.map(|mark| PartitionMarks {
                             recovery_point: end,
                             ..mark
-                        }));
+                        });
+                        let _ = closed.send(mark.map(|mark| (disk, mark)));
                     }
                     Err(error) => warn!(%id, %error, "could not close log"),
                 }

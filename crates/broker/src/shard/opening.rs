@@ -8,8 +8,13 @@ use ottla_types::{BrokerId, PartitionId};
 use parking_lot::Mutex;
 use tracing::warn;
 
-use super::Shard;
-use crate::{mailbox::RecoveredLog, partition::Now};
+use super::{Location, Shard};
+use crate::{
+    disk::Disk,
+    mailbox::{RecoveredLog, shard_of},
+    partition::Now,
+    settings::TopicSettings,
+};
 
 /// Delay before retrying a log that failed to open with a persistent disk error.
 const REOPEN_MS: u64 = 30_000;
@@ -23,7 +28,7 @@ impl Shard {
     /// The logs are opened concurrently. Each needs several fsyncs, so opening a thousand in
     /// sequence would block the shard for seconds.
     pub(super) fn create_missing(&mut self, now: Now, image: &Arc<Image>, ids: &[PartitionId]) {
-        let mut missing = Vec::new();
+        let mut by_disk = vec![Vec::new(); self.disks.len()];
         for id in ids {
             let known = self.partitions.contains_key(id) || !self.is_assigned(image, *id);
             if self.incomplete.contains(id)
@@ -33,20 +38,48 @@ impl Shard {
             }
             if let Some(topic) = image.topics.get(&id.topic_id).filter(|_| !known) {
                 let settings = Arc::clone(self.settings.of(&topic.name));
-                missing.push((*id, topic.name.clone(), settings));
+                by_disk[self.disk_for(image, *id)].push((*id, topic.name.clone(), settings));
             }
         }
-        if missing.is_empty() {
-            return;
+        for (disk, missing) in by_disk.into_iter().enumerate() {
+            if !missing.is_empty() {
+                self.open_on(&Arc::clone(&self.disks[disk]), now, image, missing);
+            }
         }
+    }
+
+    /// Returns the disk that has files of the partition. New logs take the disks in turn.
+    fn disk_for(&self, image: &Image, id: PartitionId) -> usize {
+        if self.disks.len() == 1 {
+            return 0;
+        }
+        let stray = image.partition(id).and_then(|record| record.imported_from);
+        let has_files = |Disk { log_dir, .. }: &Disk| {
+            let has_stray = |id| {
+                log_dir
+                    .list_strays()
+                    .is_ok_and(|all| all.iter().any(|it| it.id == id))
+            };
+            log_dir.with_retained(|logs| logs.contains_key(&id)) || stray.is_some_and(has_stray)
+        };
+        let known = self.missing.get(&id).or(self.pending_deletions.get(&id));
+        (known.map(|location| location.disk.number))
+            .or_else(|| self.disks.iter().position(|disk| has_files(disk)))
+            .unwrap_or_else(|| shard_of(id, self.shards * self.disks.len()) / self.shards)
+    }
+
+    fn open_on(
+        &mut self,
+        disk: &Arc<Disk>,
+        now: Now,
+        image: &Arc<Image>,
+        missing: Vec<(PartitionId, String, Arc<TopicSettings>)>,
+    ) {
         let missing = Arc::new(missing);
         let all = Arc::new(Mutex::new(BTreeMap::new()));
         let open_one = {
             let (missing, image, all) = (Arc::clone(&missing), Arc::clone(image), Arc::clone(&all));
-            let (log_dir, broker_id) = (
-                Arc::clone(&self.env.disk.log_dir),
-                self.env.config.broker_id,
-            );
+            let (log_dir, broker_id) = (Arc::clone(&disk.log_dir), self.env.config.broker_id);
             move |number: usize| {
                 let (id, topic, settings) = &missing[number];
                 let relied_on = is_relied_on(&image, *id, broker_id);
@@ -75,51 +108,60 @@ impl Shard {
                 all.lock().insert(*id, opened);
             }
         };
-        self.env.disk.flush_pool.for_each(missing.len(), open_one);
+        disk.flush_pool.for_each(missing.len(), open_one);
         let mut all = std::mem::take(&mut *all.lock());
         for (id, topic, _) in &*missing {
+            let location = Location {
+                topic: Arc::from(&**topic),
+                disk: Arc::clone(disk),
+            };
             match all.remove(id) {
-                Some(Ok(None)) => self.on_incomplete(topic, *id),
+                Some(Ok(None)) => self.on_incomplete(location, *id),
                 Some(Ok(Some((log, recovery)))) => {
                     self.incomplete.remove(id);
                     self.missing.remove(id);
                     self.retry_open_at.remove(id);
                     // The replica was assigned again before its old log was deleted, and reuses that log.
                     self.pending_deletions.remove(id);
-                    self.adopt(RecoveredLog {
-                        id: *id,
-                        topic: Arc::from(&**topic),
-                        log,
-                        high_watermark: recovery.high_watermark,
-                        damaged: recovery.damaged_below_durable,
-                    });
+                    self.adopt(
+                        disk.number,
+                        RecoveredLog {
+                            id: *id,
+                            topic: location.topic,
+                            log,
+                            high_watermark: recovery.high_watermark,
+                            damaged: recovery.damaged_below_durable,
+                        },
+                    );
                 }
-                Some(Err(error)) => self.on_open_failed(now, topic, *id, &error),
+                Some(Err(error)) => self.on_open_failed(now, location, *id, &error),
                 None => {}
             }
         }
     }
 
     /// Reports an undeleted replica that lacks records, so that it leaves the ISR before it serves.
-    fn on_incomplete(&mut self, topic: &str, id: PartitionId) {
+    fn on_incomplete(&mut self, location: Location, id: PartitionId) {
+        let topic = &location.topic;
         warn!(%topic, partition = %id.partition, "the log of an undeleted partition is missing or damaged");
         self.incomplete.insert(id);
-        self.missing.insert(id, Arc::from(topic));
+        self.missing.insert(id, location);
         self.env.link.reregister_with_damage(&[id]);
     }
 
     /// Schedules a retry for a log that failed to open: at the next tick, or after `REOPEN_MS` for
     /// a persistent disk error, since each attempt may block for seconds. Reports a directory
     /// without a topic id to the controller. Recovery has already reported other failures.
-    fn on_open_failed(&mut self, now: Now, topic: &str, id: PartitionId, error: &LogError) {
-        if self.env.disk.log_dir.failed() {
-            self.env.disk.failed.notify_one();
+    fn on_open_failed(&mut self, now: Now, location: Location, id: PartitionId, error: &LogError) {
+        let Location { topic, disk } = &location;
+        if disk.log_dir.failed() {
+            disk.failed.notify_one();
         }
         let is_persistent = matches!(error, LogError::Disk(error) if !error.is_transient());
         if is_persistent {
             self.retry_open_at.insert(id, now.at.plus_ms(REOPEN_MS));
         }
-        if self.missing.insert(id, Arc::from(topic)).is_none() {
+        if self.missing.insert(id, location.clone()).is_none() {
             warn!(%topic, partition = %id.partition, %error, "could not open log");
             if matches!(error, LogError::TopicIdMismatch { found: None, .. }) {
                 self.env.link.reregister_with_damage(&[id]);

@@ -2,7 +2,8 @@
 //!
 //! A thread that ends a round with a journal sync due gives up its turn and runs the sync itself,
 //! while the other thread handles new input. A lone request thus needs no handover to a flush thread
-//! and back, and a stalled disk still cannot block the shard (P-24).
+//! and back, and a stalled disk still cannot block the shard (P-24). Only one thread
+//! does so at a time: meanwhile, the syncs of other disks run on their flush pools.
 
 use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
@@ -28,6 +29,20 @@ impl Shard {
         };
         Ok([spawn()?, spawn()?])
     }
+
+    /// Begins all due syncs, and returns the one that this thread should run.
+    fn dispatch_syncs(&mut self) -> Option<JournalSync> {
+        let mut own = None;
+        while let Some(sync) = self.begin_sync() {
+            if self.journals.inline.is_none() {
+                self.journals.inline = Some(sync.disk.number);
+                own = Some(sync);
+            } else {
+                Arc::clone(&sync.disk.flush_pool).submit(|| sync.run_and_post());
+            }
+        }
+        own
+    }
 }
 
 fn take_turns(slot: &Mutex<Option<Shard>>, mailbox: &Mailbox) {
@@ -38,7 +53,7 @@ fn take_turns(slot: &Mutex<Option<Shard>>, mailbox: &Mailbox) {
         if let Some(end) = shard.step(batch) {
             return slot.take().map_or((), |shard| shard.end(end));
         }
-        let sync = shard.begin_sync();
+        let sync = shard.dispatch_syncs();
         timeout = shard.env.clock.until(shard.next_tick);
         drop(slot);
         mailbox.end_turn(sync.is_some());

@@ -23,4 +23,5 @@ mod new_leader;
 mod reassign;
 mod rejected_batches;
 mod retention;
+mod several_disks;
 mod transactions;

@@ -24,9 +24,12 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -
 pub(super) fn health(
     encoder: &mut DescriptorEncoder,
     state: BrokerState,
-    log_dir: &LogDirInfo,
+    log_dirs: &[LogDirInfo],
 ) -> fmt::Result {
-    if let Some((total, usable)) = log_dir.total_bytes.zip(log_dir.usable_bytes) {
+    let spaces = log_dirs
+        .iter()
+        .filter_map(|dir| dir.total_bytes.zip(dir.usable_bytes));
+    if let Some((total, usable)) = spaces.reduce(|a, b| (a.0 + b.0, a.1 + b.1)) {
         metrics! { encoder;
             gauge "ottla_log_dir_size_bytes" = total, "Size of the log directory's file system.";
             gauge "ottla_log_dir_free_bytes" = usable, "Free space for the log directory.";

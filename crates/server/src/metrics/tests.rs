@@ -44,6 +44,8 @@ fn page(api: &'static str) -> String {
         usable_bytes: Some(1),
     };
     let metrics = NodeMetrics {
+        finalized_level: 1,
+        supported_level_max: 1,
         budgets: vec![Default::default()],
         recent: Default::default(),
         named: Some(NamedMetrics {
@@ -51,7 +53,7 @@ fn page(api: &'static str) -> String {
             local: Some(Default::default()),
             exporter: Some(Default::default()),
         }),
-        health: Some((BrokerState::Running, log_dir)),
+        health: Some((BrokerState::Running, vec![log_dir])),
         started_at_seconds: 1.0,
         certificate_expiries: vec![("SSL".to_owned(), 1)],
         broker: Some(Default::default()),

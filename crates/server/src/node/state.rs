@@ -1,4 +1,4 @@
-//! The readiness, metrics and scrub status of a node, for the HTTP endpoints.
+//! The readiness and metrics of a node, for the HTTP endpoints.
 
 use std::{
     sync::Arc,
@@ -6,6 +6,8 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
 use ottla_broker::{BrokerHandle, BrokerState};
 use ottla_budget::Usage;
 use ottla_config::{MetricsConfig, ServerConfig};
@@ -14,17 +16,15 @@ use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
 use ottla_gateway::GatewayMetrics;
-use ottla_metadata::CatchUp;
+use ottla_metadata::{CatchUp, Image};
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
-use ottla_types::PartitionId;
-use parking_lot::Mutex;
+use ottla_types::{Level, PartitionId};
 
 use super::backlog;
 use crate::{
     metrics::{NamedMetrics, NodeMetrics, Recent},
     routes::NodeStatus,
-    scrub,
     security::{NodeSecurity, hides_names},
 };
 
@@ -38,6 +38,7 @@ pub(super) struct NodeState {
     catch_up: Mutex<CatchUp>,
     pub(super) security: Arc<NodeSecurity>,
     started_at_seconds: f64,
+    supported_level_max: Level,
     metrics_config: MetricsConfig,
     recent: Recent,
     /// The budgets of the HTTP ports and the gates, which start at different times.
@@ -68,6 +69,7 @@ impl NodeState {
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
                 .as_secs_f64(),
+            supported_level_max: config.cluster.supported_levels.max,
             metrics_config: config.metrics.clone(),
             recent: Recent::new(tokio::runtime::Handle::current()),
             port_budgets: Mutex::default(),
@@ -123,7 +125,7 @@ impl NodeState {
             BrokerState::Recovering => {
                 "broker is recovering its logs or still fenced by the controller".to_owned()
             }
-            BrokerState::Running if broker.log_dir_info().failed => {
+            BrokerState::Running if broker.log_dirs().iter().any(|dir| dir.failed) => {
                 "broker's log directory has failed".to_owned()
             }
             BrokerState::Running => {
@@ -199,7 +201,18 @@ impl NodeStatus for NodeState {
         budgets.extend(self.state_usage());
         budgets.extend(self.gateway.lock().iter().flat_map(|it| it.budgets()));
         budgets.extend(self.registry.lock().iter().flat_map(Registry::budgets));
+        let finalized = |image: &Image| image.features.get(Level::FEATURE).copied();
+        let on_controller = self
+            .controller
+            .lock()
+            .as_ref()
+            .and_then(|it| it.with_image(finalized));
+        let on_broker = broker
+            .as_ref()
+            .and_then(|broker| finalized(&broker.image()));
         NodeMetrics {
+            finalized_level: on_controller.max(on_broker).unwrap_or(0),
+            supported_level_max: self.supported_level_max.0,
             budgets,
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),
             named: self.monitored_broker().map(|(broker, monitor)| {
@@ -207,7 +220,7 @@ impl NodeStatus for NodeState {
             }),
             health: broker
                 .as_ref()
-                .map(|broker| (broker.state(), broker.log_dir_info())),
+                .map(|broker| (broker.state(), broker.log_dirs())),
             started_at_seconds: self.started_at_seconds,
             certificate_expiries: self.security.certificate_expiries(),
             registry: self.registry.lock().as_ref().map(Registry::metrics),
@@ -262,14 +275,5 @@ impl NodeStatus for NodeState {
         } else {
             self.controller_not_serving_reason()
         }
-    }
-
-    fn scrub(&self, begin: bool) -> Option<String> {
-        let broker = self.broker.lock().clone()?;
-        if begin {
-            broker.scrub();
-        }
-        let status = broker.scrub_status();
-        Some(scrub::page(broker.broker_id().get(), &status))
     }
 }

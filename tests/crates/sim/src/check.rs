@@ -354,7 +354,7 @@ impl World {
         if calls == 0 {
             return;
         }
-        let known = broker.handle().log_dir_info().failed;
+        let known = broker.handle().log_dirs()[0].failed;
         let before = match at.calls_before_detection {
             None if self.params.groups.is_none() => 0,
             None if known => *at.calls_before_detection.insert(calls),

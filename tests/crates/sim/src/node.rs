@@ -239,7 +239,7 @@ impl Node {
 fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     let mut config = BrokerConfig::for_tests(id, PathBuf::from("/data"), &[]);
     config.replication_address = format!("broker-{id}");
-    config.files = Arc::new(files.clone());
+    config.log_dirs[0].files = Arc::new(files.clone());
     config.server.threads.shards = params.shards;
     config.server.storage.num_recovery_threads_per_data_dir = 1;
     // Small enough that runs reuse, erase, overflow and bypass the journal.

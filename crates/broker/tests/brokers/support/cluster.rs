@@ -11,7 +11,8 @@ use tokio::{net::TcpListener, time::Instant};
 
 use ottla_broker::{
     Acks, Broker, BrokerConfig, BrokerHandle, BrokerState, FetchPartition, FetchRequest,
-    FetchedRecords, Isolation, ProduceEntry, ProduceError, Produced, Reader, ReplicaRole,
+    FetchedRecords, Isolation, LogDirConfig, ProduceEntry, ProduceError, Produced, Reader,
+    ReplicaRole,
 };
 use ottla_metadata::{Command, CreateTopic, DeleteTopic, Outcome, TopicRef};
 use ottla_records::{BatchBuilder, BatchHeader, decode_records};
@@ -33,6 +34,8 @@ pub(crate) struct Cluster {
     pub(crate) in_mode_page: BTreeSet<i32>,
     /// In-memory file systems by broker id. Other brokers use a temporary directory.
     pub(crate) memory: BTreeMap<i32, MemFiles>,
+    /// The log directories of brokers that start with several, and with one shard.
+    pub(crate) disks: BTreeMap<i32, Vec<MemFiles>>,
     /// Limit on queued batches per shard, for brokers started later.
     pub(crate) admission_entries_max: Option<usize>,
     /// Retention check interval, for brokers started later.
@@ -63,15 +66,18 @@ impl Cluster {
             nearly_full: BTreeSet::new(),
             in_mode_page: BTreeSet::new(),
             memory,
+            disks: BTreeMap::new(),
             admission_entries_max: None,
             retention_check_interval_ms: None,
             checkpoint_interval_ms: 200,
             dirs: BTreeMap::new(),
             _root: root,
         };
-        for id in 1..=count {
+        for id in 1..=count.max(1) {
             let dir = cluster._root.path().join(format!("broker-{id}"));
             cluster.dirs.insert(id, dir);
+        }
+        for id in 1..=count {
             cluster.start_broker(id).await;
         }
         for id in 1..=count {
@@ -91,9 +97,17 @@ impl Cluster {
         let mut config = BrokerConfig::for_tests(BrokerId(id), self.dirs[&id].clone(), &[flush]);
         (config.controllers, config.replication_address) = (controllers, address);
         if let Some(files) = self.memory.get(&id) {
-            config.files = Arc::new(files.clone());
+            config.log_dirs[0].files = Arc::new(files.clone());
         }
         config.server.threads.shards = 2;
+        if let Some(disks) = self.disks.get(&id) {
+            let log_dir = |files: &MemFiles| LogDirConfig {
+                path: "/data".into(),
+                files: Arc::new(files.clone()),
+            };
+            config.log_dirs = disks.iter().map(log_dir).collect();
+            config.server.threads.shards = 1;
+        }
         config.journal.file_bytes = 256 << 10;
         config.server.threads.flush_threads = 4;
         config.server.threads.io_threads = 2;

@@ -1,0 +1,103 @@
+//! Tests of a broker whose only shard has partitions on three disks.
+
+use crate::support::cluster::{Cluster, entry, partition, produce, read_all, soon, wait_for};
+use ottla_broker::{Acks, BrokerHandle, Reader};
+use ottla_storage::testing::{Faults, MemFiles};
+use ottla_types::PartitionId;
+
+/// Returns the cluster, and the partition on each disk. Their flushes use the journals.
+async fn start() -> (Cluster, [PartitionId; 3]) {
+    let mut cluster = Cluster::start(0).await;
+    cluster.disks.insert(
+        1,
+        vec![
+            MemFiles::with_seed(1),
+            MemFiles::with_seed(2),
+            MemFiles::with_seed(3),
+        ],
+    );
+    cluster.start_broker(1).await;
+    cluster.wait_running(1).await;
+    let topic = cluster.create_topic("spread", 3, 1, &[]).await;
+    let (broker, mut ids) = (cluster.handle(1), [0, 1, 2].map(|at| partition(topic, at)));
+    for id in ids {
+        let (before, deadline) = (journal_writes(&broker), soon());
+        while journal_writes(&broker) == before {
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "the journal is unused"
+            );
+            cluster.produce_all(id, "first").await;
+        }
+    }
+    ids.sort_by_key(|id| broker.log_dir_of(*id));
+    assert_eq!(ids.map(|id| broker.log_dir_of(id)), [0, 1, 2].map(Some));
+    (cluster, ids)
+}
+
+fn journal_writes(broker: &BrokerHandle) -> u64 {
+    broker.metrics_snapshot().journal.writes
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocked_syncs_do_not_delay_acknowledgements_on_another_disk() {
+    let (cluster, [first, second, healthy]) = start().await;
+    let (broker, disks) = (cluster.handle(1), &cluster.disks[&1]);
+    // Two disks are enough to block both threads of the shard, if each ran a sync.
+    let mut blocked = Vec::new();
+    for (id, disk) in [first, second].into_iter().zip(disks) {
+        disk.set_faults(Faults {
+            hold_syncs: true,
+            ..Faults::default()
+        });
+        blocked.push(broker.produce(vec![entry(id, "held", None)], Acks::All, soon()));
+        wait_for("the append", || {
+            let status = broker.replica_status(id).unwrap();
+            status.log_end_offset > status.high_watermark
+        })
+        .await;
+    }
+    let before = journal_writes(&broker);
+    for _ in 0..10 {
+        produce(&broker, healthy, "passes", Acks::All)
+            .await
+            .unwrap();
+    }
+    assert!(journal_writes(&broker) >= before + 10);
+    for id in [first, second] {
+        let status = broker.replica_status(id).unwrap();
+        assert!(status.log_end_offset > status.high_watermark);
+    }
+    for (request, disk) in blocked.into_iter().zip(disks) {
+        disk.set_faults(Faults::default());
+        request.await.remove(0).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logs_are_recovered_from_their_disks_and_deleted_there() {
+    let (mut cluster, ids) = start().await;
+    for id in ids {
+        cluster.produce_all(id, &id.to_string()).await;
+    }
+    cluster.stop(1).await;
+    // The files decide where a log is, not the order of the directories.
+    cluster.disks.get_mut(&1).unwrap().reverse();
+    cluster.start_broker(1).await;
+    cluster.wait_running(1).await;
+    for (id, disk) in ids.into_iter().zip([2, 1, 0]) {
+        let broker = cluster.leader(id).await;
+        let values = read_all(&broker, id, Reader::Consumer { rack: None }).await;
+        assert_eq!(values.last(), Some(&id.to_string()));
+        assert_eq!(broker.log_dir_of(id), Some(disk));
+    }
+    let has_log = |disk: &MemFiles| {
+        let paths = disk.paths("/data".as_ref());
+        paths
+            .iter()
+            .any(|path| path.to_string_lossy().contains("spread"))
+    };
+    assert!(cluster.disks[&1].iter().all(has_log));
+    cluster.delete_topic(ids[0].topic_id).await;
+    wait_for("the deletion", || !cluster.disks[&1].iter().any(has_log)).await;
+}
