@@ -60,6 +60,14 @@ pub(crate) async fn execute_one<T>(
     result
 }
 
+/// The `extract` of a command that has no result.
+pub(crate) fn done(outcome: Outcome) -> Result<(), Outcome> {
+    match outcome {
+        Outcome::Done => Ok(()),
+        other => Err(other),
+    }
+}
+
 fn audit(cx: &RequestContext, command: &Command) -> Vec<AuditedChange> {
     let changes = change_summary::describe(command, &cx.image());
     changes.into_iter().map(|change| cx.audit(change)).collect()

@@ -1,7 +1,8 @@
 //! The administrative APIs of a broker: topics, configs, ACLs, users, groups and the cluster.
 //!
-//! Start at the route table in `routes.rs`. The gateway handles connections, logins and quotas, and
-//! calls a handler with the decoded request. Nothing here is on the data path.
+//! Start at the tables: `routes.rs` has Kafka's APIs, and `service.rs` our own. The gateway handles
+//! connections, logins and quotas, and calls a handler with the decoded request. Nothing here is on
+//! the data path.
 
 mod acls;
 mod change_summary;
@@ -12,6 +13,7 @@ mod denied;
 mod groups;
 mod loggers;
 mod routes;
+mod service;
 mod state;
 mod topics;
 mod transactions;
@@ -27,8 +29,8 @@ pub use loggers::{InvalidLogLevel, LogLevel, Loggers, ROOT_LOGGER};
 pub use state::Admin;
 
 impl Administration for Admin {
-    fn routes(&self) -> &'static [Route] {
-        routes::ROUTES
+    fn routes(&self) -> Vec<&'static Route> {
+        routes::ROUTES.iter().chain(service::OPERATIONS).collect()
     }
 
     fn prepare<'a>(&'a self, broker: &'a BrokerHandle) -> BoxFuture<'a, ()> {

@@ -11,4 +11,4 @@ pub(crate) mod elect_leaders;
 pub(crate) mod list_partition_reassignments;
 mod mutation_quota;
 pub(crate) mod strays;
-mod undelete;
+pub(crate) mod undelete;

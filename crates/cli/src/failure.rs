@@ -158,10 +158,10 @@ impl From<RequestError> for Failure {
                 Failure::not_found(format!("broker {broker} is not up"))
                     .hint("`ottla cluster describe` shows the live brokers")
             }
-            RequestError::UnsupportedVersion { api, address } => {
-                Failure::failed(format!("the broker at {address} does not serve {api}"))
-                    .hint("`ottla cluster api-versions` lists the supported APIs")
-            }
+            RequestError::UnsupportedVersion { api, address } => Failure::failed(format!(
+                "the broker at {address} does not serve {api}"
+            ))
+            .hint("it may be too old; `ottla cluster api-versions` lists the supported APIs"),
             _ if may_have_happened => {
                 failure.hint("the request may still have been applied: check before retrying")
             }

@@ -65,7 +65,6 @@ pub fn run(command: Command) -> ExitCode {
 fn execute(command: Command) -> Outcome {
     let command = match command {
         Command::DumpLog(arguments) => return dump_log::run(&arguments),
-        Command::Scrub(arguments) => return scrub::run(&arguments),
         Command::Healthcheck(arguments) => return healthcheck::run(&arguments),
         other => other,
     };
@@ -96,7 +95,7 @@ fn execute(command: Command) -> Outcome {
             Command::Stray(arguments) => stray::run(arguments).await,
             Command::Bench(arguments) => bench::run(*arguments).await,
             Command::DumpLog(arguments) => dump_log::run(&arguments),
-            Command::Scrub(arguments) => scrub::run(&arguments),
+            Command::Scrub(arguments) => scrub::run(&arguments).await,
         }
     });
     // Do not wait for background work, which may be blocked reading standard input.

@@ -1,29 +1,27 @@
 //! `ottla scrub`: verifies the checksums of all log data.
 //!
-//! Running brokers scrub their own logs and are triggered and polled over HTTP. With `--data-dir`,
-//! the command reads the files itself.
+//! Running brokers scrub their own logs. With `--data-dir`, the command reads the files itself.
 
 mod directory;
 mod live;
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{
-    arguments::Format,
-    command_config::CommandConfig,
+    arguments::Common,
     failure::{Failure, Outcome},
-    http::HttpClient,
+    session::Session,
 };
 
 const EXAMPLES: &str = "\
 Examples:
-  ottla scrub --http kafka-1:8080,kafka-2:8080,kafka-3:8080
-      scrub all logs of three brokers and wait for the result
-  ottla scrub --status -o json
-      show the scrub status of the local broker
+  ottla scrub -b kafka-1:9092
+      scrub all logs of all brokers and wait for the result
+  ottla scrub --status --broker 2 -o json
+      show the scrub status of one broker
   ottla scrub --data-dir /var/lib/ottla
       scrub the logs of a stopped broker
 
@@ -37,38 +35,25 @@ Exit codes: 0 no damage, 1 damage found, 2 invalid arguments, 3 no such director
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ScrubArguments {
-    /// Comma-separated `HOST:PORT` list of the brokers' HTTP listeners
-    #[arg(
-        long,
-        env = "OTTLA_HTTP",
-        default_value = "localhost:8080",
-        value_name = "NODES",
-        value_delimiter = ','
-    )]
-    http: Vec<String>,
+    /// Only these brokers, separated by commas
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    broker: Vec<i32>,
     /// Show the current status without starting a scrub
     #[arg(long)]
     status: bool,
     /// Scrub this local data directory instead of contacting brokers
-    #[arg(long, value_name = "DIR", conflicts_with = "status")]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["status", "broker"])]
     data_dir: Option<PathBuf>,
-    /// Output format
-    #[arg(long, short = 'o', value_enum, default_value_t = Format::Table)]
-    output: Format,
     #[command(flatten)]
-    config: CommandConfig,
+    common: Common,
 }
 
-pub(crate) fn run(arguments: &ScrubArguments) -> Outcome {
-    match &arguments.data_dir {
-        Some(directory) => directory::scrub(directory, arguments.output),
-        None => live::scrub(
-            &HttpClient::new(&arguments.config, Duration::from_secs(5))?,
-            &arguments.http,
-            !arguments.status,
-            arguments.output,
-        ),
+pub(crate) async fn run(arguments: &ScrubArguments) -> Outcome {
+    if let Some(directory) = &arguments.data_dir {
+        return directory::scrub(directory, arguments.common.output);
     }
+    let session = Session::open(&arguments.common).await?;
+    live::scrub(&session, &arguments.broker, !arguments.status).await
 }
 
 /// Creates a progress bar, which is hidden if standard error is not a terminal.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_client::{Admin, AdminError, ClientConfig, RequestError};
+use ottla_client::{Admin, AdminError, BrokerId, ClientConfig, RequestError};
 
 use crate::{
     arguments::{Common, Connection, Format},
@@ -38,6 +38,19 @@ impl Session {
         };
         session.connect().await?;
         Ok(session)
+    }
+
+    /// Returns the brokers to ask: those selected, or else all live ones and those that are down.
+    pub(crate) async fn brokers(
+        &self,
+        selected: &[i32],
+    ) -> Outcome<(Vec<BrokerId>, Vec<BrokerId>)> {
+        if !selected.is_empty() {
+            return Ok((selected.iter().copied().map(BrokerId).collect(), Vec::new()));
+        }
+        let down = self.admin.fenced_brokers().await?;
+        let live = self.admin.describe_cluster().await?.brokers;
+        Ok((live.iter().map(|node| node.id).collect(), down))
     }
 
     async fn connect(&self) -> Outcome {

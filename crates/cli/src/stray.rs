@@ -3,7 +3,9 @@
 mod import;
 
 use clap::{Args, Subcommand};
-use ottla_client::{BrokerId, StrayPartition};
+use serde_json::json;
+
+use ottla_client::StrayPartition;
 
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
@@ -99,14 +101,9 @@ pub(crate) async fn run(arguments: StrayArguments) -> Outcome {
 impl Selection {
     /// Returns the matching stray partitions, and an error if some broker could not be queried.
     async fn query(&self, session: &Session) -> Outcome<(Vec<StrayPartition>, Outcome)> {
-        let (mut strays, mut errors) = (Vec::new(), Vec::new());
-        let mut brokers: Vec<BrokerId> = self.broker.iter().copied().map(BrokerId).collect();
-        if brokers.is_empty() {
-            let fenced = session.admin.fenced_brokers().await?;
-            errors.extend(fenced.iter().map(|id| format!("broker {id} is down")));
-            let live = session.admin.describe_cluster().await?.brokers;
-            brokers.extend(live.iter().map(|node| node.id));
-        }
+        let (brokers, down) = session.brokers(&self.broker).await?;
+        let mut errors = Vec::from_iter(down.iter().map(|id| format!("broker {id} is down")));
+        let mut strays = Vec::new();
         for broker in brokers {
             match session.admin.list_strays(broker).await {
                 Ok(listed) => strays.extend(listed.into_iter().filter(|stray| self.matches(stray))),
@@ -136,8 +133,8 @@ impl Selection {
     fn matches(&self, stray: &StrayPartition) -> bool {
         self.topic
             .as_ref()
-            .is_none_or(|topic| *topic == stray.topic)
-            && (self.topic_id.is_none() || self.topic_id == stray.topic_id)
+            .is_none_or(|topic| stray.topic == **topic)
+            && (self.topic_id.is_none() || self.topic_id.as_deref() == stray.topic_id.as_deref())
             && (self.partition.is_empty() || self.partition.contains(&stray.partition))
     }
 }
@@ -159,7 +156,22 @@ async fn purge(session: &Session, arguments: &PurgeArguments) -> Outcome {
 
 fn show(strays: &[StrayPartition], format: Format) -> Outcome {
     if format == Format::Json {
-        return print_json(&strays);
+        let row = |stray: &StrayPartition| {
+            json!({
+                "broker": stray.broker,
+                "id": stray.id.to_string(),
+                "directory": &*stray.directory,
+                "topic": &*stray.topic,
+                "topic_id": stray.topic_id.as_deref(),
+                "partition": stray.partition,
+                "size_bytes": stray.size_bytes,
+                "log_start_offset": stray.log_start_offset,
+                "log_end_offset": stray.log_end_offset,
+                "last_epoch": stray.last_epoch,
+                "error": stray.error.as_deref(),
+            })
+        };
+        return print_json(&Vec::from_iter(strays.iter().map(row)));
     }
     let mut columns = Columns::new(&[
         "TOPIC",
@@ -174,15 +186,15 @@ fn show(strays: &[StrayPartition], format: Format) -> Outcome {
     ]);
     for stray in strays {
         columns.row([
-            stray.topic.clone(),
+            stray.topic.to_string(),
             stray.partition.to_string(),
             stray.broker.to_string(),
             stray.log_start_offset.to_string(),
             stray.log_end_offset.to_string(),
             stray.last_epoch.to_string(),
-            show_bytes(stray.size_bytes),
+            show_bytes(stray.size_bytes.cast_unsigned()),
             stray.topic_id.as_deref().unwrap_or("-").to_owned(),
-            stray.error.clone().unwrap_or_default(),
+            stray.error.as_deref().unwrap_or_default().to_owned(),
         ]);
     }
     columns.print()

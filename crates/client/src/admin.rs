@@ -17,12 +17,11 @@ mod replica_log;
 mod replicas;
 mod reset;
 mod route;
+mod service;
 mod share_offsets;
-mod strays;
 mod streams_groups;
 mod topics;
 mod transactions;
-mod undelete;
 mod users;
 
 use std::{sync::Arc, time::Duration};

@@ -173,10 +173,7 @@ impl Connection {
         self.versions
             .get(R::API.key())
             .and_then(|served| negotiate::<R>(served, cap.min(versions::highest_sent(R::API))))
-            .ok_or_else(|| RequestError::UnsupportedVersion {
-                api: R::API.name(),
-                address: self.shared.address.clone(),
-            })
+            .ok_or_else(|| self.versions.unsupported(R::API, self.address()))
     }
 
     /// Queues a request for writing, in order and without blocking.

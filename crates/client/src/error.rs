@@ -50,6 +50,14 @@ pub enum RequestError {
         /// The broker's address.
         address: String,
     },
+    /// The API belongs to Ottla's admin service, and the broker has none; nothing was sent.
+    #[error("{api} needs Ottla, and the broker at {address} is another kind")]
+    NotOttla {
+        /// The name of the API.
+        api: &'static str,
+        /// The broker's address.
+        address: String,
+    },
     /// The request cannot be encoded (nothing was sent), or the response cannot be decoded.
     #[error(transparent)]
     Codec(#[from] ClientCodecError),
@@ -70,6 +78,7 @@ impl RequestError {
             | RequestError::NotSentInTime
             | RequestError::Authentication { .. }
             | RequestError::UnsupportedVersion { .. }
+            | RequestError::NotOttla { .. }
             | RequestError::Closed => false,
         }
     }
@@ -85,6 +94,7 @@ impl RequestError {
             RequestError::NotSentInTime
             | RequestError::Authentication { .. }
             | RequestError::UnsupportedVersion { .. }
+            | RequestError::NotOttla { .. }
             | RequestError::Codec(_)
             | RequestError::Closed => false,
         }

@@ -61,13 +61,15 @@ pub use metadata::{Metadata, Node, Partition, Topic, TopicPartition};
 pub use offsets::{IsolationLevel, ListedOffset, OffsetSpec};
 pub use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 pub use ottla_records::Codec;
-pub use ottla_security::{ClientSecurity, Properties};
+pub use ottla_security::{ClientSecurity, HttpRequest, Properties};
 pub use ottla_types::{BrokerId, ScramMechanism, TopicId};
 pub use ottla_wire::{
     ErrorCode,
     forwarding::Identity,
-    strays::StrayPartition,
-    undelete::{DeletedTopic, DeletionId},
+    messages::{
+        DescribeScrubResponse as ScrubStatus, describe_scrub_response::DamagedReplica,
+        list_deleted_topics_response::DeletedTopic, list_strays_response::StrayPartition,
+    },
 };
 pub use producer::{
     Acks, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig, ProducerRecord,

@@ -113,8 +113,7 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
 }
 
 /// Returns whether a proxy has passed the request on, so that its client may be anywhere.
-#[must_use]
-pub fn is_proxied(headers: &HeaderMap) -> bool {
+fn is_proxied(headers: &HeaderMap) -> bool {
     PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 

@@ -20,7 +20,7 @@ mod pages;
 mod router;
 mod state;
 
-pub use guard::{is_allowed_host, is_proxied, is_same_origin};
+pub use guard::{is_allowed_host, is_same_origin};
 pub use node::{Credentials, HttpClient, Node, Refusal};
 pub use router::router;
 pub use state::ConsoleConfig;

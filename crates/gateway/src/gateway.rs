@@ -41,7 +41,6 @@ use crate::{
     quotas::QuotaManager,
     rejection_log::RejectionLog,
     shared_port::{self, OverLimit, Protocol},
-    topic_rules::TopicRulesCache,
 };
 
 use socket::{set_buffer_sizes, set_tcp_options};
@@ -90,7 +89,7 @@ impl Gateway {
         let network = &config.server.network;
         let slots = network.max_incremental_fetch_session_cache_slots;
         let budgets = Budgets::new(network);
-        let routes = Routes::join([ROUTES, admin.routes()]);
+        let routes = Routes::join(ROUTES, admin.routes());
         let apis = routes.0.iter().map(|route| route.api);
         let names = listeners.iter().map(|listener| listener.name.clone());
         let metrics = Arc::new(GatewayMetrics::new(names.collect(), apis));
@@ -113,7 +112,6 @@ impl Gateway {
             quotas,
             revocations,
             sessions: FetchSessions::new(slots),
-            rules: TopicRulesCache::default(),
             routes,
             admin,
             rejections: RejectionLog::default(),

@@ -19,7 +19,7 @@ use ottla_access::{Operation, Resource, Subject};
 use ottla_budget::{Budget, Tenant, Usage};
 use ottla_config::ServerConfig;
 pub(crate) use ottla_console::HttpClient;
-use ottla_console::{Credentials, Refusal, is_allowed_host, is_proxied, is_same_origin};
+use ottla_console::{Credentials, Refusal};
 use ottla_rpc::PeerAccess as _;
 use ottla_security::{
     AuthError, ListenerSecurity, Login, Principal, audit_login, scram::random_text,
@@ -56,14 +56,6 @@ pub(crate) struct HttpAuth {
 /// Marks a request for `/metrics` that may not see names.
 #[derive(Clone, Copy)]
 pub(crate) struct WithoutNames;
-
-/// The state of [`check`]. The last three fields are those of [`ottla_console::ConsoleConfig`].
-pub(crate) struct Endpoints {
-    pub(crate) auth: Arc<HttpAuth>,
-    pub(crate) is_loopback: bool,
-    pub(crate) anonymous_full_access: bool,
-    pub(crate) allowed_hosts: Vec<String>,
-}
 
 impl HttpAuth {
     pub(crate) fn new(
@@ -198,14 +190,14 @@ impl HttpAuth {
     }
 }
 
-/// Requires DESCRIBE on the cluster for reading requests and ALTER for all others.
+/// Requires DESCRIBE on the cluster, unless the endpoint is public.
 pub(crate) async fn check(
-    State(endpoints): State<Arc<Endpoints>>,
+    State(auth): State<Arc<HttpAuth>>,
     Extension(client): Extension<HttpClient>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let (auth, path, headers) = (&endpoints.auth, request.uri().path(), request.headers());
+    let (path, headers) = (request.uri().path(), request.headers());
     if matches!(path, "/healthz" | "/readyz")
         || (matches!(path, "/metrics" | "/metrics/cluster") && auth.public_metrics == Some(true))
     {
@@ -215,10 +207,6 @@ pub(crate) async fn check(
         request.extensions_mut().insert(WithoutNames);
         return next.run(request).await;
     }
-    if !request.method().is_safe() && !is_same_origin(headers) {
-        let reason = "cross-site requests are not allowed\n";
-        return (StatusCode::FORBIDDEN, reason).into_response();
-    }
     let (principal, address) = match auth.authenticate(&client, request.headers()).await {
         Ok(principal) => (principal, client.address),
         Err((status, reason)) => {
@@ -227,29 +215,13 @@ pub(crate) async fn check(
             return (status, challenge, format!("{reason}\n")).into_response();
         }
     };
-    let operation = if request.method().is_safe() {
-        Operation::Describe
-    } else {
-        Operation::Alter
-    };
+    let operation = Operation::Describe;
     if !auth.access.authorize(&principal, address, operation) {
         return (
             StatusCode::FORBIDDEN,
             format!("{principal} needs {operation} on the cluster\n"),
         )
             .into_response();
-    }
-    if operation == Operation::Alter {
-        let is_local = endpoints.is_loopback
-            && !is_proxied(headers)
-            && is_allowed_host(headers, &endpoints.allowed_hosts);
-        if principal == Principal::anonymous() && !is_local && !endpoints.anonymous_full_access {
-            let reason = "without a login, changes need a loopback listener or \
-                          ottla.console.anonymous.full.access=true\n";
-            return (StatusCode::FORBIDDEN, reason).into_response();
-        }
-        let path = format!("{:.256}", request.uri().path());
-        tracing::info!(target: "audit", principal = principal.as_str(), %address, path, "administrative http request");
     }
     next.run(request).await
 }

@@ -1,14 +1,11 @@
-//! The HTTP endpoints `/metrics`, `/metrics/cluster`, `/healthz`, `/readyz` and `/scrub`.
-//!
-//! No endpoint modifies data. `POST /scrub` only triggers the rate-limited read of all logs that
-//! the broker also runs periodically.
+//! The HTTP endpoints `/metrics`, `/metrics/cluster`, `/healthz` and `/readyz`. All are read-only.
 
 use std::sync::Arc;
 
 use axum::{
     Extension, Router,
     extract::State,
-    http::{Method, StatusCode, Uri, header::CONTENT_TYPE},
+    http::{StatusCode, Uri, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -32,15 +29,12 @@ pub(crate) trait NodeStatus: Send + Sync + 'static {
     /// Returns why the node does not serve or has not caught up, or `None` if it is safe to take
     /// the next node down (P-36).
     fn not_ready_reason(&self) -> Option<String>;
-    /// Returns the scrub status as JSON, or `None` without a running broker. If `begin` is set,
-    /// requests a scrub pass first.
-    fn scrub(&self, begin: bool) -> Option<String>;
 }
 
 type Node = Arc<dyn NodeStatus>;
 
 pub(crate) fn router(node: Node, pages: Pages) -> Router {
-    const NOT_FOUND: &str = "not found; use /metrics, /healthz, /readyz or /scrub\n";
+    const NOT_FOUND: &str = "not found; use /metrics, /healthz or /readyz\n";
     Router::new()
         .route("/metrics", get(metrics))
         .route("/metrics/cluster", get(cluster_metrics))
@@ -50,7 +44,6 @@ pub(crate) fn router(node: Node, pages: Pages) -> Router {
             get(async || json_response("{\"healthy\":true}\n")),
         )
         .route("/readyz", get(ready))
-        .route("/scrub", get(scrub).post(scrub))
         .fallback(async || (StatusCode::NOT_FOUND, NOT_FOUND))
         .with_state(node)
 }
@@ -99,11 +92,6 @@ async fn ready(State(node): State<Node>, uri: Uri) -> impl IntoResponse {
     (status, json_response(format!("{body}\n")))
 }
 
-async fn scrub(State(node): State<Node>, method: Method) -> impl IntoResponse {
-    let status = node.scrub(method == Method::POST).map(json_response);
-    status.ok_or((StatusCode::SERVICE_UNAVAILABLE, "no broker is running\n"))
-}
-
 fn json_response(body: impl IntoResponse) -> Response {
     ([(CONTENT_TYPE, "application/json")], body).into_response()
 }
@@ -132,10 +120,6 @@ mod tests {
         fn not_ready_reason(&self) -> Option<String> {
             (!self.ready).then(|| "no \"quorum\"\n".to_owned())
         }
-
-        fn scrub(&self, begin: bool) -> Option<String> {
-            self.ready.then(|| begin.to_string())
-        }
     }
 
     #[tokio::test]
@@ -151,8 +135,6 @@ mod tests {
         );
         assert!(get(false, "/readyz?serving").await.is_ok());
         assert!(get(false, "/healthz").await.is_ok());
-        assert_eq!(get(true, "/scrub").await.unwrap(), "false");
-        assert!(get(false, "/scrub").await.is_err());
         assert!(get(true, "/other").await.unwrap_err().starts_with("404"));
     }
 }

@@ -6,7 +6,7 @@
 use ottla_access::ResourceType;
 use ottla_broker::{
     ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
-    ListOffsetsError, NotServed, ProduceError,
+    ListOffsetsError, NotServed, ProduceError, StrayError,
 };
 use ottla_config::AlterBrokerError;
 use ottla_coordinator_runtime::{groups::GroupError, share::ShareError, transactions::TxnError};
@@ -122,6 +122,15 @@ pub fn describe_producers(error: &DescribeProducersError) -> ErrorCode {
     }
 }
 
+/// Returns the Kafka error code for a failed operation on stray partitions.
+pub fn stray(error: &StrayError) -> ErrorCode {
+    match error {
+        StrayError::Storage(_) => ErrorCode::KafkaStorageError,
+        StrayError::Importing(_) => ErrorCode::InvalidRequest,
+        StrayError::ShuttingDown => ErrorCode::BrokerNotAvailable,
+    }
+}
+
 /// Returns the Kafka error code for a failed call to the controller.
 pub fn controller(error: &ControllerError) -> ErrorCode {
     match error {
@@ -178,6 +187,10 @@ pub fn command(error: &CommandError) -> ErrorCode {
         CommandError::PolicyViolation(_) => ErrorCode::PolicyViolation,
         CommandError::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
         CommandError::UnknownTopicId => ErrorCode::UnknownTopicId,
+        CommandError::UnsupportedLevel(_) | CommandError::LevelNotFinalized(_) => {
+            ErrorCode::UnsupportedVersion
+        }
+        CommandError::InvalidUpdateVersion(_) => ErrorCode::InvalidUpdateVersion,
         CommandError::OutcomeUnknown => ErrorCode::RequestTimedOut,
         CommandError::ElectionNotNeeded => ErrorCode::ElectionNotNeeded,
         CommandError::NoReassignmentInProgress => ErrorCode::NoReassignmentInProgress,
@@ -223,7 +236,7 @@ pub fn group(error: &GroupError) -> ErrorCode {
         GroupError::GroupMaxSizeReached => ErrorCode::GroupMaxSizeReached,
         GroupError::OverLimit(_) => ErrorCode::PolicyViolation,
         GroupError::MemberIdRequired { .. } => ErrorCode::MemberIdRequired,
-        GroupError::GroupIdNotFound => ErrorCode::GroupIdNotFound,
+        GroupError::GroupIdNotFound | GroupError::NotUpgradable => ErrorCode::GroupIdNotFound,
         GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
         GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
         GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,

@@ -1,4 +1,5 @@
-//! Expands `schemas.in` into the message types (`messages.rs`) and the list of APIs (`apis.rs`).
+//! Expands `schemas.in` and `admin.in` into the message types (`messages.rs`) and the list of APIs
+//! (`apis.rs`).
 //!
 //! A codec is one call per field into `src/value.rs`, without generics or error paths, which keeps
 //! the compile time low.
@@ -13,9 +14,10 @@ use heck::ToSnakeCase;
 use crate::{field::Field, syntax::Struct};
 
 fn main() -> io::Result<()> {
-    // Cargo also reruns the script when it recompiles it, which covers the included file.
+    // Cargo also reruns the script when it recompiles it, which covers the included files.
     println!("cargo::rerun-if-changed=build");
-    let structs = syntax::parse(include_str!("../schemas.in"));
+    let files = [include_str!("../schemas.in"), include_str!("../admin.in")];
+    let structs = Vec::from_iter(files.into_iter().flat_map(syntax::parse));
     let messages = structs.chunk_by(|_, next| next.head.kind == "struct");
     let apis: String = structs.iter().filter_map(api).collect();
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));

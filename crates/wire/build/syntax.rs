@@ -1,4 +1,4 @@
-//! Parses `schemas.in`: a comment line, followed by statements of this form.
+//! Parses message definitions: `//` comment lines, and statements of this form.
 //!
 //! ```text
 //! message Name [key=N] since=N until=N flexible=N: field, field;
@@ -65,7 +65,9 @@ impl Declaration {
 }
 
 pub(crate) fn parse(text: &'static str) -> Vec<Struct> {
-    let (_comment, statements) = text.split_once('\n').expect("a first line");
+    let lines = text.split_inclusive('\n');
+    let lines = lines.filter(|line| !line.trim_start().starts_with("//"));
+    let statements = String::from_iter(lines).leak();
     let statement = |text: &'static str| {
         let (head, fields) = text.split_once(':').expect("a colon after the name");
         Struct {

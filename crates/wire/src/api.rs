@@ -9,6 +9,10 @@ use crate::{
     messages,
 };
 
+/// The name that our client reports in ApiVersions (KIP-511). Only such a client is told the keys of
+/// the admin service, because others may print or mishandle keys that they do not know.
+pub const CLIENT_SOFTWARE_NAME: &str = "ottla-client";
+
 /// The request of a client API.
 pub trait Request: Message {
     const API: Api;
@@ -81,6 +85,12 @@ impl Api {
     #[must_use]
     pub const fn key(self) -> i16 {
         self as i16
+    }
+
+    /// Returns whether the API belongs to Ottla's admin service, and is unknown to Kafka.
+    #[must_use]
+    pub const fn is_private(self) -> bool {
+        self.key() >= 20_300
     }
 
     /// Returns Kafka's name for the API, such as `ListOffsets`.

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::strays::TaggedFields;
+use crate::value::TaggedFields;
 
 const TAG: i32 = 20_309;
 /// Maximum size of the field, which a client can send before it has logged in.

@@ -3,6 +3,7 @@
 //! The build script generates the [`messages`] from Kafka's definitions (ADR 24). The Produce
 //! request and the Fetch response also have hand-written codecs that avoid copying records. [`Api`]
 //! covers all of Kafka's client APIs, so serving or sending another needs no change in this crate.
+//! `admin.in` adds Ottla's own APIs in the same notation (ADR 37).
 //!
 //! # Invariants
 //! * A length received from a peer never sizes an allocation before the data has arrived
@@ -27,13 +28,11 @@ mod request;
 mod response;
 mod schema;
 mod share_fetch;
-pub mod strays;
 mod string;
 pub mod testing;
-pub mod undelete;
 mod value;
 
-pub use api::{Api, ApiVisitor, Request};
+pub use api::{Api, ApiVisitor, CLIENT_SOFTWARE_NAME, Request};
 pub use client::{
     ClientCodecError, RequestFrame, decode_embedded, decode_response, encode_request, negotiate,
     take_correlation_id,

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The raw values of tagged fields that are not in the schema, by tag number (KIP-482).
-pub type TaggedFields = BTreeMap<i32, Bytes>;
+pub(crate) type TaggedFields = BTreeMap<i32, Bytes>;
 
 /// A primitive, array or struct of the Kafka protocol.
 pub trait Value {

@@ -9,7 +9,7 @@ use ottla_coordinator::{
 };
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, CreateTopic, Image, PartitionRecord,
-    Record, Registration, encode,
+    Record, Registration, codec::encode,
 };
 use ottla_records::{BatchBuilder, Codec};
 use ottla_rpc::{controller, raft, replication};
@@ -108,7 +108,8 @@ fn produce() -> Vec<Seed> {
 
 fn responses() -> Vec<Seed> {
     let seed = |(api, version): (Api, i16)| {
-        let selector = [api.key() as u8, (version - api.versions().min) as u8];
+        let index = Api::ALL.partition_point(|other| *other < api);
+        let selector = [index as u8, (version - api.versions().min) as u8];
         let input = [&selector[..], &sample_response(api, version, 0)].concat();
         (format!("{}-{version}", api.name()), input)
     };
@@ -284,6 +285,7 @@ fn metadata() -> Vec<Seed> {
             endpoints: Vec::new(),
             replication_address: "h:9094".to_owned(),
             rack: Some("r".to_owned()),
+            supported_levels: ottla_types::Levels::STABLE,
             unclean: false,
             damaged: [id].into(),
             missing: [id].into(),

@@ -1,11 +1,11 @@
 //! UnregisterBroker: removes a decommissioned broker from the cluster metadata.
 
 use ottla_gateway::RequestContext;
-use ottla_metadata::{Command, Outcome};
+use ottla_metadata::Command;
 use ottla_types::BrokerId;
 use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use crate::controller_call::execute_one;
+use crate::controller_call::{done, execute_one};
 
 /// The controller timeout for UnregisterBroker, whose request has no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
@@ -18,10 +18,7 @@ pub(crate) async fn handle(
     let command = Command::UnregisterBroker {
         broker_id: BrokerId(request.broker_id.0),
     };
-    let executed = execute_one(cx, command, deadline, |outcome| match outcome {
-        Outcome::Done => Ok(()),
-        other => Err(other),
-    });
+    let executed = execute_one(cx, command, deadline, done);
     let Err((code, message)) = executed.await else {
         return UnregisterBrokerResponse::default();
     };

@@ -4,11 +4,11 @@
 use tokio::time::Instant;
 
 use ottla_gateway::RequestContext;
-use ottla_metadata::{Command, CommandError, Image, Outcome, QuorumCommand};
+use ottla_metadata::{Command, CommandError, Image, QuorumCommand};
 use ottla_translate::{Rejection, reject};
 use ottla_wire::ErrorCode;
 
-use crate::controller_call::{execute_one, item_result};
+use crate::controller_call::{done, execute_one, item_result};
 
 /// Requests the change, and waits until the image satisfies `is_complete`.
 pub(super) async fn execute(
@@ -22,10 +22,6 @@ pub(super) async fn execute(
     if cluster_id.is_some_and(|id| id != expected) {
         return item_result(Err(CommandError::InconsistentClusterId { expected }));
     }
-    let done = |outcome| match outcome {
-        Outcome::Done => Ok(()),
-        other => Err(other),
-    };
     execute_one(cx, Command::Quorum(command), deadline, done).await?;
     if cx.broker().image_until(is_complete, deadline).await {
         return Ok(());

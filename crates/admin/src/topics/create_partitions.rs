@@ -15,7 +15,7 @@ use ottla_wire::{
 };
 
 use super::mutation_quota;
-use crate::controller_call::{Call, merge_results};
+use crate::controller_call::{Call, execute, merge_results};
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -50,8 +50,7 @@ pub(crate) async fn handle(
             validate_only: request.validate_only,
         },
     };
-    let tags = &request.unknown_tagged_fields;
-    let created = super::strays::create(cx, call, tags, |outcome| match outcome {
+    let created = execute(cx, call, |outcome| match outcome {
         Outcome::CreatedPartitions(results) => Ok(results),
         other => Err(other),
     })
@@ -74,7 +73,7 @@ pub(crate) async fn handle(
 }
 
 /// Returns the number of new partitions, or 0 if the controller will reject that number.
-fn added_partitions(cx: &RequestContext, topic: &CreatePartitions) -> usize {
+pub(super) fn added_partitions(cx: &RequestContext, topic: &CreatePartitions) -> usize {
     let current = cx
         .image()
         .topic(&topic.name)

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     configs::source,
-    controller_call::{Call, merge_results},
+    controller_call::{self, Call, merge_results},
 };
 
 /// Maximum number of partitions that one request may create, as in Kafka.
@@ -59,13 +59,10 @@ pub(crate) async fn handle(
                 Err(rejection) => failed(row, rejection),
             }
         });
-    let response = CreateTopicsResponse::default().with_topics(rows.collect());
-    let deadline = cx.controller_deadline(request.timeout_ms);
-    let fields = super::undelete::handle(cx, &request.unknown_tagged_fields, deadline).await;
-    response.with_unknown_tagged_fields(fields)
+    CreateTopicsResponse::default().with_topics(rows.collect())
 }
 
-fn check_all(
+pub(super) fn check_all(
     cx: &RequestContext,
     topics: &[CreatableTopic],
 ) -> Vec<Result<CreateTopic, Rejection>> {
@@ -220,8 +217,7 @@ async fn execute(
             validate_only: request.validate_only,
         },
     };
-    let tags = &request.unknown_tagged_fields;
-    super::strays::create(cx, call, tags, |outcome| match outcome {
+    controller_call::execute(cx, call, |outcome| match outcome {
         Outcome::CreatedTopics(results) => Ok(results),
         other => Err(other),
     })

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Image, TopicImage};
-use ottla_translate::{config_layers::topic_config, error_code, lookup};
+use ottla_translate::{error_code, lookup};
 use ottla_types::Offset;
 use ottla_wire::{
     ErrorCode,
@@ -101,7 +101,10 @@ async fn delete(
 
 /// Returns whether the cleanup policy allows DeleteRecords. Compact-only topics do not.
 fn policy_deletes(cx: &RequestContext, image: &Image, topic: &TopicImage) -> bool {
-    let (broker_id, server) = (cx.broker().broker_id(), &cx.config().server);
-    let policy = topic_config(image, broker_id, server, &topic.name).cleanup_policy;
+    let policy = cx
+        .broker()
+        .topic_settings(image, &topic.name)
+        .config
+        .cleanup_policy;
     policy.delete || !policy.compact
 }

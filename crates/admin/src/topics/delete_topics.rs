@@ -8,7 +8,7 @@ use std::{
 use ottla_access::{Operation, Resource};
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, DeleteDelay, DeleteTopic, Image, Outcome, TopicImage, TopicRef};
-use ottla_translate::{Rejection, config_layers::topic_config, denial, find_duplicates, reject};
+use ottla_translate::{Rejection, denial, find_duplicates, reject};
 use ottla_types::TopicId;
 use ottla_wire::{
     ErrorCode,
@@ -25,7 +25,6 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let purged = super::strays::purge(cx, &request.unknown_tagged_fields).await;
     let requested: Vec<DeleteTopicState> = if cx.version() >= 6 {
         request.topics
     } else {
@@ -66,9 +65,7 @@ pub(crate) async fn handle(
         .into_iter()
         .zip(merge_results(checked, deleted))
         .map(|(topic, result)| row(cx.version(), topic, result.map(|(_, deleted)| deleted)));
-    DeleteTopicsResponse::default()
-        .with_responses(rows.collect())
-        .with_unknown_tagged_fields(purged)
+    DeleteTopicsResponse::default().with_responses(rows.collect())
 }
 
 /// Returns how long a topic can be undeleted (P-39). The defaults apply to one that is too new for
@@ -76,7 +73,7 @@ pub(crate) async fn handle(
 fn delay(cx: &RequestContext, topic: &TopicRef) -> Option<DeleteDelay> {
     let image = cx.image();
     let name = find(&image, topic).map_or("", |topic| &topic.name);
-    let config = topic_config(&image, cx.broker().broker_id(), &cx.config().server, name);
+    let config = &cx.broker().topic_settings(&image, name).config;
     let (time, delay_ms) = (cx.broker().time(), config.undelete_window_ms());
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     (delay_ms > 0).then_some(DeleteDelay {

@@ -1,124 +1,133 @@
-//! The stray-partition extension of four admin APIs: see [`ottla_wire::strays`].
+//! ListStrays, PurgeStrays and ImportStrays: logs that the cluster metadata does not know (ADR 9).
+//!
+//! A change needs ALTER on the cluster, because a stray partition may hold the data of any topic.
 
 use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource};
 use ottla_gateway::RequestContext;
-use ottla_metadata::{Command, CommandError, ImportTarget, Outcome, StraySource};
-use ottla_translate::{Rejection, denial, reject};
+use ottla_metadata::{Command, CreatePartitions, ImportTarget, Outcome, StraySource};
+use ottla_translate::{Rejection, denial, error_code, reject};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode,
-    strays::{StrayImport, StrayPartition, TaggedFields, decode, encode, is_present},
+    messages::{
+        ImportStraysRequest, ImportStraysResponse, ListStraysRequest, ListStraysResponse,
+        PurgeStraysRequest, PurgeStraysResponse,
+        create_topics_request::{CreatableTopic, CreatableTopicConfig},
+        list_strays_response::StrayPartition,
+    },
 };
 
-use crate::controller_call::{Call, execute};
+use super::{create_partitions::added_partitions, create_topics::check_all, mutation_quota};
+use crate::controller_call::{Call, execute, missing_result};
 
-/// Returns the tagged field that lists stray partitions, if the DescribeLogDirs request has one.
-pub(crate) async fn list(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
-    if !is_present(request) {
-        return TaggedFields::new();
-    }
-    let row = |stray: ottla_broker::Stray| StrayPartition {
-        broker: cx.broker().broker_id().get(),
-        id: stray.id,
-        directory: stray.directory,
-        topic: stray.topic,
-        topic_id: stray.topic_id.map(|id| id.to_string()),
-        partition: stray.partition.get(),
-        size_bytes: stray.size_bytes,
-        log_start_offset: stray.log_start_offset.get(),
-        log_end_offset: stray.log_end_offset.get(),
-        last_epoch: stray.last_epoch.get(),
-        error: stray.error,
-    };
-    encode(&match cx.broker().list_strays().await {
-        Ok(strays) => Ok(strays.into_iter().map(row).collect::<Vec<_>>()),
-        Err(error) => Err(error.to_string()),
-    })
-}
-
-/// Deletes the stray partitions listed in a DeleteTopics request and returns the response's tagged
-/// fields.
-pub(crate) async fn purge(cx: &RequestContext, request: &TaggedFields) -> TaggedFields {
-    // Authorize first, because parsing the field takes memory that the request is not charged for.
-    if is_present(request) && authorize(cx).is_err() {
-        return encode(&Err::<(), _>("purging requires ALTER on the cluster"));
-    }
-    let result = match decode(request) {
-        None => return TaggedFields::new(),
-        Some(_) if !cx.config().server.topics.delete_topic_enable => {
-            Err("delete.topic.enable is false".to_owned())
-        }
-        Some(Ok(ids)) => {
-            let audit = cx.audit(format!("purge stray partitions {ids:?}"));
-            let purged = cx.broker().purge_strays(ids).await;
-            audit.finish(purged.is_err().then_some(ErrorCode::KafkaStorageError));
-            purged.map_err(|error| error.to_string())
-        }
-        Some(Err(reason)) => Err(reason),
-    };
-    encode(&result)
-}
-
-/// Creates topics or partitions, importing the stray logs that the request's tagged field lists.
-pub(crate) async fn create<T: Clone>(
+pub(crate) async fn list(
     cx: &RequestContext,
-    call: Call,
-    request: &TaggedFields,
-    results: impl FnOnce(Outcome) -> Result<Vec<Result<T, CommandError>>, Outcome>,
-) -> Vec<Result<T, Rejection>> {
-    match with_imports(cx, call.command, request) {
-        Ok(command) => execute(cx, Call { command, ..call }, results).await,
-        Err(rejection) => vec![Err(rejection); call.items],
-    }
-}
-
-/// Requires ALTER on the cluster, because a stray partition may hold the data of any topic.
-fn authorize(cx: &RequestContext) -> Result<(), Rejection> {
-    cx.authorize(Operation::Alter, Resource::CLUSTER)
-        .map_err(denial)
-}
-
-fn with_imports(
-    cx: &RequestContext,
-    command: Command,
-    request: &TaggedFields,
-) -> Result<Command, Rejection> {
-    if is_present(request) {
-        authorize(cx)?;
-    }
-    let Some(imports) = decode::<Vec<StrayImport>>(request) else {
-        return Ok(command);
+    _: ListStraysRequest,
+) -> Result<ListStraysResponse, Rejection> {
+    let row = |stray: ottla_broker::Stray| {
+        StrayPartition::default()
+            .with_broker(cx.broker().broker_id().get())
+            .with_id(stray.id)
+            .with_directory(stray.directory.into())
+            .with_topic(stray.topic.into())
+            .with_topic_id(stray.topic_id.map(|id| id.to_string().into()))
+            .with_partition(stray.partition.get())
+            .with_size_bytes(stray.size_bytes.cast_signed())
+            .with_log_start_offset(stray.log_start_offset.get())
+            .with_log_end_offset(stray.log_end_offset.get())
+            .with_last_epoch(stray.last_epoch.get())
+            .with_error(stray.error.map(Into::into))
     };
+    let strays = cx.broker().list_strays().await;
+    let strays = strays.map_err(|error| (error_code::stray(&error), error.to_string()))?;
+    Ok(ListStraysResponse::default().with_strays(strays.into_iter().map(row).collect()))
+}
+
+pub(crate) async fn purge(
+    cx: &RequestContext,
+    request: PurgeStraysRequest,
+) -> Result<PurgeStraysResponse, Rejection> {
+    if !cx.config().server.topics.delete_topic_enable {
+        return reject(
+            ErrorCode::TopicDeletionDisabled,
+            "delete.topic.enable is false",
+        );
+    }
+    let audit = cx.audit(format!("purge stray partitions {:?}", request.ids));
+    let purged = cx.broker().purge_strays(request.ids).await;
+    audit.finish(purged.as_ref().err().map(error_code::stray));
+    purged.map_err(|error| (error_code::stray(&error), error.to_string()))?;
+    Ok(PurgeStraysResponse::default())
+}
+
+pub(crate) async fn import(
+    cx: &RequestContext,
+    request: ImportStraysRequest,
+) -> Result<ImportStraysResponse, Rejection> {
     let mut sources = BTreeMap::new();
-    for import in imports.map_err(|reason| (ErrorCode::InvalidRequest, reason))? {
+    for stray in &request.strays {
         let source = StraySource {
-            broker_id: BrokerId(import.broker),
-            stray_id: import.id,
-            topic_id: import.topic_id.and_then(|id| id.parse().ok()),
-            last_epoch: LeaderEpoch::saturating(import.last_epoch),
+            broker_id: BrokerId(stray.broker),
+            stray_id: stray.id,
+            topic_id: stray.topic_id.as_ref().and_then(|id| id.parse().ok()),
+            last_epoch: LeaderEpoch::saturating(stray.last_epoch),
         };
         if sources
-            .insert(PartitionIndex(import.partition), source)
+            .insert(PartitionIndex(stray.partition), source)
             .is_some()
         {
             return reject(ErrorCode::InvalidRequest, "a partition is imported twice");
         }
     }
-    let target = match command {
-        Command::CreateTopics {
-            mut topics,
-            validate_only: false,
-        } if topics.len() == 1 => ImportTarget::Topic(topics.remove(0)),
-        Command::CreatePartitions {
-            mut topics,
-            validate_only: false,
-        } if topics.len() == 1 => ImportTarget::Partitions(topics.remove(0)),
-        _ => {
-            let message = "an import names exactly one topic and cannot be validate-only";
-            return reject(ErrorCode::InvalidRequest, message);
-        }
+    let mut checked = [target(cx, &request)];
+    let charges = mutation_quota::charge(cx, &mut checked, |target| match target {
+        ImportTarget::Topic(_) => request.partition_count.try_into().unwrap_or(0),
+        ImportTarget::Partitions(topic) => added_partitions(cx, topic),
+    });
+    let [target] = checked;
+    let call = Call {
+        command: Command::ImportStrays {
+            target: target?,
+            sources,
+        },
+        items: 1,
+        deadline: cx.controller_deadline(request.timeout_ms),
+        validate_only: false,
     };
-    Ok(Command::ImportStrays { target, sources })
+    let mut results = execute(cx, call, |outcome| match outcome {
+        Outcome::CreatedTopics(all) => Ok(all.into_iter().map(|one| one.map(drop)).collect()),
+        Outcome::CreatedPartitions(all) => Ok(all),
+        other => Err(other),
+    })
+    .await;
+    mutation_quota::refund(cx, &charges, &results);
+    results.pop().unwrap_or_else(missing_result)?;
+    Ok(ImportStraysResponse::default())
+}
+
+/// Authorizes and validates the topic as CreateTopics or CreatePartitions would.
+fn target(cx: &RequestContext, request: &ImportStraysRequest) -> Result<ImportTarget, Rejection> {
+    if !request.is_new {
+        let topic = Resource::topic(&request.topic);
+        cx.authorize(Operation::Alter, topic).map_err(denial)?;
+        return Ok(ImportTarget::Partitions(CreatePartitions {
+            name: request.topic.to_string(),
+            count: request.partition_count,
+            assignments: Vec::new(),
+            seed: rand::random(),
+        }));
+    }
+    let configs = request.configs.iter().map(|config| {
+        CreatableTopicConfig::default()
+            .with_name(config.name.clone())
+            .with_value(Some(config.value.clone()))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(request.topic.clone())
+        .with_num_partitions(request.partition_count)
+        .with_replication_factor(request.replication_factor)
+        .with_configs(configs.collect());
+    check_all(cx, &[topic]).remove(0).map(ImportTarget::Topic)
 }

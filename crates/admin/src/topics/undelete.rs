@@ -1,84 +1,64 @@
-//! Lists, undeletes and purges deleted topics: see [`ottla_wire::undelete`].
+//! ListDeletedTopics, CheckDeletedTopic, UndeleteTopic and PurgeTopic (ADR 33).
 
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use ottla_access::{Operation, Resource};
 use ottla_gateway::RequestContext;
-use ottla_metadata::{Command, Deletion, IntactLogs, Outcome, RetainedTopic};
+use ottla_metadata::{Command, Deletion, IntactLogs, RetainedTopic};
 use ottla_translate::{Rejection, denial, reject};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
     ErrorCode,
-    strays::TaggedFields,
-    undelete::{CheckedLogs, DeletedTopic, DeletionId, Request, decode, encode},
+    messages::{
+        CheckDeletedTopicRequest, CheckDeletedTopicResponse, ListDeletedTopicsRequest,
+        ListDeletedTopicsResponse, PurgeTopicRequest, PurgeTopicResponse, UndeleteTopicRequest,
+        UndeleteTopicResponse, list_deleted_topics_response::DeletedTopic,
+    },
 };
 
-use crate::controller_call::execute_one;
+use crate::controller_call::{done, execute_one};
 
 /// How long a request waits for a deletion that this broker has not seen yet.
 const METADATA_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Serves the tagged field of a CreateTopics request, and returns that of the response.
-pub(crate) async fn handle(
+pub(crate) async fn list(
     cx: &RequestContext,
-    fields: &TaggedFields,
-    deadline: Instant,
-) -> TaggedFields {
-    fn wire<T>(result: Result<T, Rejection>) -> Result<T, (i16, String)> {
-        result.map_err(|(code, message)| (code.code(), message))
-    }
-    match decode(fields) {
-        None => TaggedFields::new(),
-        Some(Err(reason)) => encode(&wire::<()>(reject(ErrorCode::InvalidRequest, reason))),
-        Some(Ok(Request::List)) => encode(&wire(Ok(list(cx)))),
-        Some(Ok(Request::Check(id))) => encode(&wire(check(cx, id, deadline).await)),
-        Some(Ok(Request::Undelete(id, logs))) => {
-            encode(&wire(undelete(cx, id, logs, deadline).await))
-        }
-        Some(Ok(Request::Purge(id))) => encode(&wire(purge(cx, id, deadline).await)),
-    }
-}
-
-fn list(cx: &RequestContext) -> Vec<DeletedTopic> {
-    let image = cx.image();
+    _: ListDeletedTopicsRequest,
+) -> Result<ListDeletedTopicsResponse, Rejection> {
     let is_visible = |topic: &&RetainedTopic| {
         let resource = Resource::topic(&topic.name);
         cx.allows(Operation::Describe, resource) || cx.allows_item(resource)
     };
-    let topics = image
-        .retained_topics
-        .values()
-        .map(AsRef::as_ref)
-        .filter(is_visible);
-    let row = |topic: &RetainedTopic| DeletedTopic {
-        id: DeletionId {
-            topic_id: topic.deletion.topic_id.uuid(),
-            index: topic.deletion.index,
-        },
-        name: topic.name.clone(),
-        partitions: topic.partitions.len(),
-        deleted_at_ms: topic.delay.deleted_at.0,
-        purge_at_ms: topic
-            .delay
-            .deleted_at
-            .0
-            .saturating_add_unsigned(topic.delay.delay_ms),
+    let row = |topic: &RetainedTopic| {
+        let deleted_at = topic.delay.deleted_at.0;
+        DeletedTopic::default()
+            .with_topic_id(topic.deletion.topic_id.uuid())
+            .with_index(topic.deletion.index.cast_signed())
+            .with_name(topic.name.clone().into())
+            .with_partitions(topic.partitions.len().try_into().unwrap_or(i32::MAX))
+            .with_deleted_at_ms(deleted_at)
+            .with_purge_at_ms(deleted_at.saturating_add_unsigned(topic.delay.delay_ms))
     };
-    topics.map(row).collect()
+    let image = cx.image();
+    let topics = image.retained_topics.values().map(AsRef::as_ref);
+    Ok(ListDeletedTopicsResponse::default()
+        .with_topics(topics.filter(is_visible).map(row).collect()))
 }
 
-/// Looks up a deletion, and requires `operation` on its topic, or on the cluster with DESCRIBE on the
-/// topic.
+/// Looks up a deletion. Requires the route's permission on its topic, or on the cluster with
+/// DESCRIBE on the topic.
 async fn authorize(
     cx: &RequestContext,
-    id: DeletionId,
-    operation: Operation,
+    topic_id: Uuid,
+    index: i64,
     deadline: Instant,
 ) -> Result<Deletion, Rejection> {
+    let index = index.cast_unsigned();
     let deadline = deadline.min(cx.broker().clock().instant() + METADATA_WAIT);
-    cx.broker().wait_for_image(id.index, deadline).await;
-    let (image, index) = (cx.image(), id.index);
-    let deletion = TopicId::new(id.topic_id).map(|topic_id| Deletion { index, topic_id });
+    cx.broker().wait_for_image(index, deadline).await;
+    let image = cx.image();
+    let deletion = TopicId::new(topic_id).map(|topic_id| Deletion { index, topic_id });
     let Some(topic) = deletion.and_then(|deletion| image.retained(deletion)) else {
         return reject(
             ErrorCode::UnknownTopicId,
@@ -86,74 +66,57 @@ async fn authorize(
         );
     };
     let resource = Resource::topic(&topic.name);
-    if !(cx.allows(operation, Resource::CLUSTER) && cx.allows(Operation::Describe, resource)) {
-        cx.authorize(operation, resource).map_err(denial)?;
+    if !(cx.allows_item(Resource::CLUSTER) && cx.allows(Operation::Describe, resource)) {
+        cx.authorize_item(resource).map_err(denial)?;
     }
     Ok(topic.deletion)
 }
 
-async fn check(
+pub(crate) async fn check(
     cx: &RequestContext,
-    id: DeletionId,
-    deadline: Instant,
-) -> Result<CheckedLogs, Rejection> {
-    let deletion = authorize(cx, id, Operation::Create, deadline).await?;
+    request: CheckDeletedTopicRequest,
+) -> Result<CheckDeletedTopicResponse, Rejection> {
+    let deadline = cx.controller_deadline(request.timeout_ms);
+    let deletion = authorize(cx, request.topic_id, request.index, deadline).await?;
     let Some(logs) = cx.broker().intact_logs(deletion, deadline).await else {
         return reject(
             ErrorCode::BrokerNotAvailable,
             "the broker cannot check its logs now",
         );
     };
-    Ok(CheckedLogs {
-        broker: logs.broker_id.get(),
-        broker_epoch: logs.broker_epoch.get(),
-        partitions: logs.partitions.iter().map(|index| index.get()).collect(),
-    })
+    Ok(CheckDeletedTopicResponse::default()
+        .with_broker_epoch(logs.broker_epoch.get())
+        .with_partitions(logs.partitions.iter().map(|index| index.get()).collect()))
 }
 
-async fn undelete(
+pub(crate) async fn undelete(
     cx: &RequestContext,
-    id: DeletionId,
-    checked: Vec<CheckedLogs>,
-    deadline: Instant,
-) -> Result<(), Rejection> {
-    let deletion = authorize(cx, id, Operation::Create, deadline).await?;
+    request: UndeleteTopicRequest,
+) -> Result<UndeleteTopicResponse, Rejection> {
+    let deadline = cx.controller_deadline(request.timeout_ms);
+    let deletion = authorize(cx, request.topic_id, request.index, deadline).await?;
     let image = cx.image();
-    let exists = |index: &PartitionIndex| {
-        image
-            .retained(deletion)
-            .is_some_and(|topic| topic.partitions.contains_key(index))
-    };
-    let logs = checked
-        .into_iter()
-        .take(image.brokers.len())
-        .map(|logs| IntactLogs {
-            broker_id: BrokerId(logs.broker),
-            broker_epoch: BrokerEpoch::saturating(logs.broker_epoch),
-            partitions: logs
-                .partitions
-                .into_iter()
-                .map(PartitionIndex)
-                .filter(exists)
-                .collect(),
-        });
-    execute_one(
-        cx,
-        Command::UndeleteTopic(deletion, logs.collect()),
-        deadline,
-        done,
-    )
-    .await
+    let topic = image.retained(deletion);
+    let exists = |index: &_| topic.is_some_and(|topic| topic.partitions.contains_key(index));
+    let checked = request.logs.into_iter().take(image.brokers.len());
+    let logs = checked.map(|logs| IntactLogs {
+        broker_id: BrokerId(logs.broker),
+        broker_epoch: BrokerEpoch::saturating(logs.broker_epoch),
+        partitions: (logs.partitions.into_iter().map(PartitionIndex))
+            .filter(exists)
+            .collect(),
+    });
+    let command = Command::UndeleteTopic(deletion, logs.collect());
+    execute_one(cx, command, deadline, done).await?;
+    Ok(UndeleteTopicResponse::default())
 }
 
-async fn purge(cx: &RequestContext, id: DeletionId, deadline: Instant) -> Result<(), Rejection> {
-    let deletion = authorize(cx, id, Operation::Delete, deadline).await?;
-    execute_one(cx, Command::PurgeTopics(vec![deletion]), deadline, done).await
-}
-
-fn done(outcome: Outcome) -> Result<(), Outcome> {
-    match outcome {
-        Outcome::Done => Ok(()),
-        other => Err(other),
-    }
+pub(crate) async fn purge(
+    cx: &RequestContext,
+    request: PurgeTopicRequest,
+) -> Result<PurgeTopicResponse, Rejection> {
+    let deadline = cx.controller_deadline(request.timeout_ms);
+    let deletion = authorize(cx, request.topic_id, request.index, deadline).await?;
+    execute_one(cx, Command::PurgeTopics(vec![deletion]), deadline, done).await?;
+    Ok(PurgeTopicResponse::default())
 }

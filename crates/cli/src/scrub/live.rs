@@ -1,176 +1,137 @@
 //! Starts a scrub on running brokers, waits for it and prints the results.
 
-use std::{thread::sleep, time::Duration};
+use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use ottla_client::{Admin, AdminError, BrokerId, DamagedReplica, RequestError, ScrubStatus};
 
 use super::{bar, verdict};
 use crate::{
     arguments::Format,
     failure::{Failure, Outcome},
-    http::HttpClient,
     output::{Columns, print, print_json},
+    session::Session,
     text::show_bytes,
 };
 
-/// Interval between polls of the scrub status.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of consecutive failed polls after which the command stops waiting for a broker.
-const FAILED_POLLS_MAX: u32 = 20;
 
-/// One broker's `/scrub` response.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-struct Status {
-    broker: i32,
-    requested: bool,
-    total_bytes: u64,
-    read_bytes: u64,
-    passes: u64,
-    last_end_ms: Option<i64>,
-    unread_logs: u64,
-    /// Damaged replicas that the scrub found, including those repaired since.
-    found: Vec<Damaged>,
-    /// Replicas that are currently damaged.
-    damaged: Vec<Damaged>,
-}
+type Row = (BrokerId, Result<ScrubStatus, AdminError>);
 
-#[derive(Clone, Debug, Deserialize, Serialize)]
-struct Damaged {
-    topic: String,
-    partition: i32,
-    offset: i64,
-    /// Whether no other replica is known to have the damaged records.
-    lost: bool,
-}
-
-impl Damaged {
-    fn is_same(&self, other: &Damaged) -> bool {
-        self.topic == other.topic && self.partition == other.partition
-    }
-}
-
-#[derive(Debug, Serialize)]
-struct Row {
-    node: String,
-    #[serde(flatten)]
-    status: Option<Status>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-}
-
-pub(super) fn scrub(client: &HttpClient, nodes: &[String], start: bool, format: Format) -> Outcome {
-    let method = if start { "POST" } else { "GET" };
-    let mut rows: Vec<Row> = nodes
-        .iter()
-        .map(|node| {
-            let mut row = Row {
-                node: node.clone(),
-                status: None,
-                error: None,
-            };
-            row.update(client.request_json(node, method, "/scrub"));
-            row
-        })
-        .collect();
+pub(super) async fn scrub(session: &Session, selected: &[i32], start: bool) -> Outcome {
+    let (admin, (brokers, down)) = (&session.admin, session.brokers(selected).await?);
+    let first = async |broker| {
+        if start {
+            admin.start_scrub(broker).await?;
+        }
+        admin.describe_scrub(broker).await
+    };
+    let statuses = join_all(brokers.iter().copied().map(first)).await;
+    let mut rows: Vec<Row> = brokers.into_iter().zip(statuses).collect();
+    let unknown = |broker| (broker, Err(RequestError::UnknownBroker(broker).into()));
+    rows.extend(down.into_iter().map(unknown));
     if start {
-        wait(client, &mut rows);
+        wait(admin, &mut rows).await;
     }
-    if rows.iter().all(|row| row.error.is_some()) {
-        let reason = rows.iter().find_map(|row| row.error.clone());
-        let reason = reason.unwrap_or_default();
-        return Err(Failure::failed(format!("no broker responded: {reason}"))
-            .hint("set --http to the HOST:PORT of each broker's `http.listener`"));
+    if rows.iter().all(|(_, status)| status.is_err())
+        && let Some((broker, Err(error))) = rows.first()
+    {
+        return Err(Failure::from(error.clone()).context(format_args!("broker {broker}")));
     }
-    match format {
-        Format::Json => print_json(&rows)?,
+    for status in rows.iter_mut().flat_map(|(_, status)| status) {
+        // Include damage that a fetch detected before the scrub reached it.
+        for damaged in &status.damaged {
+            if !status.found.iter().any(|known| is_same(known, damaged)) {
+                status.found.push(damaged.clone());
+            }
+        }
+    }
+    match session.format {
+        Format::Json => print_json(&Vec::from_iter(rows.iter().map(json_row)))?,
         Format::Table => print_table(&rows)?,
     }
-    let unread = |row: &Row| {
-        let unread = row.status.as_ref().map(|status| status.unread_logs);
-        row.error.is_some() || unread.is_some_and(|logs| logs > 0)
-    };
-    let statuses = rows.iter().filter_map(|row| row.status.as_ref());
-    let damaged = statuses.map(|status| status.found.len()).sum();
-    let unread = rows.iter().filter(|row| unread(row)).count();
+    let damaged = statuses_of(&rows).map(|status| status.found.len()).sum();
+    let complete = statuses_of(&rows).filter(|status| status.unread_logs == 0);
+    let unread = rows.len() - complete.count();
     verdict(damaged, unread, "not all brokers could read all logs")
 }
 
-impl Row {
-    fn update(&mut self, response: Result<Status, String>) {
-        match response {
-            Ok(mut status) => {
-                // Include damage that a fetch detected before the scrub reached it.
-                for damaged in &status.damaged {
-                    if !status.found.iter().any(|known| known.is_same(damaged)) {
-                        status.found.push(damaged.clone());
-                    }
-                }
-                self.status = Some(status);
-                self.error = None;
-            }
-            Err(error) => self.error = Some(error),
-        }
-    }
+fn statuses_of(rows: &[Row]) -> impl Iterator<Item = &ScrubStatus> {
+    rows.iter().flat_map(|(_, status)| status)
+}
 
-    fn is_reading(&self) -> bool {
-        self.status.as_ref().is_some_and(|status| status.requested)
-    }
+fn is_same(a: &DamagedReplica, b: &DamagedReplica) -> bool {
+    a.topic == b.topic && a.partition == b.partition
 }
 
 /// Polls the brokers until each has finished its scrub or stopped responding.
-fn wait(client: &HttpClient, rows: &mut [Row]) {
+async fn wait(admin: &Admin, rows: &mut [Row]) {
     let bar = bar(0);
-    let mut failures = vec![0; rows.len()];
-    while rows.iter().any(Row::is_reading) {
-        sleep(POLL_INTERVAL);
-        for (row, failures) in rows.iter_mut().zip(&mut failures) {
-            if !row.is_reading() {
-                continue;
-            }
-            row.update(client.request_json(&row.node, "GET", "/scrub"));
-            *failures = if row.error.is_some() {
-                *failures + 1
-            } else {
-                0
-            };
-            if *failures >= FAILED_POLLS_MAX {
-                row.status = None;
+    while statuses_of(rows).any(|status| status.requested) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        for (broker, status) in &mut *rows {
+            if status.as_ref().is_ok_and(|status| status.requested) {
+                *status = admin.describe_scrub(*broker).await;
             }
         }
-        let known = || rows.iter().filter_map(|row| row.status.as_ref());
-        bar.set_length(known().map(|status| status.total_bytes).sum());
-        bar.set_position(known().map(|status| status.read_bytes).sum());
+        let sum = |bytes: fn(&ScrubStatus) -> i64| statuses_of(rows).map(bytes).sum::<i64>();
+        bar.set_length(sum(|status| status.total_bytes).cast_unsigned());
+        bar.set_position(sum(|status| status.read_bytes).cast_unsigned());
     }
     bar.finish_and_clear();
 }
 
+fn json_row((broker, status): &Row) -> Value {
+    let replica = |row: &DamagedReplica| {
+        let (topic, partition) = (&*row.topic, row.partition);
+        json!({"topic": topic, "partition": partition, "offset": row.offset, "lost": row.lost})
+    };
+    match status {
+        Err(error) => json!({"broker": broker.get(), "error": error.to_string()}),
+        Ok(status) => json!({
+            "broker": broker.get(),
+            "requested": status.requested,
+            "total_bytes": status.total_bytes,
+            "read_bytes": status.read_bytes,
+            "passes": status.passes,
+            "last_end_ms": (status.last_end_ms >= 0).then_some(status.last_end_ms),
+            "unread_logs": status.unread_logs,
+            "found": Vec::from_iter(status.found.iter().map(replica)),
+            "damaged": Vec::from_iter(status.damaged.iter().map(replica)),
+        }),
+    }
+}
+
 fn print_table(rows: &[Row]) -> Outcome {
     let mut columns = Columns::new(&["BROKER", "READ#", "TOTAL#", "PASSES#", "DAMAGED#"]);
-    for row in rows {
-        let Some(status) = &row.status else { continue };
+    for (broker, status) in rows {
+        let Ok(status) = status else { continue };
         columns.row([
-            status.broker.to_string(),
-            show_bytes(status.read_bytes),
-            show_bytes(status.total_bytes),
+            broker.to_string(),
+            show_bytes(status.read_bytes.cast_unsigned()),
+            show_bytes(status.total_bytes.cast_unsigned()),
             status.passes.to_string(),
             status.damaged.len().to_string(),
         ]);
     }
     columns.print()?;
-    for row in rows {
-        if let Some(error) = &row.error {
-            eprintln!("ottla: {}: {error}", row.node);
-        }
-        let Some(status) = &row.status else { continue };
+    for (broker, status) in rows {
+        let status = status.as_ref();
+        let Ok(status) = status.inspect_err(|error| eprintln!("ottla: broker {broker}: {error}"))
+        else {
+            continue;
+        };
         for damaged in &status.found {
             let (topic, partition) = (&damaged.topic, damaged.partition);
-            let now = status.damaged.iter().find(|now| now.is_same(damaged));
+            let now = status.damaged.iter().find(|now| is_same(now, damaged));
             let state = match now {
                 None => "repaired, or being repaired from another replica",
                 Some(now) if now.lost => "LOST: no other in-sync replica has the records",
                 Some(_) => "damaged, another replica takes over",
             };
-            let (broker, offset) = (status.broker, damaged.offset);
+            let offset = damaged.offset;
             print(&format!(
                 "{topic}-{partition} on broker {broker} from offset {offset}: {state}\n"
             ))?;

@@ -81,14 +81,9 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
         eprintln!("nothing was changed: --execute imports these copies into {name}");
         return Ok(());
     }
-    if existing == 0 {
-        session.admin.import_topic(&topic, &chosen).await?;
-    } else {
-        session
-            .admin
-            .import_partitions(name, count, &chosen)
-            .await?;
-    }
+    (session.admin)
+        .import_strays(&topic, existing == 0, &chosen)
+        .await?;
     show(&chosen, session.format)?;
     eprintln!("imported into {name}; purge the other copies once all replicas are in sync");
     Ok(())
@@ -164,13 +159,11 @@ mod tests {
     use super::*;
 
     fn copy(partition: i32, broker: i32, last_epoch: i32, log_end_offset: i64) -> StrayPartition {
-        StrayPartition {
-            partition,
-            broker,
-            last_epoch,
-            log_end_offset,
-            ..StrayPartition::default()
-        }
+        StrayPartition::default()
+            .with_partition(partition)
+            .with_broker(broker)
+            .with_last_epoch(last_epoch)
+            .with_log_end_offset(log_end_offset)
     }
 
     #[test]
@@ -181,10 +174,7 @@ mod tests {
 
     #[test]
     fn topics_that_shared_a_name_are_not_mixed() {
-        let other = StrayPartition {
-            topic_id: Some("other".to_owned()),
-            ..copy(1, 1, 0, 1)
-        };
+        let other = copy(1, 1, 0, 1).with_topic_id(Some("other".into()));
         assert!(choose(vec![copy(0, 1, 0, 1), other]).is_err());
     }
 

@@ -41,17 +41,17 @@ pub(crate) struct DeletedArguments {
 struct Row {
     topic: String,
     id: String,
-    partitions: usize,
+    partitions: i32,
     deleted_at: i64,
     purge_at: i64,
 }
 
 pub(super) async fn list(session: &Session) -> Outcome {
     let mut topics = session.admin.list_deleted_topics().await?;
-    topics.sort_by_key(|topic| topic.id.index);
+    topics.sort_by_key(|topic| topic.index);
     let row = |topic: DeletedTopic| Row {
         id: id_of(&topic),
-        topic: topic.name,
+        topic: topic.name.to_string(),
         partitions: topic.partitions,
         deleted_at: topic.deleted_at_ms,
         purge_at: topic.purge_at_ms,
@@ -76,7 +76,7 @@ pub(super) async fn list(session: &Session) -> Outcome {
 
 pub(super) async fn undelete(session: &Session, arguments: &DeletedArguments) -> Outcome {
     let topic = find(session, arguments).await?;
-    let result = match session.admin.undelete_topic(topic.id).await {
+    let result = match session.admin.undelete_topic(&topic).await {
         Err(AdminError::Rejected(error)) if error.code == ErrorCode::TopicAlreadyExists => {
             let hint = format!(
                 "stop the clients that may create it, delete the new topic, and undelete with --topic-id {}",
@@ -90,7 +90,7 @@ pub(super) async fn undelete(session: &Session, arguments: &DeletedArguments) ->
         result => result,
     };
     let mut report = Report::new(session.format);
-    report.add(topic.name, "undeleted", result);
+    report.add(topic.name.to_string(), "undeleted", result);
     report.end()
 }
 
@@ -98,9 +98,9 @@ pub(super) async fn purge(session: &Session, arguments: &DeletedArguments) -> Ou
     let topic = find(session, arguments).await?;
     let mut report = Report::new(session.format);
     report.add(
-        topic.name,
+        topic.name.to_string(),
         "purged",
-        session.admin.purge_topic(topic.id).await,
+        session.admin.purge_topic(&topic).await,
     );
     report.end()
 }
@@ -109,7 +109,7 @@ async fn find(session: &Session, arguments: &DeletedArguments) -> Outcome<Delete
     let DeletedArguments { name, topic_id } = arguments;
     let mut topics = session.admin.list_deleted_topics().await?;
     topics.retain(|topic| {
-        topic.name == *name && topic_id.as_ref().is_none_or(|id| *id == id_of(topic))
+        topic.name == **name && topic_id.as_ref().is_none_or(|id| *id == id_of(topic))
     });
     match topics.pop() {
         Some(topic) if topics.is_empty() => Ok(topic),
@@ -125,7 +125,7 @@ async fn find(session: &Session, arguments: &DeletedArguments) -> Outcome<Delete
 }
 
 fn id_of(topic: &DeletedTopic) -> String {
-    TopicId::new(topic.id.topic_id)
+    TopicId::new(topic.topic_id)
         .map(|id| id.to_string())
         .unwrap_or_default()
 }

@@ -261,7 +261,7 @@ fn metadata_request(names: Option<&[&str]>) -> impl Fn(i16) -> MetadataRequest +
     }
 }
 
-pub(super) fn creatable(topic: &NewTopic) -> CreatableTopic {
+fn creatable(topic: &NewTopic) -> CreatableTopic {
     let assignments = topic.assignments.iter().map(|(index, replicas)| {
         CreatableReplicaAssignment::default()
             .with_partition_index(*index)

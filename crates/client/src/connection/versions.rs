@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use tokio::time::Instant;
+
 use ottla_wire::{
-    Api, ErrorCode, StrBytes, Versions,
+    Api, CLIENT_SOFTWARE_NAME, ErrorCode, StrBytes, Versions,
     forwarding::Identity,
     messages::{ApiVersionsRequest, ApiVersionsResponse},
     supported_versions,
 };
-use tokio::time::Instant;
 
 use super::Connection;
 use crate::error::{RequestError, code};
@@ -22,6 +23,17 @@ pub(crate) struct ServedVersions {
 impl ServedVersions {
     pub(crate) fn get(&self, key: i16) -> Option<Versions> {
         self.by_key.get(&key).copied()
+    }
+
+    /// Returns the error for an API of which the broker serves no usable version.
+    pub(crate) fn unsupported(&self, api: Api, address: &str) -> RequestError {
+        let mut served = self.by_key.keys().filter_map(|key| Api::from_key(*key));
+        let lacks_service = api.is_private() && !served.any(Api::is_private);
+        let (api, address) = (api.name(), address.to_owned());
+        match lacks_service {
+            true => RequestError::NotOttla { api, address },
+            false => RequestError::UnsupportedVersion { api, address },
+        }
     }
 
     fn from_response(response: &ApiVersionsResponse) -> ServedVersions {
@@ -78,7 +90,7 @@ pub(super) async fn query(
 pub(crate) fn api_versions_request(version: i16) -> ApiVersionsRequest {
     let mut request = ApiVersionsRequest::default();
     if version >= 3 {
-        request.client_software_name = StrBytes::from_static_str("ottla-client");
+        request.client_software_name = StrBytes::from_static_str(CLIENT_SOFTWARE_NAME);
         request.client_software_version = StrBytes::from_static_str(env!("CARGO_PKG_VERSION"));
     }
     request
@@ -111,5 +123,26 @@ pub(crate) fn highest_sent(api: Api) -> i16 {
         // Version 10 needs topic ids, and the callers have only names.
         Api::OffsetCommit | Api::OffsetFetch => 9,
         _ => api.versions().max,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kafka_is_told_apart_from_an_older_ottla() {
+        let error = |served: Api| {
+            let by_key = BTreeMap::from([(served.key(), served.versions())]);
+            ServedVersions { by_key }.unsupported(Api::StartScrub, "a:1")
+        };
+        assert!(matches!(
+            error(Api::Metadata),
+            RequestError::NotOttla { .. }
+        ));
+        assert!(matches!(
+            error(Api::ListStrays),
+            RequestError::UnsupportedVersion { .. }
+        ));
     }
 }

@@ -21,7 +21,7 @@ struct List<'a> {
 
 pub(super) async fn list(cx: Context) -> Result<Response, PageError> {
     let mut rows = cx.admin().list_deleted_topics().await?;
-    rows.sort_by_key(|topic| std::cmp::Reverse(topic.id.index));
+    rows.sort_by_key(|topic| std::cmp::Reverse(topic.index));
     render(&List { cx: &cx, rows })
 }
 
@@ -32,9 +32,9 @@ pub(super) async fn undelete(
     let topics = cx.admin().list_deleted_topics().await?;
     let topic = topics
         .iter()
-        .find(|topic| params.is("id", &topic.id.topic_id.to_string()));
+        .find(|topic| params.is("id", &topic.topic_id.to_string()));
     let topic = topic
         .ok_or_else(|| PageError::not_found("The topic was purged or is already undeleted."))?;
-    cx.admin().undelete_topic(topic.id).await?;
+    cx.admin().undelete_topic(topic).await?;
     Ok(cx.redirect(&format!("topics/{}", url_encoded(&topic.name))))
 }

@@ -65,8 +65,8 @@ pub(crate) struct Routes(pub(crate) Vec<&'static Route>);
 impl Routes {
     /// # Panics
     /// If an API has two rows, or a version that `ottla-wire` cannot decode.
-    pub(crate) fn join(tables: [&'static [Route]; 2]) -> Routes {
-        let mut rows = Vec::from_iter(tables.into_iter().flatten());
+    pub(crate) fn join(own: &'static [Route], mut rows: Vec<&'static Route>) -> Routes {
+        rows.extend(own);
         rows.sort_by_key(|route| route.api);
         assert!(rows.is_sorted_by(|a, b| a.api < b.api), "duplicate route");
         for Route { api, versions, .. } in &rows {
@@ -87,7 +87,7 @@ impl Routes {
 /// The administrative half of the protocol, which `ottla-admin` implements.
 pub trait Administration: Any + Send + Sync {
     /// Returns its rows of the route table.
-    fn routes(&self) -> &'static [Route];
+    fn routes(&self) -> Vec<&'static Route>;
 
     /// Runs once the broker is live, before a listener opens.
     fn prepare<'a>(&'a self, broker: &'a BrokerHandle) -> BoxFuture<'a, ()>;

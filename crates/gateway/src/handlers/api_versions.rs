@@ -1,7 +1,8 @@
 //! ApiVersions: lists the served API versions and the feature levels (KIP-35, KIP-584).
 
+use ottla_types::Level;
 use ottla_wire::{
-    Api, ErrorCode, StrBytes, encode_response,
+    Api, CLIENT_SOFTWARE_NAME, ErrorCode, StrBytes, encode_response,
     forwarding::Identity,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse,
@@ -12,7 +13,7 @@ use ottla_wire::{
 use super::{File, ROUTES, Route};
 use crate::{connection::Response, context::RequestContext};
 
-/// The supported features, each with its minimum and maximum level.
+/// Kafka's features, each with its minimum and maximum level.
 const SUPPORTED: [(&str, i16, i16); 7] = [
     ("metadata.version", 7, 30),
     ("eligible.leader.replicas.version", 0, 1),
@@ -23,7 +24,7 @@ const SUPPORTED: [(&str, i16, i16); 7] = [
     ("streams.version", 0, 1),
 ];
 
-/// Returns the minimum and maximum supported level of a feature.
+/// Returns the minimum and maximum supported level of one of Kafka's features.
 pub fn supported_levels(feature: &str) -> Option<(i16, i16)> {
     let found = SUPPORTED.iter().find(|(name, ..)| *name == feature);
     found.map(|&(_, lowest, highest)| (lowest, highest))
@@ -39,24 +40,21 @@ pub(super) async fn handle(
     if version >= 3 && !named {
         return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
     }
-    let response = ApiVersionsResponse::default().with_api_keys(
-        cx.shared
-            .routes
-            .0
-            .iter()
-            .copied()
-            .map(api_version)
-            .collect(),
-    );
+    let is_ours = request.client_software_name == *CLIENT_SOFTWARE_NAME;
+    let routes = cx.shared.routes.0.iter().copied();
+    let listed = routes.filter(|route| is_ours || !route.api.is_private());
+    let response = ApiVersionsResponse::default().with_api_keys(listed.map(api_version).collect());
     if version < 3 {
         return response;
     }
     let image = cx.image();
     // Clients before ApiVersions v4 cannot parse a feature range that starts at 0.
-    let supported = SUPPORTED
+    let kafkas = SUPPORTED
         .iter()
         .filter(|(_, min, _)| *min > 0 || version >= 4);
-    let supported = supported.map(|(name, min, max)| {
+    let levels = cx.config().server.cluster.supported_levels;
+    let own = (Level::FEATURE, levels.min.0, levels.max.0);
+    let supported = kafkas.chain([&own]).map(|(name, min, max)| {
         SupportedFeatureKey::default()
             .with_name(StrBytes::from_static_str(name))
             .with_min_version(*min)

@@ -9,7 +9,7 @@ use super::{Node, format_address};
 use crate::{
     exit::ExitReason,
     http::{self, Connections},
-    http_auth::{self, Endpoints, HttpAuth},
+    http_auth::{self, HttpAuth},
     metrics::Pages,
     routes,
 };
@@ -27,13 +27,7 @@ impl Node {
         let listener = TcpListener::from_std(socket)
             .map_err(|error| ExitReason::Start(format!("http.listener: {error}")))?;
         tracing::info!(%address, "listening for http");
-        let endpoints = Endpoints {
-            auth: Arc::clone(&auth),
-            anonymous_full_access: self.config.console.anonymous_full_access,
-            allowed_hosts: self.allowed_hosts(),
-            is_loopback,
-        };
-        let check = from_fn_with_state(Arc::new(endpoints), http_auth::check);
+        let check = from_fn_with_state(Arc::clone(&auth), http_auth::check);
         let pages = Pages::new();
         let mut router = routes::router(self.state.clone(), pages.clone()).layer(check);
         if self.config.console.enable {

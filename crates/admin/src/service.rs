@@ -1,0 +1,53 @@
+//! The admin service: the operations for which Kafka has no API (ADR 37).
+//!
+//! To add one, define its messages in `wire/admin.in`, write an
+//! `async fn(&RequestContext, Request) -> Result<Response, Rejection>`, and add a row.
+
+use ottla_access::{Operation, Resource, ResourceType};
+use ottla_gateway::{Route, routes};
+use ottla_translate::denial;
+use ottla_wire::{Api, ErrorCode};
+
+use crate::{
+    cluster::scrub,
+    topics::{strays, undelete},
+};
+
+/// Like [`routes!`], for handlers that succeed or fail as a whole. A rule is a permission on the
+/// cluster, an `each` rule, or both.
+macro_rules! operations {
+    ($($api:ident $min:literal..=$max:literal => $handler:path [$($rule:tt)+];)*) => {
+        &[$(Route::new(Api::$api, [$min, $max], routes!(@items $($rule)+), |cx, body| {
+            let request = Route::decode_for($handler, cx.version(), body)?;
+            Ok(Route::admitted(Box::pin(async move {
+                let result = async {
+                    operations!(@authorize cx $($rule)+);
+                    $handler(&cx, request).await
+                };
+                let (response, code, message) = match result.await {
+                    Ok(response) => (response, ErrorCode::None, None),
+                    Err((code, message)) => (Default::default(), code, Some(message.into())),
+                };
+                let response = response.with_error_code(code.code()).with_error_message(message);
+                cx.respond(&response.with_throttle_time_ms(cx.apply_throttle()))
+            })))
+        })),*]
+    };
+
+    (@authorize $cx:ident each $($rule:tt)+) => {};
+    (@authorize $cx:ident $operation:ident Cluster $(, each $($rule:tt)+)?) => {
+        $cx.authorize(Operation::$operation, Resource::CLUSTER).map_err(denial)?
+    };
+}
+
+pub(crate) static OPERATIONS: &[Route] = operations! {
+    ListStrays 0..=0 => strays::list [Describe Cluster];
+    PurgeStrays 0..=0 => strays::purge [Alter Cluster];
+    ImportStrays 0..=0 => strays::import [Alter Cluster, each Create Topic | Cluster];
+    ListDeletedTopics 0..=0 => undelete::list [each Create Topic];
+    CheckDeletedTopic 0..=0 => undelete::check [each Create Topic | Cluster];
+    UndeleteTopic 0..=0 => undelete::undelete [each Create Topic | Cluster];
+    PurgeTopic 0..=0 => undelete::purge [each Delete Topic | Cluster];
+    StartScrub 0..=0 => scrub::start [Alter Cluster];
+    DescribeScrub 0..=0 => scrub::describe [Describe Cluster];
+};
