@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use tokio::runtime::Builder;
+
+use ottla_client::HttpRequest;
 
 use crate::{
     command_config::CommandConfig,
     failure::{Failure, Outcome},
-    http::HttpClient,
     output::print,
+    text::one_line,
 };
 
 /// Arguments of `ottla healthcheck`.
@@ -27,10 +30,19 @@ pub struct HealthcheckArguments {
 }
 
 pub(crate) fn run(arguments: &HealthcheckArguments) -> Outcome {
-    let client = HttpClient::new(
-        &arguments.config,
-        Duration::from_millis(arguments.timeout_ms),
-    )?;
-    let body = client.request("GET", &arguments.url);
-    print(&body.map_err(|error| Failure::failed(error).context(&arguments.url))?)
+    let request = HttpRequest {
+        method: "GET",
+        url: &arguments.url,
+        json: "",
+        authorization: None,
+        timeout: Duration::from_millis(arguments.timeout_ms),
+    };
+    let (_, security) = arguments.config.load()?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let error = match runtime.block_on(security.http(request)) {
+        Ok((200, body)) => return print(&body),
+        Ok((status, body)) => one_line(&format!("{status}: {}", body.trim())),
+        Err(error) => error,
+    };
+    Err(Failure::failed(error).context(&arguments.url))
 }

@@ -22,7 +22,6 @@ mod dump_log;
 mod failure;
 mod group;
 mod healthcheck;
-mod http;
 mod items;
 #[cfg(test)]
 mod manual;

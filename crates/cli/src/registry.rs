@@ -3,16 +3,16 @@
 use std::{collections::BTreeSet, str::FromStr, time::Duration};
 
 use clap::Args;
-use ottla_client::ClientSecurity;
-use ottla_schema::{Format, REFERENCES_MAX, Reference, Schema};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
+use ottla_client::{ClientSecurity, HttpRequest};
+use ottla_schema::{Format, REFERENCES_MAX, Reference, Schema};
+
 use crate::{
     arguments::Connection,
     failure::{Exit, Failure, Outcome},
-    http::{self, Request},
     session::client_config,
     text::{one_line, to_base64},
 };
@@ -129,13 +129,14 @@ impl Registry {
         let mut errors = Vec::new();
         for base in &self.urls {
             let url = &format!("{base}{path}");
-            let request = Request {
+            let request = HttpRequest {
                 method,
                 url,
                 json,
                 authorization: self.authorization.as_deref(),
+                timeout: self.timeout,
             };
-            match http::send(&self.security, request, self.timeout).await {
+            match self.security.http(request).await {
                 Ok((200, body)) => return Ok(body),
                 Ok((status, body)) => return Err(rejection(status, &body)),
                 Err(error) => errors.push(format!("{base}: {error}")),

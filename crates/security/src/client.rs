@@ -1,20 +1,24 @@
 //! The client side of a security protocol, for Kafka clients and for connections between nodes.
 
+mod http;
+
 use std::{io, sync::Arc};
 
-use ottla_types::ScramMechanism;
-use rustls::{ClientConfig, pki_types::ServerName};
+use rustls::ClientConfig;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+
+use ottla_types::ScramMechanism;
 
 use crate::{
     error::SettingError,
     properties::Properties,
     protocol::{Mechanism, SecurityProtocol},
     sasl::SaslClient,
-    stream::{BufferedSocket, Stream},
+    stream::Stream,
     tls::{self, Reloading},
 };
+
+pub use http::HttpRequest;
 
 /// The TLS and SASL configuration of outgoing connections. The default is plaintext.
 #[derive(Clone, Debug, Default)]
@@ -101,10 +105,6 @@ impl ClientSecurity {
             return Ok(Stream::Plain(socket));
         };
         tls.refresh().await;
-        let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        let handshake =
-            Box::pin(TlsConnector::from(tls.current()?).connect(host, BufferedSocket::new(socket)));
-        Ok(Stream::tls(handshake.await.map_err(tls::explain)?.into()))
+        tls::connect(tls.current()?, host, socket).await
     }
 }

@@ -1,22 +1,65 @@
-//! Reads documents from an identity provider, by `file:`, `http:` or `https:` URL.
+//! The one HTTP client, and the `file:`, `http:` or `https:` URLs of an identity provider.
 
-use std::{error::Error, pin::Pin, time::Duration};
+use std::{error::Error, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{Uri, http::request};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::{Response, Uri, http::request};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use tokio::net::TcpStream;
 
-use crate::{error::SettingError, properties::Properties, tls};
+use crate::{error::SettingError, properties::Properties, stream::Stream, tls};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const BODY_BYTES_MAX: usize = 1 << 20;
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+
+pub(crate) type HttpError = Box<dyn Error + Send + Sync>;
+
+/// Sends one request on a new connection. The caller sets the timeout.
+pub(crate) async fn send(
+    uri: &Uri,
+    tls: Option<Arc<ClientConfig>>,
+    request: request::Builder,
+    body: String,
+    response_bytes_max: usize,
+) -> Result<Response<Bytes>, HttpError> {
+    let host = uri.host().ok_or("the URL has no host")?;
+    let (port, authority) = match uri.port_u16() {
+        Some(port) => (port, format!("{host}:{port}")),
+        None => (if tls.is_some() { 443 } else { 80 }, host.to_owned()),
+    };
+    let query = uri.query().map(|query| format!("?{query}"));
+    let request = request
+        .uri(format!("{}{}", uri.path(), query.unwrap_or_default()))
+        .header("host", authority)
+        .header("user-agent", "ottla")
+        .header("connection", "close")
+        .body(body)?;
+    let socket = TcpStream::connect(format!("{host}:{port}")).await?;
+    let stream = match tls {
+        Some(config) => tls::connect(config, host, socket).await?,
+        None => Stream::Plain(socket),
+    };
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let response = async move {
+        let response = sender.send_request(request).await;
+        let response = response.map_err(|error| match error.source() {
+            Some(cause) => cause.to_string(),
+            None => "the response is not HTTP; does the server use https?".to_owned(),
+        })?;
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, response_bytes_max).collect().await?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    };
+    tokio::join!(response, connection).0
+}
 
 /// The location of a key set or a token.
 pub(crate) enum Endpoint {
     File(String),
-    Http(Uri, Option<Box<rustls::ClientConfig>>),
+    Http(Uri, Option<Arc<ClientConfig>>),
 }
 
 impl Endpoint {
@@ -41,7 +84,7 @@ impl Endpoint {
             Some("https") => {
                 let tls = tls::client_config(options)
                     .map_err(|error| properties.error(key, format!("JAAS option {error}")))?;
-                Ok(Endpoint::Http(uri, Some(Box::new(tls))))
+                Ok(Endpoint::Http(uri, Some(Arc::new(tls))))
             }
             _ => Err(properties.error(key, "must be a file:, http: or https: URL")),
         }
@@ -54,7 +97,7 @@ impl Endpoint {
         body: String,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + '_>> {
         Box::pin(async move {
-            let result = tokio::time::timeout(TIMEOUT, self.send(request, body)).await;
+            let result = tokio::time::timeout(TIMEOUT, self.read(request, body)).await;
             result.map_err(|_| "request timed out")?.map_err(|error| {
                 let causes =
                     std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
@@ -66,37 +109,16 @@ impl Endpoint {
         })
     }
 
-    async fn send(
-        &self,
-        request: request::Builder,
-        body: String,
-    ) -> Result<Bytes, Box<dyn Error + Send + Sync>> {
+    async fn read(&self, request: request::Builder, body: String) -> Result<Bytes, HttpError> {
         let (uri, tls) = match self {
             Endpoint::File(path) => return Ok(tokio::fs::read(path).await?.into()),
-            Endpoint::Http(uri, tls) => (uri, tls),
+            Endpoint::Http(uri, tls) => (uri, tls.clone()),
         };
-        let request = request
-            .uri(uri)
-            .header("accept", "application/json")
-            .header("user-agent", "ottla")
-            .body(Full::<Bytes>::from(body))?;
-        let client = Client::builder(TokioExecutor::new());
-        let response = match tls {
-            None => client.build_http().request(request),
-            Some(tls) => {
-                let connector = HttpsConnectorBuilder::new().with_tls_config((**tls).clone());
-                client
-                    .build(connector.https_only().enable_http1().build())
-                    .request(request)
-            }
-        };
-        let response = response.await?;
+        let request = request.header("accept", "application/json");
+        let response = send(uri, tls, request, body, DOCUMENT_BYTES_MAX).await?;
         if !response.status().is_success() {
             return Err(format!("HTTP status {}", response.status()).into());
         }
-        Ok(Limited::new(response.into_body(), BODY_BYTES_MAX)
-            .collect()
-            .await?
-            .to_bytes())
+        Ok(response.into_body())
     }
 }

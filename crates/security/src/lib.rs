@@ -29,7 +29,7 @@ mod tls;
 
 pub use audit::{admit_audit_failure, audit_login, audit_parts};
 pub use authority::{CertificateAuthority, IssuedCertificate};
-pub use client::ClientSecurity;
+pub use client::{ClientSecurity, HttpRequest};
 pub use error::{AuthError, SettingError};
 pub use listener::ListenerSecurity;
 pub use principal::{Login, Principal};

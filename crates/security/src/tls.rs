@@ -1,5 +1,13 @@
 //! TLS: key and trust stores, rustls configurations, reloading, and certificate principals.
 
+use std::{io, sync::Arc};
+
+use rustls::{ClientConfig, pki_types::ServerName};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use crate::stream::{BufferedSocket, Stream};
+
 mod config;
 mod mapper;
 mod reload;
@@ -12,3 +20,15 @@ pub(crate) use config::{
 };
 pub use mapper::PrincipalMapper;
 pub(crate) use reload::{RELOAD_INTERVAL, Reloading};
+
+/// Performs the client side of a handshake with `host`.
+pub(crate) async fn connect(
+    config: Arc<ClientConfig>,
+    host: &str,
+    socket: TcpStream,
+) -> io::Result<Stream> {
+    let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    let handshake = Box::pin(TlsConnector::from(config).connect(host, BufferedSocket::new(socket)));
+    Ok(Stream::tls(handshake.await.map_err(explain)?.into()))
+}
