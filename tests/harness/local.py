@@ -107,14 +107,11 @@ class LocalCluster(Cluster):
         return "\n".join(path.read_text(errors="replace").splitlines()[-lines:]) if path.exists() else "(no log)"
 
     def close(self, failed: bool) -> None:
+        # A graceful shutdown of all nodes takes a second or more. Tests of shutdowns call `stop`.
         for process in self._processes.values():
-            process.signal(signal.SIGKILL if failed else signal.SIGTERM)
+            process.signal(signal.SIGKILL)
         for process in self._processes.values():
-            try:
-                process.wait(STOP_LIMIT_S)
-            except LimitExceeded:
-                process.signal(signal.SIGKILL)
-                process.wait(10)
+            process.wait(STOP_LIMIT_S)
         self._processes.clear()
         if failed:
             print(f"---- logs and data kept in {self._root}", file=sys.stderr)
