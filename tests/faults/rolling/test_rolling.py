@@ -15,7 +15,6 @@ import pytest
 
 from harness import topics
 from harness.acks import AckLog, Stall, longest_stalls, stalls
-from harness.audit import audit
 from harness.cluster import Cluster, Violation
 from harness.console import Console
 from harness.groups import recorded, verdict
@@ -45,7 +44,7 @@ _CLIENT_CONFIG = {"librdkafka": {
 #: Seconds of undisturbed load between restarts.
 _CALM_S = 1.0
 #: The fault name of a restart in the verifier history.
-_FAULT = "graceful restart"
+FAULT = "graceful restart"
 
 
 @dataclass(frozen=True)
@@ -72,7 +71,7 @@ def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, c
     # This group rebalances eagerly: members need a common protocol, and kafka-python 2 has no cooperative one.
     mixed = Group("rolling-mixed", cluster.bootstrap, TOPIC, PARTITIONS, workspace)
     history = History(workspace / "rolling.jsonl")
-    history.begin("rolling", [_FAULT], OUTAGE_EVENTS)
+    history.begin("rolling", [FAULT], OUTAGE_EVENTS)
     watches = [
         CommitWatch(cluster.bootstrap, group.name, TOPIC, PARTITIONS, history) for group in (cooperative, mixed)
     ]
@@ -88,7 +87,7 @@ def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, c
             console.step("both groups have their partitions")
             restarts = []
             for number, node in enumerate(itertools.islice(itertools.cycle(cluster.broker_ids), count), 1):
-                restarts.append(_restart(cluster, node, history))
+                restarts.append(restart_node(cluster, node, history))
                 _report_restart(console, f"{number}/{count}", restarts[-1], load.acks)
                 if load.acks.errors:
                     raise Violation([f"produce: {error}" for error in load.acks.errors])
@@ -104,11 +103,12 @@ def test_rolling_restarts(cluster: Cluster, console: Console, workspace: Path, c
     assert not violations, "\n".join(violations)
 
 
-def _restart(cluster: Cluster, node: int, history: History) -> Restart:
+def restart_node(cluster: Cluster, node: int, history: History) -> Restart:
+    """Restarts a node with SIGTERM, and waits until all replicas of `TOPIC` are in sync again."""
     partitions = topics.wait_in_sync(cluster, TOPIC)
     was_controller = cluster.active_controller() == node
     time.sleep(_CALM_S)
-    down = Outage(history, cluster, TOPIC, _FAULT, node)
+    down = Outage(history, cluster, TOPIC, FAULT, node)
     began = time.monotonic()
     cluster.stop(node)
     stopped = time.monotonic()
@@ -147,17 +147,17 @@ def _verify(
     cluster: Cluster, acks: AckLog, groups: tuple[Group, ...], watches: list[CommitWatch], settled_at: float,
     console: Console, history: History,
 ) -> list[str]:
-    promised = acks.places()
+    """Checks the groups and the stalls. The verifier checks the log, from the final read that this records."""
     reader = LogReader(cluster.bootstrap, TOPIC, recorded=FinalRead(history, TOPIC, number_in))
-    found = audit(reader, promised, lambda: len(acks), number_of)
-    violations = [*found.violations, *(f"produce: {error}" for error in acks.errors)]
+    places = {number_of(record): (record.partition, record.offset) for record in reader}
+    violations = [f"produce: {error}" for error in acks.errors]
     if acks.acked != len(acks):
         violations.append(f"{len(acks) - acks.acked:,} records were never acknowledged")
-    console.step(f"in the log: {len(found.places):,} records, {acks.acked:,} acknowledged")
+    console.step(f"in the log: {len(places):,} records, {acks.acked:,} acknowledged")
     for group, watch in zip(groups, watches, strict=True):
         reading = verdict.read(group)
         violations += [f"{group.name}: {text}" for text in reading.violations]
-        violations += [f"{group.name}: {text}" for text in verdict.unread(reading, found.places)]
+        violations += [f"{group.name}: {text}" for text in verdict.unread(reading, places)]
         violations += watch.violations
         _report_group(console, group, reading, watch, acks, settled_at)
     for partition, stall in longest_stalls(acks, since=settled_at).items():
