@@ -10,16 +10,12 @@
 //!   L-3).
 //! * [`Committed`]: the leader and the ISR hold all committed batches.
 //! * [`Watch`]: legal state transitions of a replica.
-//! * [`Promises`]: consumed records match produce responses (P-2, P-3, P-6, P-8, P-40 to P-42).
-//! * [`Groups`]: coordinator responses match `__consumer_offsets` (G-1 to G-4, G-6, G-8, P-44).
 //!
 //! This crate does no I/O and reads no clock.
 
 mod batch;
 mod committed;
 mod compacted;
-mod groups;
-mod promises;
 mod replica;
 mod watch;
 
@@ -30,8 +26,6 @@ pub use committed::Committed;
 pub use compacted::{
     CommittedRecords, RecordFacts, check_compacted_batches, check_compacted_pair, record_facts,
 };
-pub use groups::{Assignment, GroupPosition, Groups, MemberTimeouts};
-pub use promises::{Promises, Value};
 pub use replica::{ReplicaFacts, check_batches, check_marks, check_pair, check_replica};
 pub use watch::Watch;
 

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use futures::{FutureExt as _, future::BoxFuture};
 
 use ottla_broker::{DeleteRecordsError, FetchError, ProduceError, Produced};
-use ottla_invariants::{BatchFacts, Promises};
+use ottla_invariants::BatchFacts;
 use ottla_metadata::Image;
 use ottla_types::{Offset, PartitionId};
 
@@ -20,6 +20,7 @@ use crate::{
     event::Event,
     net::Place,
     params::{Micros, SECOND},
+    promises::Promises,
     world::World,
 };
 

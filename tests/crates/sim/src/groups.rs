@@ -13,11 +13,11 @@ mod zombies;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator_runtime::groups::{GroupsConfig, OFFSETS_TOPIC};
-use ottla_invariants::MemberTimeouts;
 use ottla_types::PartitionId;
 
 use crate::{
     event::{Event, NodeEvent},
+    group_promises::{self, MemberTimeouts},
     params::{MS, Micros},
     rng::Rng,
     world::World,
@@ -106,7 +106,7 @@ impl GroupParams {
 pub(crate) struct Groups {
     pub(crate) members: Vec<Member>,
     consumers: Vec<consumers::Consumer>,
-    pub(crate) promises: ottla_invariants::Groups,
+    pub(crate) promises: group_promises::Groups,
     /// Group requests that coordinators have not responded to yet.
     pending: Vec<requests::PendingCall>,
     /// Time of the group coordinator's next step, by node and incarnation.

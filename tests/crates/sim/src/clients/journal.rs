@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, io};
 
-use ottla_invariants::{BatchFacts, Value, Violation};
+use ottla_invariants::{BatchFacts, Violation};
 use ottla_types::{PartitionId, TopicId};
 use ottla_verifier::{
     OperationId, Recorder, Severity,
@@ -13,7 +13,7 @@ use ottla_verifier::{
     read_history, verify,
 };
 
-use crate::params::Micros;
+use crate::{params::Micros, promises::Value};
 
 /// Process name, in the history, of the consumer that performs the final read.
 const FINAL_READER: &str = "last";

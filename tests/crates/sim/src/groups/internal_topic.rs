@@ -4,7 +4,7 @@ use ottla_coordinator::{OffsetsRecord, partition_for_group};
 use ottla_records::{batches, decode_records};
 use ottla_types::{Offset, PartitionId};
 
-use crate::{params::MS, world::World};
+use crate::{group_promises, params::MS, world::World};
 
 impl World {
     /// Reads newly committed records of an offsets topic partition into the invariant checker.
@@ -132,7 +132,7 @@ impl World {
             self.trace.line(now, || {
                 format!("broker {id} coordinates {partition} in {epoch} from {applied} on")
             });
-            ottla_invariants::Groups::serves(&partition, applied, committed, &mut found);
+            group_promises::Groups::serves(&partition, applied, committed, &mut found);
         }
         self.found(found);
     }

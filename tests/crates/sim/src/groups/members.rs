@@ -7,11 +7,11 @@ use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, FetchOffsetsRequest, GenerationId,
     HeartbeatRequest, JoinRequest, Joined, LeaveRequest, LeavingMember, Protocol, SyncRequest,
 };
-use ottla_invariants::GroupPosition;
 use ottla_types::PartitionIndex;
 
 use crate::{
     event::Event,
+    group_promises::GroupPosition,
     groups::{GroupMessage, GroupParams, requests::GroupRequest, zombies::Zombie},
     net::Place,
     params::{MS, Micros, SECOND},

@@ -1,9 +1,10 @@
 //! Handles coordinator responses at group members and checks each against the group invariants.
 
 use ottla_coordinator_runtime::groups::{CommittedTopic, FetchedTopic, GroupError, Joined, Synced};
-use ottla_invariants::{Assignment, Violation};
+use ottla_invariants::Violation;
 
 use crate::{
+    group_promises::Assignment,
     groups::{
         GroupParams,
         internal_topic::name_of,

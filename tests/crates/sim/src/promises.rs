@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ottla_invariants::{BatchFacts, Violation};
 use ottla_types::PartitionId;
 
-use crate::{BatchFacts, Violation};
-
 /// Identifies a produced batch by producer id, producer epoch and base sequence.
-pub type Value = (i64, i16, i32);
+pub(crate) type Value = (i64, i16, i32);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
@@ -34,7 +33,7 @@ struct Partition {
 
 /// The results that clients have observed, per partition.
 #[derive(Clone, Debug, Default)]
-pub struct Promises {
+pub(crate) struct Promises {
     partitions: BTreeMap<PartitionId, Partition>,
 }
 
@@ -44,7 +43,7 @@ fn value_of(batch: &BatchFacts) -> Value {
 
 impl Promises {
     /// Records a produce attempt, which may succeed unless it is definitely rejected.
-    pub fn sent(&mut self, id: PartitionId, value: Value) {
+    pub(crate) fn sent(&mut self, id: PartitionId, value: Value) {
         let outcome = &mut self.partitions.entry(id).or_default().outcomes;
         if let Outcome::Possible(attempts) = outcome.entry(value).or_insert(Outcome::Possible(0)) {
             *attempts += 1;
@@ -53,7 +52,12 @@ impl Promises {
 
     /// Records that one produce attempt failed with an error that guarantees nothing was written
     /// (P-6).
-    pub fn refused(&mut self, id: PartitionId, value: Value, violations: &mut Vec<Violation>) {
+    pub(crate) fn refused(
+        &mut self,
+        id: PartitionId,
+        value: Value,
+        violations: &mut Vec<Violation>,
+    ) {
         let partition = self.partitions.entry(id).or_default();
         let Some(Outcome::Possible(attempts)) = partition.outcomes.get_mut(&value) else {
             return;
@@ -69,7 +73,7 @@ impl Promises {
 
     /// Returns whether every attempt to produce the batch was definitely rejected.
     #[must_use]
-    pub fn is_rejected(&self, id: PartitionId, value: Value) -> bool {
+    pub(crate) fn is_rejected(&self, id: PartitionId, value: Value) -> bool {
         let partition = self.partitions.get(&id);
         let outcome = partition.and_then(|partition| partition.outcomes.get(&value));
         outcome.is_none_or(|outcome| *outcome == Outcome::Possible(0))
@@ -77,7 +81,7 @@ impl Promises {
 
     /// Records an `acks=all` acknowledgement at `offset` (P-1), and checks that the offset is
     /// consistent (P-3).
-    pub fn acked(
+    pub(crate) fn acked(
         &mut self,
         id: PartitionId,
         value: Value,
@@ -103,7 +107,12 @@ impl Promises {
     }
 
     /// Checks a consumed batch against earlier reads and produce responses.
-    pub fn read(&mut self, id: PartitionId, batch: &BatchFacts, violations: &mut Vec<Violation>) {
+    pub(crate) fn read(
+        &mut self,
+        id: PartitionId,
+        batch: &BatchFacts,
+        violations: &mut Vec<Violation>,
+    ) {
         let partition = self.partitions.entry(id).or_default();
         let value = value_of(batch);
         let known = partition.read.insert(batch.base, *batch);
@@ -150,7 +159,7 @@ impl Promises {
 
     /// Returns the highest end offset reported so far. Later requests must not return a lower one.
     #[must_use]
-    pub fn end(&self, id: PartitionId) -> i64 {
+    pub(crate) fn end(&self, id: PartitionId) -> i64 {
         self.partitions
             .get(&id)
             .map_or(0, |partition| partition.end)
@@ -158,7 +167,7 @@ impl Promises {
 
     /// Checks an end offset returned to a client (P-42). `before` is [`Promises::end`] from when
     /// the request was sent.
-    pub fn end_offset_returned(
+    pub(crate) fn end_offset_returned(
         &mut self,
         id: PartitionId,
         end: i64,
@@ -176,28 +185,33 @@ impl Promises {
     }
 
     /// Records a DeleteRecords request for the offsets below `before`.
-    pub fn deleting(&mut self, id: PartitionId, before: i64) {
+    pub(crate) fn deleting(&mut self, id: PartitionId, before: i64) {
         let partition = self.partitions.entry(id).or_default();
         partition.deleted = partition.deleted.max(before);
     }
 
     /// Returns the offset below which records may have been deleted.
     #[must_use]
-    pub fn deleted(&self, id: PartitionId) -> i64 {
+    pub(crate) fn deleted(&self, id: PartitionId) -> i64 {
         self.partitions
             .get(&id)
             .map_or(0, |partition| partition.deleted)
     }
 
     /// Records a successful DeleteRecords response for the offsets under `below`.
-    pub fn deletion_acknowledged(&mut self, id: PartitionId, below: i64) {
+    pub(crate) fn deletion_acknowledged(&mut self, id: PartitionId, below: i64) {
         let partition = self.partitions.entry(id).or_default();
         partition.deletion_acked = partition.deletion_acked.max(below);
     }
 
     /// Checks that a leader's log start offset is not below an acknowledged DeleteRecords offset
     ///
-    pub fn led_from(&self, id: PartitionId, log_start: i64, violations: &mut Vec<Violation>) {
+    pub(crate) fn led_from(
+        &self,
+        id: PartitionId,
+        log_start: i64,
+        violations: &mut Vec<Violation>,
+    ) {
         let deletion_acked = self
             .partitions
             .get(&id)
@@ -212,7 +226,7 @@ impl Promises {
 
     /// Returns the number of acknowledged batches.
     #[must_use]
-    pub fn acked_count(&self) -> usize {
+    pub(crate) fn acked_count(&self) -> usize {
         let outcome = self.partitions.values().flat_map(|p| p.outcomes.values());
         outcome
             .filter(|outcome| matches!(outcome, Outcome::Acked(_)))
@@ -221,7 +235,7 @@ impl Promises {
 
     /// Stops expecting the records from `end` on, after a power loss of data that was acknowledged
     /// without fsync.
-    pub fn forget_above(&mut self, id: PartitionId, end: i64) {
+    pub(crate) fn forget_above(&mut self, id: PartitionId, end: i64) {
         if let Some(partition) = self.partitions.get_mut(&id) {
             partition.read.split_off(&end);
             partition.at.retain(|_, at| *at < end);
@@ -238,7 +252,7 @@ impl Promises {
 
     /// Checks the final log, read from `start`: it must contain every acknowledged or consumed
     /// batch that was not deleted.
-    pub fn finish(
+    pub(crate) fn finish(
         &mut self,
         id: PartitionId,
         start: i64,

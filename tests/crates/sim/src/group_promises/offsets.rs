@@ -1,8 +1,7 @@
 //! Checks that acknowledged offset commits persist until they expire or their topic is deleted.
 
+use ottla_invariants::Violation;
 use ottla_types::TopicId;
-
-use crate::Violation;
 
 use super::{GroupPosition, Groups};
 
@@ -24,13 +23,13 @@ pub(super) struct Stored {
 impl Groups {
     /// Returns the minimum offset that an OffsetFetch sent now must return (P-44).
     #[must_use]
-    pub fn promised(&self, group: &str, partition: i32) -> Option<i64> {
+    pub(crate) fn promised(&self, group: &str, partition: i32) -> Option<i64> {
         let stored = self.groups.get(group)?.offsets.get(&partition)?;
         stored.promised.filter(|_| !self.is_deleted(stored))
     }
 
     /// Records a topic deletion, which invalidates the topic's committed offsets.
-    pub fn topic_deleted(&mut self, topic: TopicId) {
+    pub(crate) fn topic_deleted(&mut self, topic: TopicId) {
         self.deleted.insert(topic);
     }
 
@@ -41,7 +40,7 @@ impl Groups {
     }
 
     /// Records an offset commit that was persisted in `__consumer_offsets`.
-    pub fn offset_logged(
+    pub(crate) fn offset_logged(
         &mut self,
         group: &str,
         partition: i32,
@@ -73,7 +72,7 @@ impl Groups {
     ///
     /// Offsets that no client has seen are exempt: a timed-out commit may still reach the log just
     /// before the tombstone of its predecessor.
-    pub fn offset_removed(
+    pub(crate) fn offset_removed(
         &mut self,
         group: &str,
         partition: i32,
@@ -99,7 +98,7 @@ impl Groups {
 
     /// Checks that an acknowledged offset commit is persisted (G-1), or was at some point after the
     /// request. `at_request` is the [`Groups::position`] from when the request was sent.
-    pub fn committed(
+    pub(crate) fn committed(
         &mut self,
         group: &str,
         at_request: GroupPosition,
@@ -135,7 +134,7 @@ impl Groups {
 
     /// Checks an OffsetFetch response (P-44). `at_request` and `before` are the results of
     /// [`Groups::position`] and [`Groups::promised`] from when the request was sent.
-    pub fn offset_fetched(
+    pub(crate) fn offset_fetched(
         &mut self,
         group: &str,
         partition: i32,

@@ -8,9 +8,8 @@ mod offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_invariants::Violation;
 use ottla_types::TopicId;
-
-use crate::Violation;
 
 use offsets::Stored;
 
@@ -62,7 +61,7 @@ struct Group {
 
 /// A snapshot of a group's observed state at the time a request was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupPosition {
+pub(crate) struct GroupPosition {
     /// The newest generation that any member had received.
     newest: i32,
     removals: u32,
@@ -72,28 +71,28 @@ pub struct GroupPosition {
 
 /// The timeouts after which a coordinator may evict a member.
 #[derive(Clone, Copy, Debug)]
-pub struct MemberTimeouts {
+pub(crate) struct MemberTimeouts {
     /// The session timeout, measured from the member's last request.
-    pub session_ms: u64,
+    pub(crate) session_ms: u64,
     /// The time a member has to rejoin after a rebalance starts.
-    pub rebalance_ms: u64,
+    pub(crate) rebalance_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Assignment<'a> {
+pub(crate) struct Assignment<'a> {
     /// The member that received the assignment.
-    pub member: &'a str,
-    pub generation: i32,
-    pub partitions: &'a [i32],
+    pub(crate) member: &'a str,
+    pub(crate) generation: i32,
+    pub(crate) partitions: &'a [i32],
     /// Send time of the SyncGroup request.
-    pub requested_ms: u64,
+    pub(crate) requested_ms: u64,
     /// The member's timeouts. The coordinator must not evict it before one expires.
-    pub timeouts: MemberTimeouts,
+    pub(crate) timeouts: MemberTimeouts,
 }
 
 /// Checks group coordinator responses against each other and against `__consumer_offsets`.
 #[derive(Clone, Debug, Default)]
-pub struct Groups {
+pub(crate) struct Groups {
     groups: BTreeMap<String, Group>,
     deleted: BTreeSet<TopicId>,
 }
@@ -106,7 +105,7 @@ impl Groups {
     /// Returns a snapshot of the group for a request about to be sent. The request must be rejected
     /// if its generation is older than the snapshot's (G-2).
     #[must_use]
-    pub fn position(&self, group: &str) -> GroupPosition {
+    pub(crate) fn position(&self, group: &str) -> GroupPosition {
         let known = self.groups.get(group);
         known.map_or_else(GroupPosition::default, |group| GroupPosition {
             newest: group.reported.keys().next_back().copied().unwrap_or(0),
@@ -116,7 +115,7 @@ impl Groups {
     }
 
     /// Records a committed group metadata record. `None` is a tombstone that deletes the group.
-    pub fn logged(
+    pub(crate) fn logged(
         &mut self,
         group: &str,
         record: Option<(i32, BTreeSet<String>)>,
@@ -151,7 +150,7 @@ impl Groups {
 
     /// Checks a successful JoinGroup response (G-4). `at_request` is the [`Groups::position`] from when
     /// the request was sent.
-    pub fn joined(
+    pub(crate) fn joined(
         &mut self,
         group: &str,
         at_request: GroupPosition,
@@ -196,7 +195,7 @@ impl Groups {
 
     /// Checks a new assignment. No other member may own the partitions, unless it may have timed
     /// out (G-3).
-    pub fn assigned(
+    pub(crate) fn assigned(
         &mut self,
         group: &str,
         assignment: &Assignment<'_>,
@@ -238,14 +237,14 @@ impl Groups {
     }
 
     /// Records that a member has revoked all of its partitions.
-    pub fn gave_up(&mut self, group: &str, member: &str) {
+    pub(crate) fn gave_up(&mut self, group: &str, member: &str) {
         let owners = &mut self.group(group).owners;
         owners.retain(|_, owner| owner.member != member);
     }
 
     /// Checks that a successful request did not use a stale generation (G-2). `at_request` is the
     /// [`Groups::position`] from when the request was sent.
-    pub fn granted(
+    pub(crate) fn granted(
         &mut self,
         group: &str,
         member: &str,
@@ -276,7 +275,7 @@ impl Groups {
 
     /// Records a successful heartbeat, which shows that the group was not rebalancing when it was
     /// sent.
-    pub fn settled(&mut self, group: &str, member: &str, requested_ms: u64) {
+    pub(crate) fn settled(&mut self, group: &str, member: &str, requested_ms: u64) {
         for owner in self.group(group).owners.values_mut() {
             if owner.member == member {
                 owner.stable_ms = owner.stable_ms.max(requested_ms);
@@ -286,7 +285,7 @@ impl Groups {
 
     /// Checks that a new coordinator has applied all records committed before its leader epoch
     /// (G-6).
-    pub fn serves(
+    pub(crate) fn serves(
         partition: &str,
         applied: i64,
         committed_before: i64,
