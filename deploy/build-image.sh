@@ -1,24 +1,48 @@
 #!/usr/bin/env bash
-# Builds an image from a binary compiled on this host: deploy/build-image.sh BINARY [TAG]
-# OTTLA_BASE_IMAGE selects the base image. Without a registry, create one with deploy/make-base-image.sh.
+# Builds an image from a binary: deploy/build-image.sh BINARY [TAG]
+# OTTLA_BASE_IMAGE selects the base image, whose C library must be at least as new as the one that the binary was linked with.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+deploy=$(dirname "${BASH_SOURCE[0]}")
+binary=${1:?usage: deploy/build-image.sh BINARY [TAG]}
+tag=${2:-ottla:latest}
 
-binary="${1:?usage: deploy/build-image.sh BINARY [TAG]}"
-tag="${2:-ottla:latest}"
-if grep --quiet --text OTTLA_MUTANT "$binary"; then
-    echo "build-image.sh: $binary contains injected test bugs (docs/internals/mutants.md): build it without the feature" >&2
+fail() {
+    echo "build-image.sh: $*" >&2
     exit 1
-fi
-base="${OTTLA_BASE_IMAGE:-debian:bookworm-slim}"
-if ! docker image inspect "$base" >/dev/null 2>&1 \
-    && docker image inspect ottla-base:bookworm >/dev/null 2>&1; then
-    base=ottla-base:bookworm
-fi
+}
 
-# Use a build context that contains only the binary.
-context="$(mktemp -d)"
-trap 'rm -rf "$context"' EXIT
-cp "$binary" "$context/ottla"
-docker build --file deploy/Dockerfile --target runtime-host \
-    --build-arg BASE_IMAGE="$base" --build-arg OTTLA_BINARY=ottla --tag "$tag" "$context"
+has_image() { docker image inspect "$1" >/dev/null 2>&1; }
+
+# Prints the image of this host's distribution if that is Debian or Ubuntu. Without a registry, makes a base image.
+default_base() {
+    local base ID='' VERSION_ID='' own=ottla-base:bookworm
+    # shellcheck source=/dev/null
+    [ ! -f /etc/os-release ] || . /etc/os-release
+    case $ID:$VERSION_ID in
+        debian:?*) base=debian:$VERSION_ID-slim ;;
+        ubuntu:?*) base=ubuntu:$VERSION_ID ;;
+        *) base=debian:stable-slim ;;
+    esac
+    if ! has_image "$base" && { has_image $own || ! docker pull "$base" >&2; }; then
+        bash "$deploy/make-base-image.sh" $own >&2 || return
+        base=$own
+    fi
+    echo "$base"
+}
+
+if grep --quiet --text OTTLA_MUTANT "$binary"; then
+    fail "$binary contains injected test bugs (docs/internals/mutants.md): build it without the feature"
+fi
+base=${OTTLA_BASE_IMAGE:-$(default_base)}
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+install -D "$binary" "$work/context/ottla"
+docker build --file "$deploy/Dockerfile" --build-arg BASE_IMAGE="$base" --iidfile "$work/id" "$work/context"
+image=$(cat "$work/id")
+if ! docker run --rm --network none "$image" --version; then
+    docker image rm "$image" >/dev/null
+    fail "$binary does not run on $base. This host has $(getconf GNU_LIBC_VERSION):" \
+        "set OTTLA_BASE_IMAGE to an image with that version or a newer one, and with libstdc++"
+fi
+docker tag "$image" "$tag"

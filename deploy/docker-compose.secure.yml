@@ -1,6 +1,6 @@
 # The cluster of docker-compose.yml with TLS, SCRAM and ACLs on every port:
 #
-#     docker compose -f docker-compose.secure.yml up --detach
+#     ./up.sh -f docker-compose.secure.yml
 #     docker compose -f docker-compose.secure.yml run --rm -T credentials > client.properties
 #     ottla topic list --command-config client.properties
 #
@@ -26,7 +26,6 @@ x-secured: &secured
 services:
   credentials:
     image: ${OTTLA_IMAGE:-ottla:latest}
-    build: {context: .., dockerfile: deploy/Dockerfile, target: runtime}
     command:
       - dev-credentials
       - /etc/ottla/credentials

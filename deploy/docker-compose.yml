@@ -3,14 +3,11 @@
 # Console, metrics, health and readiness: localhost:8080, :18080, :28080.
 # Schema registry: localhost:8081, :18081, :28081.
 # Nothing is encrypted or authenticated, so the ports are published on loopback only: see docker-compose.secure.yml.
+# up.sh builds the image and starts this file.
 version: "2.4"
 
 x-node: &node
   image: ${OTTLA_IMAGE:-ottla:latest}
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
-    target: runtime
   command: ["server"]
   restart: unless-stopped
   # Nothing is written outside the volume, and nothing needs a capability (X-19).
@@ -73,7 +70,7 @@ services:
     ports: ["127.0.0.1:29092:29092", "127.0.0.1:28080:8080", "127.0.0.1:28081:8081"]
     volumes: ["data-3:/var/lib/ottla"]
 
-  # `docker compose --profile monitoring up` adds Prometheus on localhost:9090 and Grafana on localhost:3000.
+  # `deploy/up.sh --profile monitoring` adds Prometheus on localhost:9090 and Grafana on localhost:3000.
   prometheus:
     image: prom/prometheus:v3.5.0
     profiles: ["monitoring"]

@@ -50,10 +50,15 @@ def _lock_file() -> int:
     return os.open(cache_directory() / "compose.lock", os.O_RDWR | os.O_CREAT, 0o644)
 
 
-def build_image(binary: Path) -> None:
-    """Builds the runtime image from a locally built binary and a Debian base image."""
-    fcntl.flock(_lock_file(), fcntl.LOCK_EX)
+def make_base_image() -> None:
+    """Makes a Debian base image unless it exists."""
     _run(["bash", str(DEPLOY / "make-base-image.sh"), BASE_IMAGE], limit_s=600, show=True)
+
+
+def build_image(binary: Path) -> None:
+    """Builds the runtime image from a locally built binary. The lock is held until a cluster closes."""
+    fcntl.flock(_lock_file(), fcntl.LOCK_EX)
+    make_base_image()
     _run(["bash", str(DEPLOY / "build-image.sh"), str(binary), IMAGE], limit_s=600)
 
 
@@ -66,7 +71,7 @@ class OttlaContainers(Cluster):
     _file = "docker-compose.yml"
 
     def __init__(self) -> None:
-        self._project = f"ottla-test-{os.getpid()}"
+        self.project = f"ottla-test-{os.getpid()}"
         services = sorted(self._compose("config", "--services").split())
         self._services = {int(re.sub(r"\D", "", name)): name for name in services if name.startswith("broker")}
         self.node_ids = self.broker_ids = tuple(self._services)
@@ -74,7 +79,7 @@ class OttlaContainers(Cluster):
 
     def start(self) -> None:
         self.began = time.monotonic()
-        self._compose("up", "--detach", "--no-build")
+        self._compose("up", "--detach")
         for node, service in self._services.items():
             self._containers[node] = self._compose("ps", "--quiet", service).strip()
         for node in self.node_ids:
@@ -164,7 +169,7 @@ class OttlaContainers(Cluster):
         return found[0]
 
     def _compose(self, *arguments: str, limit_s: float = 120) -> str:
-        command = [*_compose(), "--file", str(DEPLOY / self._file), "--project-name", self._project]
+        command = [*_compose(), "--file", str(DEPLOY / self._file), "--project-name", self.project]
         return _run([*command, *arguments], limit_s)
 
 

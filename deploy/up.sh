@@ -1,0 +1,34 @@
+#!/usr/bin/env bash
+# Starts three nodes in containers, with the binary of the demo or else OTTLA_BINARY: deploy/up.sh [COMPOSE_OPTION...]
+# Examples of options: `--profile monitoring`, `--file docker-compose.secure.yml`. To stop: cd deploy && docker compose down
+set -euo pipefail
+# shellcheck source=deploy/prepare.sh
+. "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
+
+compose=(docker compose)
+"${compose[@]}" version >/dev/null 2>&1 || compose=(docker-compose)
+if ! docker info >/dev/null || ! "${compose[@]}" version >/dev/null; then
+    echo "up.sh: needs a running Docker engine and Docker Compose" >&2
+    exit 1
+fi
+
+if [ -z "${OTTLA_BINARY:-}" ]; then
+    prepare_build
+    # The demo's command, so that nothing is compiled after the demo.
+    (cd "$OTTLA_ROOT" && cargo build --locked --profile quick --package ottla --package ottla-verifier)
+fi
+bash "$OTTLA_ROOT/deploy/build-image.sh" "${OTTLA_BINARY:-$CARGO_TARGET_DIR/quick/ottla}" "${OTTLA_IMAGE:-ottla:latest}"
+
+cd "$OTTLA_ROOT/deploy"
+"${compose[@]}" "$@" up --detach
+mapfile -t nodes < <("${compose[@]}" "$@" ps --quiet broker-1 broker-2 broker-3)
+for _ in {1..120}; do
+    if [ "$(docker inspect --format '{{.State.Health.Status}}' "${nodes[@]}" | grep --count --line-regexp healthy)" = 3 ]; then
+        echo "Three nodes are ready on localhost:9092, and the console on port 8080."
+        exit
+    fi
+    sleep 1
+done
+"${compose[@]}" "$@" logs --tail 20 >&2
+echo "up.sh: the nodes are not ready after two minutes" >&2
+exit 1
