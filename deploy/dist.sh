@@ -1,15 +1,21 @@
 #!/usr/bin/env bash
-# Builds a release archive and its checksum: deploy/dist.sh [DIRECTORY]
+# Builds a release archive and its checksum, from a new release build or from BINARY: deploy/dist.sh [DIRECTORY [BINARY]]
 # The binary needs only the C and C++ runtime of a Linux at least as new as this one.
 set -euo pipefail
 # shellcheck source=deploy/prepare.sh
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 out=$(realpath --canonicalize-missing "${1:-$CARGO_TARGET_DIR/dist}")
+binary=$(realpath --canonicalize-missing "${2:-$CARGO_TARGET_DIR/release/ottla}")
 cd "$OTTLA_ROOT"
-prepare_build
-cargo build --locked --release --package ottla
+if [ $# -lt 2 ]; then
+    prepare_build
+    cargo build --locked --release --package ottla
+fi
 
-binary=$CARGO_TARGET_DIR/release/ottla
+if grep --quiet --text OTTLA_MUTANT "$binary"; then
+    echo "dist.sh: $binary contains injected test bugs (docs/internals/mutants.md)" >&2
+    exit 1
+fi
 if ldd "$binary" | grep --invert-match --extended-regexp 'linux-vdso|ld-linux|lib(c|m|dl|rt|pthread|gcc_s|stdc\+\+)\.so'; then
     echo "dist.sh: the binary needs the shared libraries above: unset ROCKSDB_LIB_DIR to link RocksDB statically" >&2
     exit 1

@@ -1,0 +1,73 @@
+#!/usr/bin/env bash
+# The steps of .github/workflows/release.yml. DIRECTORY holds archives of deploy/dist.sh.
+#
+#   deploy/release.sh check TAG              fails unless TAG names the version of Cargo.toml; prints its release notes
+#   deploy/release.sh image TAG DIRECTORY    pushes an image with the binary of this machine's archive
+#   deploy/release.sh publish TAG DIRECTORY  joins the images under one tag, and creates the GitHub release
+#
+# IMAGE_REPOSITORY is HOST/PATH, and REGISTRY_USERNAME and REGISTRY_PASSWORD log in to that host.
+set -euo pipefail
+root=$(dirname "${BASH_SOURCE[0]}")/..
+machines=(x86_64 aarch64)
+step=${1:?usage: deploy/release.sh check|image|publish TAG [DIRECTORY]}
+tag=${2:?the tag is missing}
+version=$(sed --quiet '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$root/Cargo.toml")
+
+fail() {
+    echo "release.sh: $*" >&2
+    exit 1
+}
+
+# Prints the section of the changelog whose heading starts with the version.
+notes() {
+    awk -v version="$version" '/^## / { inside = ($2 == version); next } inside' "$root/docs/CHANGELOG.md" |
+        sed '/./,$!d'
+}
+
+# verified_archive MACHINE: prints the path of the archive if it matches its checksum.
+verified_archive() {
+    local name=ottla-$version-linux-$1.tar.gz
+    (cd "$directory" && sha256sum --check --quiet "$name.sha256" >&2) || fail "$name is missing or damaged"
+    echo "$directory/$name"
+}
+
+login() {
+    docker login --username "${REGISTRY_USERNAME:?}" --password-stdin "${IMAGE_REPOSITORY%%/*}" <<<"${REGISTRY_PASSWORD:?}"
+}
+
+step_image() {
+    local archive image
+    archive=$(verified_archive "$(uname --machine)")
+    image=$IMAGE_REPOSITORY:$version-$(uname --machine)
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
+    tar --extract --file "$archive" --directory "$work" --strip-components 1
+    bash "$root/deploy/build-image.sh" "$work/bin/ottla" "$image"
+    login
+    docker push "$image"
+}
+
+step_publish() {
+    local machine archive files=() images=() options=()
+    for machine in "${machines[@]}"; do
+        archive=$(verified_archive "$machine")
+        files+=("$archive" "$archive.sha256")
+        images+=("$IMAGE_REPOSITORY:$version-$machine")
+    done
+    login
+    docker buildx imagetools create --tag "$IMAGE_REPOSITORY:$version" "${images[@]}"
+    [[ $version != *-* ]] || options=(--prerelease)
+    notes | gh release create "$tag" --verify-tag --title "Ottla $version" --notes-file - "${options[@]}" "${files[@]}"
+}
+
+[ "$tag" = "v$version" ] || fail "the tag is $tag, but Cargo.toml has version $version"
+[ -n "$(notes)" ] || fail "docs/CHANGELOG.md has no section '## $version'"
+[[ ${IMAGE_REPOSITORY:-} == ?*/?* ]] || fail "set the variable IMAGE_REPOSITORY to HOST/PATH"
+case $step in
+    check) notes ;;
+    image | publish)
+        directory=${3:?the directory is missing}
+        "step_$step"
+        ;;
+    *) fail "unknown step $step" ;;
+esac

@@ -1,0 +1,1 @@
+"""The scripts in `deploy/` that pack, start and release a binary."""
