@@ -83,6 +83,10 @@ impl Leader {
         marks: LogMarks,
         high_watermark: Offset,
     ) -> Leader {
+        assert!(
+            high_watermark <= marks.log_end_offset,
+            "a new leader's high watermark {high_watermark} is beyond its log: {marks:?}"
+        );
         let mut leader = Leader {
             local,
             leader_epoch: assignment.leader_epoch,
@@ -94,7 +98,7 @@ impl Leader {
             isr: Isr::new(&assignment.isr, assignment.partition_epoch),
             followers: BTreeMap::new(),
             marks,
-            high_watermark: high_watermark.min(marks.log_end_offset),
+            high_watermark,
             append_times: AppendTimes::new(now),
             recovering: assignment.recovering,
             acked_low_watermark: marks.log_start_offset,
@@ -368,11 +372,6 @@ impl Leader {
             }
         }
         if reached > self.high_watermark {
-            assert!(
-                reached <= self.marks.log_end_offset,
-                "high watermark {reached} would pass the log end {}",
-                self.marks.log_end_offset
-            );
             self.high_watermark = reached;
             effects.push(Effect::HighWatermark(reached));
         }

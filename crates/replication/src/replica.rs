@@ -257,6 +257,7 @@ impl Replica {
             .high_watermark
             .min(marks.log_end_offset)
             .max(marks.log_start_offset);
+        self.check();
         if let Role::Follower(follower) = &mut self.role {
             follower.on_truncated(effects);
             self.subscription = follower.subscription();
@@ -403,13 +404,48 @@ impl Replica {
 
     fn sync_high_watermark(&mut self) {
         if let Role::Leader(leader) = &self.role {
-            self.high_watermark = leader.high_watermark().max(self.marks.log_start_offset);
+            let (before, start) = (self.high_watermark, self.marks.log_start_offset);
+            self.high_watermark = leader.high_watermark().max(start);
+            assert!(
+                self.high_watermark >= before,
+                "the leader's high watermark fell from {before} to {}",
+                self.high_watermark
+            );
         }
+        self.check();
+    }
+
+    /// Panics if the offsets are out of order, because records that are not stored would count as
+    /// committed or durable.
+    fn check(&self) {
+        let (marks, high_watermark) = (self.marks, self.high_watermark);
         assert!(
-            self.high_watermark <= self.marks.log_end_offset,
-            "high watermark {} is beyond the log end {}",
-            self.high_watermark,
-            self.marks.log_end_offset
+            (marks.log_start_offset..=marks.log_end_offset).contains(&high_watermark)
+                && marks.flushed_offset <= marks.log_end_offset,
+            "offsets are out of order: high watermark {high_watermark}, {marks:?}"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::FlushMode;
+
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "offsets are out of order")]
+    fn a_truncation_that_leaves_the_flushed_offset_behind_panics() {
+        let settings = Settings {
+            flush_mode: FlushMode::Ack,
+            min_insync_replicas: 1,
+            replica_lag_time_ms_max: 1,
+        };
+        let mut replica = Replica::new(BrokerId(1), settings, LogMarks::default(), Offset::ZERO, 0);
+        let marks = LogMarks {
+            flushed_offset: Offset::saturating(5),
+            ..LogMarks::default()
+        };
+        replica.on_truncated(marks, &mut Vec::new());
     }
 }

@@ -265,9 +265,15 @@ impl Log {
 
     /// Writes batches to the active segment and updates leader epochs, producer state and indexes.
     fn write_run(&mut self, prepared: &[PreparedBatch], bytes: &[Bytes]) -> Result<(), DiskError> {
-        if prepared.is_empty() {
+        let Some(first) = prepared.first().map(|it| it.header.first_offset()) else {
             return Ok(());
-        }
+        };
+        let end = self.log_end_offset();
+        assert!(
+            first >= end,
+            "{}: a batch at {first} would repeat offsets below the log end {end}",
+            self.dir.display()
+        );
         if self.config.preallocate && self.active.end().position == 0 {
             self.active.allocate(self.config.segment_bytes_max());
         }

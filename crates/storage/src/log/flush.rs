@@ -248,6 +248,13 @@ impl Log {
         if done.generation != self.generation {
             return Ok(());
         }
+        assert!(
+            done.up_to <= self.log_end_offset(),
+            "{}: a flush up to {} is beyond the log end {}",
+            self.dir.display(),
+            done.up_to,
+            self.log_end_offset()
+        );
         // Match segments by identity, not offset: one sealed during the flush may end at `up_to`
         // but still has unsynced indexes.
         self.unsynced.retain(|segment| {

@@ -139,6 +139,12 @@ impl Log {
         let Some(last) = expired.checked_sub(1).and_then(|at| self.sealed.get(at)) else {
             return self.delete_below_start();
         };
+        assert!(
+            last.end().offset <= high_watermark,
+            "{}: retention up to {} would pass the high watermark {high_watermark}",
+            self.dir.display(),
+            last.end().offset
+        );
         let start = last.end().offset.max(self.log_start_offset);
         self.set_log_start_offset(start)
     }

@@ -10,8 +10,7 @@
 
 use std::sync::Arc;
 
-use bytes::BufMut;
-
+use ottla_format::RECOVERY_FLOOR;
 use ottla_types::Offset;
 
 use super::Log;
@@ -22,32 +21,15 @@ use crate::names;
 use crate::scan::ScanError;
 use crate::segment::Segment;
 
-/// Magic number of the `recovery-floor` file: "OTRF".
-const FLOOR_MAGIC: u32 = 0x4f54_5246;
-/// Format version of the `recovery-floor` file.
-const FLOOR_VERSION: u16 = 1;
-
-/// Encodes the `recovery-floor` file.
 pub(super) fn encode_floor(offset: Offset) -> Vec<u8> {
-    let body = offset.get().to_be_bytes();
-    let mut out = Vec::with_capacity(18);
-    out.put_u32(FLOOR_MAGIC);
-    out.put_u16(FLOOR_VERSION);
-    out.put_u32(crc32c::crc32c(&body));
-    out.put_slice(&body);
-    out
+    RECOVERY_FLOOR.seal(&offset.get().to_be_bytes())
 }
 
 /// Decodes the `recovery-floor` file. A corrupt file yields offset 0, so the whole log is
 /// recovered.
 pub(super) fn decode_floor(bytes: &[u8]) -> Offset {
-    let read = || {
-        let (head, body) = bytes.split_first_chunk::<10>()?;
-        let body: &[u8; 8] = body.try_into().ok()?;
-        let expected = encode_floor(Offset::new(i64::from_be_bytes(*body))?);
-        (expected.get(..10)? == head).then(|| Offset::saturating(i64::from_be_bytes(*body)))
-    };
-    read().unwrap_or(Offset::ZERO)
+    let body = RECOVERY_FLOOR.open(bytes).unwrap_or_default();
+    Offset::saturating(body.try_into().map_or(0, i64::from_be_bytes))
 }
 
 impl Log {
@@ -122,6 +104,8 @@ impl Log {
         self.prepare_truncation(offset.min(truncated.end().offset))?;
         let later: Vec<Arc<Segment>> = self.sealed.drain(at..).skip(1).collect();
         let old_active = std::mem::replace(&mut self.active, truncated);
+        // Do this before any step that can fail, or later appends would count as flushed.
+        self.flushed_offset = self.flushed_offset.min(self.log_end_offset());
         let damage = self.reader().corruption();
         let damage = damage.filter(|damage| damage.offset < offset);
         self.enter_new_generation();
@@ -320,5 +304,19 @@ impl Log {
                 LogError::Corrupt { offset }
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_floor() {
+        ottla_golden::check_bytes(
+            ottla_types::Level::V1,
+            "recovery-floor",
+            &encode_floor(Offset::saturating(7)),
+        );
     }
 }
