@@ -208,6 +208,11 @@ impl TopicConfig {
         deadlines.fold(self.file_delete_delay_ms, u64::min)
     }
 
+    #[must_use]
+    pub fn validates_schemas(&self) -> bool {
+        self.key_validation.is_some() || self.value_validation.is_some()
+    }
+
     /// Returns whether replicas acknowledge records after fsync or after writing to the page cache.
     #[must_use]
     pub fn flush_mode(&self) -> FlushMode {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{ConfigEntry, GroupSettings, ServerConfig, TopicConfig, describe_topic};
+use ottla_config::{ConfigEntry, GroupSettings, ServerConfig, describe_topic};
 use ottla_metadata::{ConfigResource, Image};
 use ottla_types::BrokerId;
 
@@ -20,22 +20,6 @@ impl<'a> DynamicLayers<'a> {
             cluster: image.configs_of(&ConfigResource::ClusterDefault),
         }
     }
-}
-
-/// Returns a topic's effective configuration after applying all overrides and defaults.
-pub fn topic_config(
-    image: &Image,
-    broker_id: BrokerId,
-    server: &ServerConfig,
-    topic: &str,
-) -> TopicConfig {
-    let layers = DynamicLayers::new(image, broker_id);
-    TopicConfig::resolve(
-        image.topic_configs(topic).as_deref(),
-        layers.broker,
-        layers.cluster,
-        server,
-    )
 }
 
 /// Returns the DescribeConfigs entries of a topic that has the given overrides.
