@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use ottla_types::BrokerId;
 
 use crate::settings::UNCLEAN_LEADER_ELECTION_ENABLE;
-use crate::{ConfigResource, Image};
+use crate::{ConfigResource, Image, InternalTopic};
 
 /// The topic config that an operator sets to `false` before a destructive change to an internal topic.
 pub const INTERNAL_TOPIC_PROTECTION: &str = "ottla.internal.topic.protection";
@@ -22,20 +22,13 @@ pub(crate) type Configs = BTreeMap<String, String>;
 
 /// One broker's static configuration of an internal topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct InternalTopicSpec {
     pub name: String,
     /// Whether the topic's reader needs exactly one partition.
     pub single_partition: bool,
     /// The replication factor, if the operator configured one.
     pub replication_factor: Option<i16>,
-}
-
-/// What the brokers have declared about an internal topic, which need not exist yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InternalTopic {
-    /// Whether the topic's reader needs exactly one partition.
-    pub single_partition: bool,
-    pub replication_factors: BTreeMap<BrokerId, i16>,
 }
 
 impl Image {

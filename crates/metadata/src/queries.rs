@@ -6,7 +6,10 @@ use ottla_placement::{Site, Striping};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use uuid::Uuid;
 
-use crate::{BrokerRecord, Image, PartitionRecord, QuotaAlteration, Record};
+use crate::quorum::ERA_BITS;
+use crate::{
+    BrokerRecord, Deletion, Image, PartitionRecord, QuotaAlteration, Record, RetainedTopic,
+};
 
 impl Image {
     /// Returns the placement of new replicas on the registered brokers, of which `active` may lead.
@@ -221,5 +224,38 @@ impl Image {
             .values()
             .map(AsRef::as_ref)
             .filter(|broker| broker.fenced)
+    }
+
+    /// Returns the last state of a partition whose topic is deleted but not purged.
+    #[must_use]
+    pub fn retained_partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
+        self.retained_topics
+            .get(&id.topic_id)?
+            .partitions
+            .get(&id.partition)
+    }
+
+    /// Returns the topic of this deletion, unless it was purged or undeleted since.
+    #[must_use]
+    pub fn retained(&self, deletion: Deletion) -> Option<&RetainedTopic> {
+        let topic = self.retained_topics.get(&deletion.topic_id)?;
+        (topic.deletion == deletion).then_some(topic)
+    }
+
+    /// Returns the log index at which a recovery from this image continues. Different survivors get
+    /// different eras, as a rule even if they hold the same image.
+    #[must_use]
+    pub fn recovery_index(&self, survivor: BrokerId, seed: u64) -> u64 {
+        // Small steps keep indexes exact in the 64-bit floats of Prometheus and JSON.
+        let step = 1 + u64::from(survivor.get().unsigned_abs() % 32) + 32 * (seed % 16);
+        ((self.index >> ERA_BITS) + step) << ERA_BITS
+    }
+
+    /// Returns the id of the quorum's formation, followed by those of its recoveries. Empty before
+    /// bootstrap.
+    #[must_use]
+    pub fn lineage(&self) -> Vec<Uuid> {
+        let recoveries = self.quorum.recoveries.iter().map(|recovery| recovery.id);
+        self.formation().into_iter().chain(recoveries).collect()
     }
 }

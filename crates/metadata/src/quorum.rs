@@ -12,12 +12,11 @@ use uuid::Uuid;
 
 use ottla_types::{BrokerEpoch, BrokerId};
 
-use crate::Image;
-
 /// The number of low bits of a log index that count within its era.
-const ERA_BITS: u32 = 40;
+pub(crate) const ERA_BITS: u32 = 40;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ControllerAddress {
     /// Host name or IP address.
     pub host: String,
@@ -37,6 +36,7 @@ impl std::fmt::Display for ControllerAddress {
 
 /// The controller quorum as brokers and controllers see it in the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct QuorumRecord {
     /// The voters after the last completed change. Raft's own membership is authoritative.
     pub voters: BTreeMap<BrokerId, ControllerAddress>,
@@ -50,6 +50,7 @@ pub struct QuorumRecord {
 
 /// One recovery of the quorum from a single surviving controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Recovery {
     /// A random id.
     pub id: Uuid,
@@ -59,6 +60,7 @@ pub struct Recovery {
 
 /// A change of the [`QuorumRecord`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum QuorumCommand {
     /// Requests that a node becomes a voter. The active controller validates the request before it
     /// proposes it, and changes the raft membership afterwards.
@@ -80,7 +82,7 @@ pub enum QuorumCommand {
     /// Publishes the voters to the brokers.
     SetVoters(BTreeMap<BrokerId, ControllerAddress>),
     /// Continues from the metadata of one controller, which may lack the latest changes. Applied at
-    /// [`Image::recovery_index`], and never proposed.
+    /// [`crate::Image::recovery_index`], and never proposed.
     Recover {
         /// A random id for the [`Recovery`].
         id: Uuid,
@@ -114,24 +116,5 @@ impl QuorumRecord {
         let era = epoch.get().unsigned_abs() >> ERA_BITS;
         let mut recoveries = self.recoveries.iter();
         era == 0 || recoveries.any(|recovery| recovery.index >> ERA_BITS == era)
-    }
-}
-
-impl Image {
-    /// Returns the log index at which a recovery from this image continues. Different survivors get
-    /// different eras, as a rule even if they hold the same image.
-    #[must_use]
-    pub fn recovery_index(&self, survivor: BrokerId, seed: u64) -> u64 {
-        // Small steps keep indexes exact in the 64-bit floats of Prometheus and JSON.
-        let step = 1 + u64::from(survivor.get().unsigned_abs() % 32) + 32 * (seed % 16);
-        ((self.index >> ERA_BITS) + step) << ERA_BITS
-    }
-
-    /// Returns the id of the quorum's formation, followed by those of its recoveries. Empty before
-    /// bootstrap.
-    #[must_use]
-    pub fn lineage(&self) -> Vec<Uuid> {
-        let recoveries = self.quorum.recoveries.iter().map(|recovery| recovery.id);
-        self.formation().into_iter().chain(recoveries).collect()
     }
 }

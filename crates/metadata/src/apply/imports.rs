@@ -8,37 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
-use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
-use serde::{Deserialize, Serialize};
+use ottla_types::{BrokerId, PartitionIndex};
 use uuid::Uuid;
 
 use super::Draft;
 use crate::elections::startable;
-use crate::{CommandError, CreatePartitions, CreateTopic, Outcome, PartitionRecord, Record};
+use crate::{CommandError, ImportTarget, Outcome, PartitionRecord, Record, StraySource};
 
 /// The highest leader epoch accepted from an existing log. It leaves headroom for later elections.
 pub(super) const LAST_EPOCH_MAX: i32 = i32::MAX / 2;
-
-/// The topic or partitions that an import of stray directories creates.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ImportTarget {
-    Topic(CreateTopic),
-    /// More partitions of an existing topic.
-    Partitions(CreatePartitions),
-}
-
-/// The stray directory that becomes a partition's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StraySource {
-    /// The broker that holds the stray directory.
-    pub broker_id: BrokerId,
-    /// The unique id in the stray directory's name.
-    pub stray_id: Uuid,
-    /// The id of the topic that the stray log belonged to, if known.
-    pub topic_id: Option<TopicId>,
-    /// The leader epoch of the stray log's last batch; zero for an empty log.
-    pub last_epoch: LeaderEpoch,
-}
 
 type Sources = BTreeMap<PartitionIndex, StraySource>;
 
