@@ -131,6 +131,7 @@ impl FromStr for TopicId {
 
 /// A partition, identified by topic id and partition number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PartitionId {
     /// The id of the partition's topic.
     pub topic_id: TopicId,

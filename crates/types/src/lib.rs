@@ -9,6 +9,7 @@
 mod epoch;
 mod flush;
 mod id;
+mod level;
 mod offset;
 mod scram;
 mod time;
@@ -17,6 +18,7 @@ mod topic_name;
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use flush::FlushMode;
 pub use id::{BrokerId, ParseTopicIdError, PartitionId, PartitionIndex, ProducerId, TopicId};
+pub use level::{Level, Levels, UnsupportedLevel};
 pub use offset::Offset;
 pub use scram::{ScramCredential, ScramMechanism, ScramUser, ScramUsers, SecretBytes};
 pub use time::{

@@ -53,6 +53,7 @@ impl fmt::Debug for SecretBytes {
 
 /// The verifier of one password (RFC 5802, section 3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ScramCredential {
     /// The PBKDF2 salt.
     pub salt: Vec<u8>,
@@ -66,6 +67,7 @@ pub struct ScramCredential {
 
 /// The SCRAM credentials of one user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ScramUser {
     /// The user's credentials by mechanism.
     pub credentials: BTreeMap<ScramMechanism, ScramCredential>,
@@ -76,6 +78,7 @@ pub struct ScramUser {
 
 /// All SCRAM users of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ScramUsers {
     /// The users by name.
     pub users: BTreeMap<String, ScramUser>,

@@ -20,6 +20,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-budget", &[]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
+    ("ottla-golden", &["types"]),
+    ("ottla-format", &["types"]),
     ("ottla-records", &["types"]),
     ("ottla-placement", &["types"]),
     ("ottla-replication", &["types", "mutants", "records"]),
@@ -41,7 +43,7 @@ const EDGES: &[(&str, &[&str])] = &[
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
     ("ottla-security", &["budget", "types"]),
-    ("ottla-storage", &["types", "mutants", "records"]),
+    ("ottla-storage", &["types", "format", "mutants", "records"]),
     ("ottla-rpc", &["budget", "types", "records", "security"]),
     ("ottla-wire", &["types", "records"]),
     ("ottla-config", &["types", "security", "access", "records"]),
@@ -67,6 +69,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "budget",
             "types",
+            "format",
             "mutants",
             "records",
             "metadata",
@@ -90,7 +93,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "ottla-controller",
-        &["types", "mutants", "metadata", "rpc", "config"],
+        &["types", "format", "mutants", "metadata", "rpc", "config"],
     ),
     (
         "ottla-model",
@@ -144,6 +147,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "verifier",
         ],
     ),
+    ("ottla-quota", &["access", "config"]),
     ("ottla-fetch-session", &["budget", "wire"]),
     (
         "ottla-translate",
@@ -179,6 +183,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-gateway",
         &[
             "fetch-session",
+            "quota",
             "translate",
             "budget",
             "types",
@@ -198,6 +203,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "budget",
             "types",
+            "format",
             "security",
             "records",
             "metadata",
@@ -210,6 +216,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "controller",
             "gateway",
             "admin",
+            "quota",
             "registry",
             "access",
             "rpc",
@@ -221,6 +228,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-cli",
         &[
             "types",
+            "format",
             "records",
             "wire",
             "invariants",
@@ -258,6 +266,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-registry",
             "ottla-console",
             "ottla-fetch-session",
+            "ottla-quota",
             "ottla-gateway",
             "ottla-admin",
             "ottla-server",
@@ -348,6 +357,9 @@ fn check_packages(packages: &[Value]) -> Vec<String> {
 fn check_edge(name: &str, used: &str, allowed: &[&str], in_tests: bool) -> Option<String> {
     let is_ours = EDGES.iter().any(|(ours, _)| *ours == used);
     let short = used.strip_prefix("ottla-").unwrap_or(used);
+    if used == "ottla-golden" && in_tests {
+        return None;
+    }
     if is_ours {
         return (!allowed.contains(&short)).then(|| format!("{name} must not depend on {used}"));
     }

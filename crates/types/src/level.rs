@@ -1,0 +1,87 @@
+//! The feature level `ottla.version`, which decides the formats that a cluster may write (ADR 35).
+//!
+//! A binary reads every level that it supports, and writes only what the finalized level allows.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A level of the feature `ottla.version`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Level(pub i16);
+
+impl Level {
+    /// The feature's name in the metadata and in Kafka's protocol.
+    pub const FEATURE: &str = "ottla.version";
+
+    /// The formats of Ottla 0.2.0.
+    pub const V1: Level = Level(1);
+    /// The level in development. It adds nothing yet.
+    pub const V2: Level = Level(2);
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The levels that a node supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Levels {
+    /// The lowest supported level.
+    pub min: Level,
+    /// The highest supported level.
+    pub max: Level,
+}
+
+impl Levels {
+    /// What this binary supports by default.
+    pub const STABLE: Levels = Levels {
+        min: Level::V1,
+        max: Level::V1,
+    };
+    /// What it supports with `unstable.feature.versions.enable`: one level more.
+    pub const UNSTABLE: Levels = Levels {
+        min: Levels::STABLE.min,
+        max: Level(Levels::STABLE.max.0 + 1),
+    };
+
+    /// Checks that the range contains `level`.
+    ///
+    /// # Errors
+    /// It does not.
+    pub fn check(self, level: Level) -> Result<(), UnsupportedLevel> {
+        let supported = self;
+        if (self.min..=self.max).contains(&level) {
+            return Ok(());
+        }
+        Err(UnsupportedLevel { level, supported })
+    }
+}
+
+impl fmt::Display for Levels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.min == self.max {
+            write!(f, "only level {}", self.max)
+        } else {
+            write!(f, "levels {} to {}", self.min, self.max)
+        }
+    }
+}
+
+/// A node has met a finalized level outside its range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(deny_unknown_fields)]
+#[error(
+    "ottla.version {level} is finalized, but this node supports {supported}: start it with a \
+     version of Ottla that supports level {level} (\"Upgrading\" in docs/operations/procedures.md)"
+)]
+pub struct UnsupportedLevel {
+    /// The finalized level.
+    pub level: Level,
+    /// The node's range.
+    pub supported: Levels,
+}

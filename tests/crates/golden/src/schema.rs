@@ -1,0 +1,322 @@
+//! Lists the declarations that define formats, one fact per line, and checks that released ones stay
+//! and that new ones are gated. The list comes from the source, so nobody has to remember a sample.
+
+use std::{collections::BTreeSet, fs, path::Path};
+
+use ottla_types::Level;
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
+
+use crate::{GUIDE, advice, check_text, directory, root, unreleased};
+
+/// The crates whose serde types are stored or sent to other nodes.
+const SERDE_CRATES: [&str; 9] = [
+    "access",
+    "controller",
+    "coordinator",
+    "coordinator-runtime",
+    "metadata",
+    "monitor",
+    "placement",
+    "stats",
+    "types",
+];
+/// The paths in which constants of a type define formats: kinds of files, their names, the store's
+/// keys, and the types and versions of coordinator records.
+const CONSTANTS: [(&str, &str); 6] = [
+    ("format/", "Format"),
+    ("storage/src/names.rs", "&str"),
+    ("storage/src/log_dir", "&str"),
+    ("storage/src/meta.rs", "&str"),
+    ("controller/src/raft/layout.rs", "&[u8]"),
+    ("coordinator/", "i16"),
+];
+
+type Facts = BTreeSet<String>;
+
+#[test]
+fn golden_schema() {
+    let (mut facts, mut released) = (Facts::new(), Facts::new());
+    read_sources(&root().join("crates"), &mut facts);
+    read_sources(&root().join("proto"), &mut facts);
+    for level in (1..unreleased().0).map(Level) {
+        let text = fs::read_to_string(directory(level).join("schema.txt")).unwrap();
+        let gone: Vec<_> = text.lines().filter(|it| !facts.contains(*it)).collect();
+        assert!(
+            gone.is_empty(),
+            "changed or removed:\n  {}\n{}\nIf only a Rust name changed, and no byte, edit \
+             level-{level}/schema.txt by hand.",
+            gone.join("\n  "),
+            advice(level)
+        );
+        released.extend(text.lines().map(str::to_owned));
+    }
+    let new = &facts - &released;
+    let problems = ungated(&new, &released, unreleased());
+    assert!(problems.is_empty(), "{}\n{GUIDE}", problems.join("\n"));
+    if !new.is_empty() || directory(unreleased()).join("schema.txt").exists() {
+        let text: String = new.iter().map(|fact| format!("{fact}\n")).collect();
+        check_text(unreleased(), "schema", &text);
+    }
+}
+
+/// Returns what is wrong with the additions of a level, as far as their declarations show.
+fn ungated(new: &Facts, released: &Facts, level: Level) -> Vec<String> {
+    let problem = |fact: &String| {
+        let (owner, _) = fact.split_once(" field ").unwrap_or_default();
+        let is_optional = fact.contains("default") && fact.contains("skip_serializing_if");
+        let declared = fact
+            .split_once("Level::V")
+            .map(|(_, rest)| rest.trim_end_matches(')'));
+        if released
+            .iter()
+            .any(|old| old.starts_with(&format!("{owner} field ")))
+            && !is_optional
+        {
+            Some(format!(
+                "{fact}\n  needs #[serde(default, skip_serializing_if = ...)], and must keep its \
+                 default until level {level} is finalized"
+            ))
+        } else if declared.is_some_and(|it| it.parse().is_ok_and(|it| Level(it) < level)) {
+            Some(format!("{fact}\n  is new, so its level is Level::V{level}"))
+        } else {
+            None
+        }
+    };
+    new.iter().filter_map(problem).collect()
+}
+
+fn read_sources(path: &Path, facts: &mut Facts) {
+    let name = path.file_name().unwrap().to_str().unwrap();
+    if name.contains("tests") || name.starts_with("scenarios") {
+        return;
+    }
+    if path.is_dir() {
+        for entry in path.read_dir().unwrap() {
+            read_sources(&entry.unwrap().path(), facts);
+        }
+    } else if let Some(file) = name.strip_suffix(".proto")
+        && path.starts_with(root().join("proto"))
+    {
+        read_proto(file, &fs::read_to_string(path).unwrap(), facts);
+    } else if name.ends_with(".rs") {
+        let relative = path.strip_prefix(root().join("crates")).unwrap();
+        read_rust(
+            relative.to_str().unwrap(),
+            &fs::read_to_string(path).unwrap(),
+            facts,
+        );
+    }
+}
+
+fn read_proto(file: &str, text: &str, facts: &mut Facts) {
+    let code = text
+        .lines()
+        .map(|line| line.split("//").next().unwrap_or_default());
+    let code = code.collect::<Vec<_>>().join(" ");
+    let mut scope = vec![format!("{file}.proto")];
+    for piece in code.split_inclusive(['{', '}', ';']) {
+        let words = piece.split_whitespace().collect::<Vec<_>>().join(" ");
+        if let Some(opened) = words.strip_suffix('{') {
+            scope.push(opened.trim().to_owned());
+        } else if words.ends_with('}') {
+            scope.pop();
+        } else if !words.is_empty() {
+            facts.insert(format!("{}: {words}", scope.join(" ")));
+        }
+    }
+}
+
+fn read_rust(path: &str, text: &str, facts: &mut Facts) {
+    let krate = path.split('/').next().unwrap_or_default();
+    let constants = CONSTANTS
+        .iter()
+        .find(|(prefix, _)| path.starts_with(prefix));
+    let has_serde = SERDE_CRATES.contains(&krate);
+    if has_serde || constants.is_some() {
+        let constant_type = constants.map(|(_, name)| *name);
+        let mut reader = Reader {
+            krate,
+            has_serde,
+            constant_type,
+            facts,
+        };
+        reader.items(text.parse().unwrap());
+    }
+}
+
+struct Reader<'a> {
+    krate: &'a str,
+    has_serde: bool,
+    constant_type: Option<&'a str>,
+    facts: &'a mut Facts,
+}
+
+impl Reader<'_> {
+    fn items(&mut self, tokens: TokenStream) {
+        let tokens: Vec<TokenTree> = tokens.into_iter().collect();
+        let ends_item = |token: &TokenTree| is(token, ";") || is_braced(token);
+        for item in tokens.split_inclusive(ends_item) {
+            let (attributes, item) = split_attributes(item);
+            let is_serde = |it: &String| it.starts_with("derive") && it.contains("Deserialize");
+            match item {
+                _ if attributes.iter().any(|it| it == "cfg(test)") => {}
+                [_, name, rest @ ..] if self.has_serde && attributes.iter().any(is_serde) => {
+                    let owner = format!("{} {name}", self.krate);
+                    self.shape(&owner, &attributes, rest, is(&item[0], "enum"));
+                }
+                [word, name, _, rest @ .., _] if is(word, "const") => {
+                    let definition = text(rest);
+                    if definition.split('=').next() == self.constant_type {
+                        self.facts
+                            .insert(format!("{} const {name}: {definition}", self.krate));
+                    }
+                }
+                [word, name, .., body] if is(word, "fn") && is(name, "since") => self.since(body),
+                [word, .., body] if is(word, "impl") => self.items(inside(body)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Lists a struct, an enum or a variant. `rest` follows its name.
+    fn shape(&mut self, owner: &str, attributes: &[String], rest: &[TokenTree], is_enum: bool) {
+        let body = rest.last().filter(|token| is_braced(token));
+        let tuple = if body.is_some() {
+            String::new()
+        } else {
+            text(rest)
+        };
+        let tuple = tuple.trim_end_matches(';');
+        self.facts
+            .insert(format!("{owner}{tuple}{}", serde_only(attributes)));
+        let members: Vec<TokenTree> = body.map(inside).into_iter().flatten().collect();
+        let mut depth = 0;
+        let ends_member = |token: &TokenTree| {
+            depth += i32::from(is(token, "<")) - i32::from(is(token, ">"));
+            depth == 0 && is(token, ",")
+        };
+        for member in members.split(ends_member) {
+            match split_attributes(member) {
+                (attributes, [name, rest @ ..]) if is_enum => {
+                    self.shape(&format!("{owner}::{name}"), &attributes, rest, false);
+                }
+                (attributes, field @ [_, ..]) => {
+                    let (field, attributes) = (text(field), serde_only(&attributes));
+                    self.facts
+                        .insert(format!("{owner} field {field}{attributes}"));
+                }
+                (_, []) => {}
+            }
+        }
+    }
+
+    /// Lists the level of each variant in a function whose body is one `match`.
+    fn since(&mut self, body: &TokenTree) {
+        let arms = inside(body).into_iter().last().map(|arms| inside(&arms));
+        let arms: Vec<TokenTree> = arms.into_iter().flatten().collect();
+        for arm in arms.split(|token| is(token, ",")).map(text) {
+            let Some((patterns, level)) = arm.split_once("=>") else {
+                continue;
+            };
+            for pattern in patterns.split('|') {
+                let variant = pattern.split(['(', '{']).next().unwrap_or_default();
+                self.facts
+                    .insert(format!("{} {variant} since {level}", self.krate));
+            }
+        }
+    }
+}
+
+/// Splits off the attributes and the visibility of an item, a field or a variant.
+fn split_attributes(mut tokens: &[TokenTree]) -> (Vec<String>, &[TokenTree]) {
+    let mut attributes = Vec::new();
+    loop {
+        tokens = match tokens {
+            [hash, bang, _, rest @ ..] if is(hash, "#") && is(bang, "!") => rest,
+            [hash, attribute, rest @ ..] if is(hash, "#") => {
+                attributes.push(text(&Vec::from_iter(inside(attribute))));
+                rest
+            }
+            [word, TokenTree::Group(_), rest @ ..] | [word, rest @ ..] if is(word, "pub") => rest,
+            _ => return (attributes, tokens),
+        };
+    }
+}
+
+fn serde_only(attributes: &[String]) -> String {
+    let serde = attributes.iter().filter(|it| it.starts_with("serde"));
+    serde.map(|it| format!(" {it}")).collect()
+}
+
+/// Formats tokens without what has no effect on a format: spaces, comments, paths and visibility.
+fn text(tokens: &[TokenTree]) -> String {
+    let mut out = String::new();
+    for token in tokens {
+        let TokenTree::Group(group) = token else {
+            out.push_str(&token.to_string());
+            continue;
+        };
+        let members = Vec::from_iter(group.stream());
+        let members = members
+            .split(|token| is(token, ","))
+            .filter(|it| !it.is_empty());
+        let members: Vec<_> = members.map(|it| text(split_attributes(it).1)).collect();
+        let (open, close) = match group.delimiter() {
+            Delimiter::Brace => ('{', '}'),
+            Delimiter::Bracket => ('[', ']'),
+            Delimiter::Parenthesis | Delimiter::None => ('(', ')'),
+        };
+        out.push_str(&format!("{open}{}{close}", members.join(",")));
+    }
+    out.replace("crate::", "").replace("ottla_types::", "")
+}
+
+fn inside(token: &TokenTree) -> TokenStream {
+    match token {
+        TokenTree::Group(group) => group.stream(),
+        _ => TokenStream::new(),
+    }
+}
+
+fn is(token: &TokenTree, word: &str) -> bool {
+    match token {
+        TokenTree::Ident(ident) => ident == word,
+        TokenTree::Punct(punct) => word.chars().eq([punct.as_char()]),
+        TokenTree::Group(_) | TokenTree::Literal(_) => false,
+    }
+}
+
+fn is_braced(token: &TokenTree) -> bool {
+    matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace)
+}
+
+#[test]
+fn an_addition_passes_only_if_it_is_gated() {
+    let facts = |members: &str, arms: &str| {
+        let source = format!(
+            "#[derive(Deserialize)] pub enum Command {{ Old {{ a: Map<K, V>, {members} }}, New }}
+             impl Command {{ pub fn since(&self) -> Level {{
+                 match self {{ Command::Old {{ .. }} => Level::V1, {arms} }}
+             }} }}"
+        );
+        let mut facts = Facts::new();
+        read_rust("metadata/src/command.rs", &source, &mut facts);
+        facts
+    };
+    let released = facts("", "");
+    let optional = r#"#[serde(default, skip_serializing_if = "Option::is_none")] b: Option<u8>"#;
+    for (members, arms, problems) in [
+        ("b: Option<u8>", "", 1),
+        (optional, "", 0),
+        ("", "Command::New => Level::V1", 1),
+        ("", "Command::New => Level::V2", 0),
+    ] {
+        let new = &facts(members, arms) - &released;
+        assert_eq!(new.len(), 1, "{new:?}");
+        assert_eq!(
+            ungated(&new, &released, Level::V2).len(),
+            problems,
+            "{new:?}"
+        );
+    }
+}
