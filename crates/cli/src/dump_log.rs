@@ -212,8 +212,13 @@ fn dump_file(dump: &mut Dump<'_>, path: &Path) -> Outcome {
         Kind::TimeIndex => entries::time_index(dump, path, base),
         Kind::TxnIndex => entries::txn_index(dump, path),
         Kind::Snapshot => state::snapshot(dump, path),
-        Kind::Producers => native::dump(dump, path, native::producers),
-        Kind::CleanerMarks => native::dump(dump, path, native::cleaner_marks),
+        Kind::Producers => native::dump(dump, path, ottla_format::PRODUCERS, native::producers),
+        Kind::CleanerMarks => native::dump(
+            dump,
+            path,
+            ottla_format::CLEANER_MARKS,
+            native::cleaner_marks,
+        ),
         Kind::Epochs => state::epochs(dump, path),
     };
     let contents = dumped.map_err(|failure| match failure.exit {

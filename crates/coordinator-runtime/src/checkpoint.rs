@@ -1,8 +1,8 @@
 //! Checkpoints of a partition's committed state, so that a restart replays only the log's tail.
 //!
-//! The file is stored next to the segments and replaced atomically. It holds a magic, a version, a
-//! CRC-32C of the rest, the partition id, the replay position, and the records that rebuild the
-//! state. It is derived data (S-3): if it is missing or invalid, the whole log is replayed.
+//! The file is stored next to the segments and replaced atomically. Its envelope holds the
+//! partition id, the replay position, and the records that rebuild the state.
+//! It is derived data (S-3): if it is missing or invalid, the whole log is replayed.
 //!
 //! A checkpoint is encoded in slices while records keep arriving, so it may contain records from
 //! after its position. Replaying those again is harmless: the last record of a key wins, and nothing
@@ -21,6 +21,7 @@ use std::{
 use bytes::{Buf, BufMut};
 use tracing::{info, warn};
 
+use ottla_format::{Format, HEADER_BYTES};
 use ottla_storage::{Access, Files};
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, ProducerId, TopicId};
 
@@ -29,9 +30,6 @@ use crate::{
     tail::Position,
 };
 
-const VERSION: u16 = 1;
-/// Size of the checkpoint header: magic, version and checksum.
-const HEAD_BYTES: usize = 8 + 2 + 4;
 /// Size of the topic id, partition index, offset and leader epoch that follow the header.
 const IDENTITY_BYTES: usize = 16 + 4 + 8 + 4;
 /// Number of checkpoint bytes encoded in one step of the runtime.
@@ -108,6 +106,7 @@ impl DiskJob {
 
 /// A checkpoint that is being encoded.
 pub(crate) struct Draft {
+    format: Format,
     offset: Offset,
     bytes: Vec<u8>,
     /// The encoded records of the transactions open at the checkpoint's position. They are captured
@@ -126,9 +125,7 @@ impl Draft {
     ) -> Option<Draft> {
         let epoch = position.epoch?;
         let mut bytes = Vec::with_capacity(SLICE_BYTES);
-        bytes.put_slice(&S::CHECKPOINT_MAGIC);
-        bytes.put_u16(VERSION);
-        bytes.put_u32(0); // Placeholder for the checksum.
+        bytes.put_bytes(0, HEADER_BYTES);
         bytes.put_slice(id.topic_id.uuid().as_bytes());
         bytes.put_i32(id.partition.get());
         bytes.put_i64(position.offset.get());
@@ -138,6 +135,7 @@ impl Draft {
             put::<S>(&mut open_transactions, producer.get(), record)?;
         }
         Some(Draft {
+            format: S::CHECKPOINT_FORMAT,
             offset: position.offset,
             bytes,
             open_transactions,
@@ -164,8 +162,7 @@ impl Draft {
     /// Returns the contents of the checkpoint file.
     fn finish(mut self) -> Vec<u8> {
         self.bytes.append(&mut self.open_transactions);
-        let checksum = crc32c::crc32c(&self.bytes[HEAD_BYTES..]);
-        self.bytes[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&checksum.to_be_bytes());
+        self.format.seal_in_place(&mut self.bytes);
         self.bytes
     }
 }
@@ -189,12 +186,7 @@ pub(crate) struct Checkpoint<R> {
 
 /// Decodes a checkpoint. Returns `None` if it is corrupt or belongs to another partition.
 fn decode<S: StateMachine>(id: PartitionId, bytes: &[u8]) -> Option<Checkpoint<S::Record>> {
-    let (head, body) = bytes.split_at_checked(HEAD_BYTES)?;
-    let mut head = head.strip_prefix(&S::CHECKPOINT_MAGIC)?;
-    if head.get_u16() != VERSION || head.get_u32() != crc32c::crc32c(body) {
-        return None;
-    }
-    let mut body = body;
+    let mut body = S::CHECKPOINT_FORMAT.open(bytes).ok()?;
     if body.len() < IDENTITY_BYTES {
         return None;
     }
@@ -423,5 +415,13 @@ mod tests {
             assert_eq!(decode::<Coordinator>(id(1), &damaged), None, "{at}");
             assert_eq!(decode::<Coordinator>(id(1), &bytes[..at]), None, "{at}");
         }
+    }
+
+    #[test]
+    fn golden_checkpoint() {
+        let mut state = Coordinator::new(GroupRules::default());
+        state.apply(NOW, record(1, 1));
+        state.apply_transactional(NOW, ProducerId(4), record(1, 2));
+        ottla_golden::check_bytes(ottla_types::Level::V1, "checkpoint", &encode(&state).0);
     }
 }

@@ -38,8 +38,7 @@ pub enum Entry<R> {
 pub trait StateMachine: Sized + Send + 'static {
     /// The coordinator's name in log lines. Its checkpoint file is `NAME.checkpoint`.
     const NAME: &'static str;
-    /// The first bytes of the coordinator's checkpoint file.
-    const CHECKPOINT_MAGIC: [u8; 8];
+    const CHECKPOINT_FORMAT: ottla_format::Format;
 
     /// The operator's settings for this coordinator.
     type Config: Send + 'static;

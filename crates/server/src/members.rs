@@ -13,9 +13,9 @@ use std::{
 
 use ottla_config::{ServerConfig, Voter, parse_voters};
 use ottla_controller::{ControllerHandle, STORE_DIRECTORY};
+use ottla_format::MEMBERS;
 
 const FILE: &str = "ottla-members";
-const MAGIC: &str = "ottla-members-1";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
 
@@ -42,28 +42,26 @@ pub(crate) fn voter_list(voters: &[Voter]) -> String {
 
 impl Members {
     pub(crate) fn read(directory: &Path) -> Option<Members> {
-        let text = fs::read_to_string(directory.join(FILE)).ok()?;
-        let mut words = text.split(' ').skip(1);
-        let members = Members {
-            voters: parse_voters(words.next()?).ok()?,
-            alone: words.next()? == "alone=true",
-        };
-        (members.encode() == text).then_some(members)
+        let bytes = fs::read(directory.join(FILE)).ok()?;
+        let (voters, alone) = MEMBERS.open_text(&bytes).ok()?.split_once(" alone=")?;
+        Some(Members {
+            voters: parse_voters(voters).ok()?,
+            alone: alone.parse().ok()?,
+        })
     }
 
-    fn encode(&self) -> String {
-        let text = format!("{MAGIC} {} alone={}", voter_list(&self.voters), self.alone);
-        format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))
+    fn encode(&self) -> Vec<u8> {
+        MEMBERS.seal(format!("{} alone={}", voter_list(&self.voters), self.alone).as_bytes())
     }
 
     /// Replaces the members file atomically and durably.
     pub(crate) async fn write(&self, directory: &Path) -> io::Result<()> {
-        let (text, directory) = (self.encode(), directory.to_owned());
+        let (bytes, directory) = (self.encode(), directory.to_owned());
         let write = move || {
             fs::create_dir_all(&directory)?;
             let temporary = directory.join(format!("{FILE}.tmp"));
             let mut file = File::create(&temporary)?;
-            file.write_all(text.as_bytes())?;
+            file.write_all(&bytes)?;
             file.sync_all()?;
             fs::rename(temporary, directory.join(FILE))?;
             File::open(directory)?.sync_all()
@@ -101,14 +99,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_record_round_trips_and_a_damaged_one_is_ignored() {
+    async fn golden_record_round_trips_and_a_damaged_one_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let members = Members {
             voters: parse_voters("1@a:9093,2@[::1]:9093").unwrap(),
             alone: false,
         };
         members.write(directory.path()).await.unwrap();
-        let damaged = members.encode().replace("false", "true");
+        let file = members.encode();
+        ottla_golden::check_bytes(ottla_types::Level::V1, FILE, &file);
+        let damaged = [file.strip_suffix(b"false").unwrap(), b"true"].concat();
         assert_eq!(Members::read(directory.path()), Some(members));
         fs::write(directory.path().join(FILE), damaged).unwrap();
         assert_eq!(Members::read(directory.path()), None);

@@ -14,8 +14,8 @@ use ottla_broker::{BrokerConfig, check_cluster};
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::{ControllerHandle, STORE_DIRECTORY, has_store};
 use ottla_metadata::CommandError;
-use ottla_storage::{DirOwner, LogDirError, OsFiles};
-use ottla_types::BrokerId;
+use ottla_storage::{DirOwner, LogDirError, OsFiles, check_formats};
+use ottla_types::{BrokerId, Levels};
 use rustix::{
     fs::{Access, FlockOperation, Mode},
     io::Errno,
@@ -31,6 +31,7 @@ pub(crate) struct Preflight {
     /// `kafka-storage.sh format`.
     pub(crate) cluster_id: Option<String>,
     node_id: BrokerId,
+    supported_levels: Levels,
     log_owner: Option<DirOwner>,
     store: PathBuf,
     store_owner: Option<DirOwner>,
@@ -43,6 +44,7 @@ impl Preflight {
         let mut found = Preflight {
             cluster_id: config.cluster_id.clone(),
             node_id: config.node_id,
+            supported_levels: config.cluster.supported_levels,
             log_owner: None,
             store: store.clone(),
             store_owner: None,
@@ -95,6 +97,8 @@ impl Preflight {
             rustix::fs::access(existing, Access::WRITE_OK)
                 .map_err(|error| reject(format!("is not writable: {error}")))?;
         }
+        check_formats(&OsFiles, dir, self.supported_levels)
+            .map_err(|error| reject(format!("cannot be used: {error}")))?;
         let Some(owner) = DirOwner::read(&OsFiles, dir).map_err(failed)? else {
             return Ok(None);
         };
@@ -137,6 +141,7 @@ impl Preflight {
             &config.controllers,
             cluster_id,
             formation_id,
+            self.supported_levels,
         )
         .await;
         checked.map_err(|error| rejected(&error))

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use bytes::{Buf, BufMut};
 
+use ottla_format::{CLEANER_MARKS, HEADER_BYTES};
 use ottla_types::{Offset, WallClockMs};
 
 use crate::dir_state::check_partition_read;
@@ -11,10 +12,8 @@ use crate::error::DiskError;
 use crate::files::{Files, is_unreadable, read_small_file};
 use crate::names;
 
-/// Magic and version of the file.
-const PREFIX: &[u8; 6] = b"OTCM\0\x01";
-/// File size: magic and version, three offsets, a timestamp and a CRC-32C.
-const FILE_BYTES: usize = PREFIX.len() + 4 * 8 + 4;
+/// Three offsets and a timestamp.
+const BODY_BYTES: usize = 4 * 8;
 
 /// How far a log is compacted: `purged <= clean <= touched`, all zero if it never was.
 ///
@@ -72,7 +71,7 @@ impl CleanerCheckpoint {
     /// if it is corrupt.
     pub(crate) fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, DiskError> {
         let path = dir.join(names::CLEANER_MARKS);
-        match read_small_file(files, &path, FILE_BYTES) {
+        match read_small_file(files, &path, HEADER_BYTES + BODY_BYTES) {
             Ok(None) => Ok(Some(Self::default())),
             Ok(Some(bytes)) => Ok(Self::decode(&bytes)),
             Err(error)
@@ -85,21 +84,19 @@ impl CleanerCheckpoint {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = PREFIX.to_vec();
+        let mut out = Vec::with_capacity(BODY_BYTES);
         for mark in [self.marks.purged, self.marks.clean, self.marks.touched] {
             out.put_i64(mark.get());
         }
         out.put_i64(self.next_horizon.map_or(i64::MAX, |time| time.0));
-        out.put_u32(crc32c::crc32c(&out));
-        out
+        CLEANER_MARKS.seal(&out)
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let (content, crc) = bytes.split_last_chunk()?;
-        let mut body = content.strip_prefix(PREFIX)?;
-        if bytes.len() != FILE_BYTES || crc32c::crc32c(content) != u32::from_be_bytes(*crc) {
-            return None;
-        }
+        let mut body = CLEANER_MARKS
+            .open(bytes)
+            .ok()
+            .filter(|it| it.len() == BODY_BYTES)?;
         let marks = CleanerMarks {
             purged: Offset::new(body.get_i64())?,
             clean: Offset::new(body.get_i64())?,
@@ -110,5 +107,28 @@ impl CleanerCheckpoint {
             marks,
             next_horizon,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_file() {
+        let [purged, clean, touched] = [1, 2, 3].map(Offset::saturating);
+        let checkpoint = CleanerCheckpoint {
+            marks: CleanerMarks {
+                purged,
+                clean,
+                touched,
+            },
+            next_horizon: Some(WallClockMs(4)),
+        };
+        ottla_golden::check_bytes(
+            ottla_types::Level::V1,
+            "cleaner-marks",
+            &checkpoint.encode(),
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use ottla_records::BatchError;
-use ottla_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ottla_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, UnsupportedLevel};
 
 /// A failed file system operation.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +42,19 @@ impl DiskError {
             DiskError::DirectoryFailed | DiskError::Io { .. } => false,
         }
     }
+}
+
+/// A file that is intact, but needs another version of Ottla. It is never deleted or rebuilt.
+#[derive(Debug, thiserror::Error)]
+pub enum ForeignFile {
+    #[error("{file} shows that {1}", file = .0.display())]
+    Level(PathBuf, UnsupportedLevel),
+    #[error(
+        "{} was written by a development build from before 0.2.0, whose data no release can read: \
+         use an empty directory",
+        .0.display()
+    )]
+    Unreleased(PathBuf),
 }
 
 /// A failed append. None of the batches were added to the log.
@@ -102,6 +115,8 @@ pub enum LogError {
     /// A file system operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
+    #[error(transparent)]
+    Foreign(#[from] ForeignFile),
     /// The directory belongs to another topic of the same name (R-18).
     #[error("the directory belongs to topic id {found:?}, not to {expected}")]
     TopicIdMismatch {
@@ -133,7 +148,8 @@ impl LogError {
     pub fn is_transient(&self) -> bool {
         match self {
             LogError::Disk(error) => error.is_transient(),
-            LogError::TopicIdMismatch { .. }
+            LogError::Foreign(_)
+            | LogError::TopicIdMismatch { .. }
             | LogError::TopicName(_)
             | LogError::OffsetOutOfRange { .. }
             | LogError::Corrupt { .. } => false,

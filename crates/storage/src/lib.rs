@@ -61,12 +61,15 @@ pub use cleaner::{CleanLimits, CleanPass, CleanPlan, CleanStats, CleanStep};
 pub use cleaner_marks::CleanerMarks;
 pub use config::{CompactionConfig, JournalConfig, LogConfig};
 pub use epoch_cache::{EpochCache, EpochEntry};
-pub use error::{AppendError, CleanError, DiskError, LogDirError, LogError, ReadError};
+pub use error::{
+    AppendError, CleanError, DiskError, ForeignFile, LogDirError, LogError, ReadError,
+};
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 pub use journal::JournalStats;
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
 pub use log_dir::{
     DirOwner, Disposal, FinalState, LogDir, OpenedDir, PartitionMarks, RetainedLog, Stray, Synced,
+    check_formats,
 };
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI16};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -23,6 +23,7 @@ use crate::meta::{self, MetaProperties};
 mod checkpoints;
 mod identity;
 mod journaling;
+mod level;
 mod owner;
 mod page_logs;
 mod partitions;
@@ -34,6 +35,7 @@ mod strays;
 
 pub use checkpoints::PartitionMarks;
 pub use journaling::Synced;
+pub use level::check_formats;
 pub use owner::DirOwner;
 pub use removals::Disposal;
 pub use retained::{FinalState, RetainedLog};
@@ -74,6 +76,8 @@ pub struct LogDir {
     journal: Arc<Journal>,
     /// Whether the journal of the previous process has been replayed and removed.
     journal_is_replayed: AtomicBool,
+    /// The level in the directory's level file.
+    level: AtomicI16,
     clean: bool,
     same_boot: bool,
     boot_recorded: AtomicBool,
@@ -86,7 +90,7 @@ pub struct LogDir {
 }
 
 impl LogDir {
-    /// Opens and locks a log directory, creating it if missing.
+    /// Opens and locks a log directory, creating it if missing. Call [`check_formats`] first.
     ///
     /// # Errors
     /// The directory is locked, belongs to another node, or cannot be read or written.
@@ -133,6 +137,7 @@ impl LogDir {
                 JournalConfig::with_size(0),
             )),
             journal_is_replayed: AtomicBool::new(false),
+            level: AtomicI16::new(level::read(&*state.files, path).0),
             state,
             clean: marker.is_some(),
             same_boot: marker.is_some() || !boot_id_changed,

@@ -14,8 +14,6 @@ pub(crate) const LOCK: &str = ".lock";
 const FORMATION: &str = "ottla.formation.id";
 /// Ottla-specific file with the kernel boot id under which the directory was last opened.
 pub(crate) const BOOT: &str = "ottla-boot";
-/// Magic string at the start of the boot id file.
-const BOOT_MAGIC: &str = "ottla-boot-1";
 
 /// Placeholder formation id for a directory formatted by `kafka-storage.sh` whose broker has not
 /// joined yet. It is written before any partition, to distinguish the directory from one that Kafka
@@ -134,25 +132,13 @@ pub(crate) fn decode_clean_shutdown(bytes: &[u8]) -> Option<Option<BrokerEpoch>>
     Some(BrokerEpoch::new(marker.broker_epoch))
 }
 
-/// Encodes a one-line file: `magic` (which includes the version), `text` and a checksum.
-pub(crate) fn encode_line(magic: &str, text: &str) -> Vec<u8> {
-    format!("{magic} {text} {:08x}\n", crc32c::crc32c(text.as_bytes())).into_bytes()
-}
-
-/// Returns the text of a file written by [`encode_line`], if magic and checksum match.
-pub(crate) fn decode_line<'a>(magic: &str, bytes: &'a [u8]) -> Option<&'a str> {
-    let (_, rest) = std::str::from_utf8(bytes).ok()?.split_once(' ')?;
-    let (text, _) = rest.rsplit_once(' ')?;
-    (encode_line(magic, text) == bytes).then_some(text)
-}
-
 pub(crate) fn encode_boot(boot_id: &str) -> Vec<u8> {
-    encode_line(BOOT_MAGIC, boot_id)
+    ottla_format::BOOT.seal(boot_id.as_bytes())
 }
 
 /// Parses the boot id file.
 pub(crate) fn decode_boot(bytes: &[u8]) -> Option<String> {
-    decode_line(BOOT_MAGIC, bytes).map(str::to_owned)
+    ottla_format::BOOT.open_text(bytes).ok().map(str::to_owned)
 }
 
 /// Encodes `partition.metadata`, which holds the topic id.
@@ -203,7 +189,7 @@ mod tests {
         assert_eq!(decode_clean_shutdown(b"{\"version\":0}"), Some(None));
         assert_eq!(decode_clean_shutdown(b""), None);
         assert_eq!(decode_boot(&encode_boot("x-y")), Some("x-y".to_owned()));
-        assert_eq!(decode_boot(b"ottla-boot-1 x-y 00000000\n"), None);
+        assert_eq!(decode_boot(b"x-y"), None);
         let id = TopicId::new(Uuid::from_u128(5)).unwrap();
         assert_eq!(
             decode_partition_metadata(&encode_partition_metadata(id)),
@@ -226,5 +212,10 @@ mod tests {
             meta.directory_id,
             Uuid::from_u128(0x0001_0203_0405_0607_0809_0a0b_0c0d_0e0f)
         );
+    }
+
+    #[test]
+    fn golden_boot_file() {
+        ottla_golden::check_bytes(ottla_types::Level::V1, "ottla-boot", &encode_boot("x-y"));
     }
 }

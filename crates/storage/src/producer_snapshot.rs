@@ -2,11 +2,11 @@
 //!
 //! Kafka's `.snapshot` holds each producer's last batch. Ottla's `.producers` holds the last five,
 //! so that a retry of any in-flight batch is still detected as a duplicate after a restart (P-8).
-//! If the log has transaction markers, a section with their state follows the producers. The
-//! times since which producers have been idle come last.
+//! The state of transaction markers follows the producers, and their idle times come last.
 
 use bytes::{Buf, BufMut};
 
+use ottla_format::PRODUCERS;
 use ottla_types::Offset;
 
 use crate::producers::{BATCHES_KEPT, Completed, Producer, Producers, WrittenBatch};
@@ -16,10 +16,6 @@ use crate::txn_index::{Checksum, Manifest};
 const KAFKA_VERSION: i16 = 1;
 /// Size in bytes of a producer entry in a `.snapshot` file.
 const KAFKA_ENTRY: usize = 46;
-/// Magic number of the `.producers` file: "OTPS".
-const MAGIC: u32 = 0x4f54_5053;
-/// Format version of the `.producers` file.
-const VERSION: u16 = 1;
 /// Size in bytes of a producer entry in a `.producers` file, without its batches.
 const ENTRY: usize = 31;
 /// Size in bytes of a batch entry in a `.producers` file.
@@ -110,25 +106,13 @@ pub(crate) fn encode(producers: &Producers, manifest: &Manifest) -> Vec<u8> {
         }
     }
     encode_transactions(producers, manifest, &mut body);
-    let mut out = Vec::with_capacity(10 + body.len());
-    out.put_u32(MAGIC);
-    out.put_u16(VERSION);
-    out.put_u32(crc32c::crc32c(&body));
-    out.put_slice(&body);
-    out
+    PRODUCERS.seal(&body)
 }
 
 /// Decodes a `.producers` file. Returns `None` if it is corrupt.
 pub(crate) fn decode(bytes: &[u8]) -> Option<(Producers, Manifest)> {
-    let mut input = bytes;
-    if input.remaining() < 14 || input.get_u32() != MAGIC || input.get_u16() != VERSION {
-        return None;
-    }
-    let crc = input.get_u32();
-    if crc32c::crc32c(input) != crc {
-        return None;
-    }
-    let count = input.get_u32();
+    let mut input = PRODUCERS.open(bytes).ok()?;
+    let count = input.try_get_u32().ok()?;
     let mut producers = Producers::default();
     for _ in 0..count {
         if input.remaining() < ENTRY {
@@ -170,13 +154,6 @@ fn encode_transactions(producers: &Producers, manifest: &Manifest, out: &mut Vec
         .map(|(id, producer)| (id, producer.idle_at));
     let mut idle = Vec::from_iter(idle.filter(|(_, at)| *at != 0));
     idle.sort_unstable();
-    if markers.is_empty()
-        && completed.is_empty()
-        && idle.is_empty()
-        && *manifest == Manifest::default()
-    {
-        return;
-    }
     out.put_u64(markers.len() as u64);
     for (id, offset) in markers {
         out.put_i64(id);
@@ -202,9 +179,6 @@ fn encode_transactions(producers: &Producers, manifest: &Manifest, out: &mut Vec
 
 fn decode_transactions(mut input: &[u8], producers: &mut Producers) -> Option<Manifest> {
     let mut manifest = Manifest::default();
-    if input.is_empty() {
-        return Some(manifest);
-    }
     for _ in 0..input.try_get_u64().ok()? {
         producers.set_last_marker(input.try_get_i64().ok()?, input.try_get_i64().ok()?);
     }
@@ -296,5 +270,18 @@ mod tests {
                 assert_eq!(decode_kafka(&bytes[..at]), None);
             }
         }
+    }
+
+    #[test]
+    fn golden_producers_file() {
+        let mut producers = sample_producers();
+        producers.set_last_marker(1, 30);
+        producers.set_idle_at(1, 2_000);
+        producers.unstable.completed.push_back(Completed {
+            first_offset: 9,
+            marker_offset: 30,
+        });
+        let bytes = encode(&producers, &sample_manifest());
+        ottla_golden::check_bytes(ottla_types::Level::V1, "producers", &bytes);
     }
 }

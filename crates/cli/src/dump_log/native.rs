@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use bytes::{Buf as _, TryGetError};
+use ottla_format::{Format, FormatError};
 
 use super::{
     Dump,
@@ -16,16 +17,21 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 type Items = Vec<Item<'static>>;
 
-/// Prints the items that `decode` finds in a file, or a problem if it returns `None`.
+/// Prints the items that `decode` finds in a file's body, or a problem if it returns `None`.
 pub(super) fn dump(
     dump: &mut Dump<'_>,
     path: &Path,
+    format: Format,
     decode: fn(&[u8]) -> Option<Items>,
 ) -> Outcome<Contents> {
     let mut contents = Contents::default();
-    let Some(items) = read_small(path, FILE_BYTES_MAX)?.and_then(|bytes| decode(&bytes)) else {
-        dump.problem(0, "the format version, size or crc does not match")?;
-        return Ok(contents);
+    let bytes = read_small(path, FILE_BYTES_MAX)?.unwrap_or_default();
+    let items = format
+        .open(&bytes)
+        .and_then(|body| decode(body).ok_or(FormatError::Corrupt));
+    let items = match items {
+        Ok(items) => items,
+        Err(error) => return dump.problem(0, error.to_string()).map(|()| contents),
     };
     for item in &items {
         contents.items += 1;
@@ -34,11 +40,8 @@ pub(super) fn dump(
     Ok(contents)
 }
 
-pub(super) fn cleaner_marks(bytes: &[u8]) -> Option<Items> {
-    let (content, crc) = bytes.split_last_chunk()?;
-    let mut body = content.strip_prefix(b"OTCM\0\x01")?;
-    let is_valid = body.len() == 32 && crc32c::crc32c(content) == u32::from_be_bytes(*crc);
-    is_valid.then(|| {
+pub(super) fn cleaner_marks(mut body: &[u8]) -> Option<Items> {
+    (body.len() == 32).then(|| {
         vec![Item::CleanerMarks {
             purged: body.get_i64(),
             clean: body.get_i64(),
@@ -50,11 +53,7 @@ pub(super) fn cleaner_marks(bytes: &[u8]) -> Option<Items> {
 
 /// Decodes each producer with its last batch. The transaction section after the producers is only
 /// covered by the CRC check.
-pub(super) fn producers(bytes: &[u8]) -> Option<Items> {
-    let (crc, mut body) = bytes.strip_prefix(b"OTPS\0\x01")?.split_first_chunk()?;
-    if crc32c::crc32c(body) != u32::from_be_bytes(*crc) {
-        return None;
-    }
+pub(super) fn producers(mut body: &[u8]) -> Option<Items> {
     (0..body.try_get_u32().ok()?)
         .map(|_| producer(&mut body).ok().map(Item::Producer))
         .collect()

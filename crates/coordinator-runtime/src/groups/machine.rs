@@ -42,7 +42,7 @@ pub struct GroupMetrics {
 
 impl StateMachine for Coordinator {
     const NAME: &'static str = "groups";
-    const CHECKPOINT_MAGIC: [u8; 8] = *b"OTTLAGRP";
+    const CHECKPOINT_FORMAT: ottla_format::Format = ottla_format::GROUP_CHECKPOINT;
 
     type Config = GroupsConfig;
     type Record = OffsetsRecord;
@@ -70,6 +70,7 @@ impl StateMachine for Coordinator {
             error,
             GroupError::UnreleasedInstanceId
                 | GroupError::GroupIdNotFound
+                | GroupError::NotUpgradable
                 | GroupError::FencedInstanceId
                 | GroupError::FencedMemberEpoch
                 | GroupError::UnknownMemberId

@@ -25,7 +25,7 @@ struct Ids {
 
 impl StateMachine for Ids {
     const NAME: &'static str = "ids";
-    const CHECKPOINT_MAGIC: [u8; 8] = *b"TESTSIDS";
+    const CHECKPOINT_FORMAT: ottla_format::Format = ottla_format::GROUP_CHECKPOINT;
     type Config = GroupsConfig;
     type Record = u8;
     type Reply = Result<Vec<u8>, GroupError>;

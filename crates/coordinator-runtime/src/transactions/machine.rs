@@ -36,7 +36,7 @@ pub struct TransactionMetrics {
 
 impl StateMachine for TxnCoordinator {
     const NAME: &'static str = "transactions";
-    const CHECKPOINT_MAGIC: [u8; 8] = *b"OTTLATXN";
+    const CHECKPOINT_FORMAT: ottla_format::Format = ottla_format::TRANSACTION_CHECKPOINT;
 
     type Config = TransactionsConfig;
     type Record = TxnRecord;

@@ -1,7 +1,7 @@
 //! The format of journal files: checksummed blocks that start on page boundaries.
 //!
 //! ```text
-//! block: journal id u64, length of the entries u32, their CRC-32C u32, entries, zero padding
+//! block: envelope header, journal id u64, length of the entries u32, entries, zero padding
 //! entry: link number u64, position in the segment u64, length u32, record batches
 //! ```
 //!
@@ -11,10 +11,13 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use ottla_format::JOURNAL_BLOCK;
+
 use super::link::Link;
 use crate::files::PAGE_BYTES;
 
-const HEADER_BYTES: usize = 16;
+const ENVELOPE_BYTES: usize = ottla_format::HEADER_BYTES;
+const HEADER_BYTES: usize = ENVELOPE_BYTES + 12;
 const ENTRY_HEADER_BYTES: usize = 20;
 
 /// Consecutive batches of one segment.
@@ -69,10 +72,11 @@ pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut Vec
             buffer.put_slice(batch);
         }
     }
-    let (mut header, body) = buffer[start..].split_at_mut(HEADER_BYTES);
+    let (mut header, body) =
+        buffer[start + ENVELOPE_BYTES..].split_at_mut(HEADER_BYTES - ENVELOPE_BYTES);
     header.put_u64(id);
     header.put_uint(body.len() as u64, 4);
-    header.put_u32(crc32c::crc32c(body));
+    JOURNAL_BLOCK.seal_in_place(&mut buffer[start..]);
     buffer.resize(start + size, 0);
     &buffer[start..]
 }
@@ -87,13 +91,11 @@ pub(super) fn decode(id: u64, file: &Bytes, entries: &mut Vec<StoredEntry>) {
     }
 }
 
-fn checked_body(id: u64, mut block: Bytes) -> Option<Bytes> {
-    block.try_get_u64().ok().filter(|found| *found == id)?;
-    let (length, crc) = (
-        block.try_get_u32().ok()? as usize,
-        block.try_get_u32().ok()?,
-    );
-    (crc32c::crc32c(block.get(..length)?) == crc).then(|| block.split_to(length))
+fn checked_body(id: u64, block: Bytes) -> Option<Bytes> {
+    let mut header = block.get(ENVELOPE_BYTES..HEADER_BYTES)?;
+    let (found, end) = (header.get_u64(), HEADER_BYTES + header.get_u32() as usize);
+    (found == id && JOURNAL_BLOCK.open(block.get(..end)?).is_ok())
+        .then(|| block.slice(HEADER_BYTES..end))
 }
 
 fn take_entry(body: &mut Bytes) -> Option<StoredEntry> {
@@ -104,4 +106,31 @@ fn take_entry(body: &mut Bytes) -> Option<StoredEntry> {
         position,
         batches: body.split_to(length),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_block() {
+        use crate::files::{Access, Files};
+
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        let segment = crate::OsFiles.open(&path, Access::Create).unwrap();
+        let entry = JournalEntry {
+            link: Arc::new(Link {
+                number: 2,
+                path,
+                segment,
+            }),
+            position: 3,
+            batches: vec![Bytes::from_static(b"batch")],
+            bytes: 5,
+        };
+        let block = encode(1, &[&entry], &mut Vec::new()).to_vec();
+        assert_eq!(block.len(), PAGE_BYTES);
+        ottla_golden::check_bytes(ottla_types::Level::V1, "journal-block", &block[..64]);
+    }
 }

@@ -71,13 +71,15 @@ impl Checkpoints {
         let high_watermarks = read_checkpoint(state, HIGH_WATERMARKS)?;
         let page_logs = match read_derived(state, PAGE_LOGS)? {
             None => BTreeSet::new(),
-            Some(bytes) => page_logs::decode(&bytes).unwrap_or_else(|| {
-                tracing::warn!(
-                    name = PAGE_LOGS,
-                    "file is corrupt, treating no high watermark as durable"
-                );
-                high_watermarks.keys().cloned().collect()
-            }),
+            Some(bytes) => {
+                page_logs::decode(ottla_format::PAGE_LOGS, &bytes).unwrap_or_else(|| {
+                    tracing::warn!(
+                        name = PAGE_LOGS,
+                        "file is corrupt, treating no high watermark as durable"
+                    );
+                    high_watermarks.keys().cloned().collect()
+                })
+            }
         };
         let written = read_derived(state, WRITTEN_LOGS)?.and_then(|bytes| decode_written(&bytes));
         let written = written.unwrap_or_default();
@@ -259,7 +261,8 @@ impl LogDir {
     ) -> Result<(), DiskError> {
         if logs != checkpoints.page_logs_on_disk {
             let path = self.path().join(PAGE_LOGS);
-            self.state.replace_file(&path, &page_logs::encode(&logs))?;
+            self.state
+                .replace_file(&path, &page_logs::encode(ottla_format::PAGE_LOGS, &logs))?;
             self.state.sync_dir(self.path())?;
             checkpoints.page_logs_on_disk = logs;
         }
@@ -273,7 +276,7 @@ impl LogDir {
 
 fn encode_written(logs: &BTreeSet<PartitionId>) -> Vec<u8> {
     let key = |id: &PartitionId| (id.topic_id.uuid().simple().to_string(), id.partition);
-    page_logs::encode(&logs.iter().map(key).collect())
+    page_logs::encode(ottla_format::WRITTEN_LOGS, &logs.iter().map(key).collect())
 }
 
 fn decode_written(bytes: &[u8]) -> Option<BTreeSet<PartitionId>> {
@@ -284,7 +287,10 @@ fn decode_written(bytes: &[u8]) -> Option<BTreeSet<PartitionId>> {
             partition,
         })
     };
-    page_logs::decode(bytes)?.into_iter().map(id).collect()
+    page_logs::decode(ottla_format::WRITTEN_LOGS, bytes)?
+        .into_iter()
+        .map(id)
+        .collect()
 }
 
 /// Reads an optional checkpoint file. An oversized file counts as missing.
@@ -304,4 +310,19 @@ fn read_checkpoint(state: &DirState, name: &str) -> Result<Offsets, DiskError> {
         tracing::warn!(name, "checkpoint is damaged and not used");
         Offsets::new()
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_written_logs() {
+        let id = PartitionId {
+            topic_id: TopicId::new(uuid::Uuid::from_u128(5)).unwrap(),
+            partition: PartitionIndex(3),
+        };
+        let bytes = encode_written(&[id].into());
+        ottla_golden::check_bytes(ottla_types::Level::V1, WRITTEN_LOGS, &bytes);
+    }
 }

@@ -11,37 +11,35 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::checkpoints::Key;
+use ottla_format::Format;
 use ottla_types::PartitionIndex;
 
-/// Magic string and format version at the start of the file.
-const MAGIC: &str = "ottla-page-logs-1";
-
-/// Encodes the list: a line with magic and CRC, then one `topic partition` line per log.
-pub(super) fn encode(logs: &BTreeSet<Key>) -> Vec<u8> {
+/// Encodes a list of logs, with one `topic partition` line per log.
+pub(super) fn encode(format: Format, logs: &BTreeSet<Key>) -> Vec<u8> {
     let mut body = String::new();
     for (topic, partition) in logs {
         // Writing to a string does not fail.
         let _ = writeln!(body, "{topic} {partition}");
     }
-    let crc = crc32c::crc32c(body.as_bytes());
-    format!("{MAGIC} {crc:08x}\n{body}").into_bytes()
+    format.seal(body.as_bytes())
 }
 
 /// Parses the list of logs. Returns `None` if it is corrupt.
-pub(super) fn decode(bytes: &[u8]) -> Option<BTreeSet<Key>> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let (_, body) = text.split_once('\n')?;
+pub(super) fn decode(format: Format, bytes: &[u8]) -> Option<BTreeSet<Key>> {
+    let body = format.open_text(bytes).ok()?;
     let mut logs = BTreeSet::new();
     for line in body.lines() {
         let (topic, partition) = line.split_once(' ')?;
         let partition = PartitionIndex::new(partition.parse().ok()?)?;
         logs.insert((topic.to_owned(), partition));
     }
-    (encode(&logs) == bytes).then_some(logs)
+    Some(logs)
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_format::PAGE_LOGS;
+
     use super::*;
 
     #[test]
@@ -50,14 +48,23 @@ mod tests {
         let logs = logs.map(|(topic, number)| (topic.to_owned(), PartitionIndex(number)));
         for count in 0..=logs.len() {
             let logs: BTreeSet<Key> = logs[..count].iter().cloned().collect();
-            let bytes = encode(&logs);
-            assert_eq!(decode(&bytes), Some(logs));
+            let bytes = encode(PAGE_LOGS, &logs);
+            assert_eq!(decode(PAGE_LOGS, &bytes), Some(logs));
             for at in 0..bytes.len() {
                 let mut torn = bytes.clone();
                 torn[at] ^= 1;
-                assert_eq!(decode(&torn), None, "byte {at}");
-                assert_eq!(decode(&bytes[..at]), None, "truncated at {at}");
+                assert_eq!(decode(PAGE_LOGS, &torn), None, "byte {at}");
+                assert_eq!(decode(PAGE_LOGS, &bytes[..at]), None, "truncated at {at}");
             }
         }
+    }
+
+    #[test]
+    fn golden_file() {
+        ottla_golden::check_bytes(
+            ottla_types::Level::V1,
+            "ottla-page-logs",
+            &encode(PAGE_LOGS, &[("a".to_owned(), PartitionIndex(3))].into()),
+        );
     }
 }

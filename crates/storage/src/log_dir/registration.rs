@@ -5,6 +5,7 @@
 
 use std::{path::Path, sync::Arc};
 
+use ottla_format::REGISTRATION;
 use ottla_types::BrokerEpoch;
 
 use super::{LogDir, SMALL_BYTES_MAX};
@@ -13,8 +14,6 @@ use crate::error::DiskError;
 use crate::files::{Files, read_small_file};
 
 const FILE: &str = "ottla-registration";
-/// Magic string at the start of the file. The broker epoch and its CRC follow.
-const MAGIC: &str = "ottla-registration-1";
 
 impl LogDir {
     /// Durably records the epoch of a registration.
@@ -36,7 +35,7 @@ impl LogDir {
 }
 
 fn write(state: &DirState, epoch: BrokerEpoch) -> Result<(), DiskError> {
-    state.replace_file(&state.path.join(FILE), encode(epoch).as_bytes())?;
+    state.replace_file(&state.path.join(FILE), &encode(epoch))?;
     state.sync_dir(&state.path)
 }
 
@@ -51,15 +50,12 @@ pub(super) fn read(state: &DirState) -> Result<Option<BrokerEpoch>, DiskError> {
         .and_then(decode))
 }
 
-fn encode(epoch: BrokerEpoch) -> String {
-    let crc = crc32c::crc32c(&epoch.get().to_be_bytes());
-    format!("{MAGIC} {epoch} {crc:08x}\n")
+fn encode(epoch: BrokerEpoch) -> Vec<u8> {
+    REGISTRATION.seal(epoch.to_string().as_bytes())
 }
 
 fn decode(bytes: &[u8]) -> Option<BrokerEpoch> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let epoch = BrokerEpoch::new(text.split(' ').nth(1)?.parse().ok()?)?;
-    (encode(epoch) == text).then_some(epoch)
+    BrokerEpoch::new(REGISTRATION.open_text(bytes).ok()?.parse().ok()?)
 }
 
 #[cfg(test)]
@@ -92,11 +88,20 @@ mod tests {
 
     #[test]
     fn corrupt_file_yields_no_epoch() {
-        let bytes = encode(BrokerEpoch::saturating(42)).into_bytes();
+        let bytes = encode(BrokerEpoch::saturating(42));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
             assert_eq!(decode(&damaged), None, "byte {at}");
         }
+    }
+
+    #[test]
+    fn golden_file() {
+        ottla_golden::check_bytes(
+            ottla_types::Level::V1,
+            "ottla-registration",
+            &encode(BrokerEpoch::saturating(42)),
+        );
     }
 }

@@ -9,11 +9,10 @@ use ottla_types::{LeaderEpoch, PartitionIndex};
 
 use super::{FinalState, LogDir};
 use crate::error::DiskError;
-use crate::{meta, names};
+use crate::names;
 
 /// Marker file in the directory of a partition that was removed from this broker and came back.
 pub(super) const READDED: &str = "ottla-readded";
-const READDED_MAGIC: &str = "ottla-readded-1";
 /// Follows the leader epoch in the marker of an undeleted log.
 pub(super) const UNDELETED: &str = " undeleted";
 
@@ -49,7 +48,9 @@ impl LogDir {
     pub fn was_undeleted(&self, topic: &str, partition: PartitionIndex) -> bool {
         let marker = self.read_partition_file(&self.partition_path(topic, partition).join(READDED));
         let is_undelete = |bytes: Vec<u8>| {
-            meta::decode_line(READDED_MAGIC, &bytes).is_some_and(|it| it.ends_with(UNDELETED))
+            ottla_format::READDED
+                .open_text(&bytes)
+                .is_ok_and(|it| it.ends_with(UNDELETED))
         };
         !marker.is_ok_and(|bytes| !bytes.is_some_and(is_undelete))
     }
@@ -62,13 +63,10 @@ impl LogDir {
         suffix: &str,
     ) -> Result<(), DiskError> {
         let dir = self.partition_path(topic, partition);
-        let (path, line) = (
-            dir.join(READDED),
-            meta::encode_line(READDED_MAGIC, &format!("{removal}{suffix}")),
-        );
+        let path = dir.join(READDED);
         let known = self.read_partition_file(&path)?;
         if known.as_deref().and_then(decode) < Some(removal.get()) {
-            self.state.replace_file(&path, &line)?;
+            self.state.replace_file(&path, &encode(removal, suffix))?;
             self.state.sync_dir(&dir)?;
         }
         Ok(())
@@ -101,7 +99,25 @@ impl LogDir {
     }
 }
 
+fn encode(removal: LeaderEpoch, suffix: &str) -> Vec<u8> {
+    ottla_format::READDED.seal(format!("{removal}{suffix}").as_bytes())
+}
+
 fn decode(bytes: &[u8]) -> Option<i32> {
-    let text = meta::decode_line(READDED_MAGIC, bytes)?;
+    let text = ottla_format::READDED.open_text(bytes).ok()?;
     text.trim_end_matches(UNDELETED).parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_file() {
+        ottla_golden::check_bytes(
+            ottla_types::Level::V1,
+            "ottla-readded",
+            &encode(LeaderEpoch::saturating(4), UNDELETED),
+        );
+    }
 }

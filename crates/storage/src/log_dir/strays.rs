@@ -9,6 +9,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ottla_format::STRAY;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -24,7 +25,6 @@ use crate::{meta, names};
 /// File in a stray directory that stores the full topic name and the partition's checkpointed
 /// offsets.
 const MARKS: &str = "ottla-stray";
-const MARKS_MAGIC: &str = "ottla-stray-1";
 
 /// A partition directory that is neither assigned to this broker nor known to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,11 +79,11 @@ impl Marks {
             self.log_start_offset,
             retained.unwrap_or_default(),
         );
-        meta::encode_line(MARKS_MAGIC, &format!("{topic} {start} {point}{rest}"))
+        STRAY.seal(format!("{topic} {start} {point}{rest}").as_bytes())
     }
 
     fn decode(bytes: &[u8]) -> Option<Marks> {
-        let mut words = meta::decode_line(MARKS_MAGIC, bytes)?.split(' ');
+        let mut words = STRAY.open_text(bytes).ok()?.split(' ');
         Some(Marks {
             topic: words.next()?.to_owned(),
             log_start_offset: Offset::new(words.next()?.parse().ok()?)?,
@@ -226,6 +226,8 @@ impl LogDir {
                 });
             }
         }
+        // An operator may have copied the directory here since the check at startup.
+        self.check_level_of(&from)?;
         let marks = self.stray_marks(&from)?;
         let owner = meta::encode_partition_metadata(id.topic_id);
         self.state
@@ -429,5 +431,25 @@ impl LogDir {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_marks() {
+        let state = FinalState {
+            high_watermark: Offset::saturating(3),
+            keep_ms_max: 4,
+        };
+        let marks = Marks {
+            topic: "t".to_owned(),
+            log_start_offset: Offset::saturating(1),
+            recovery_point: Offset::new(2),
+            retained: Some((state, 5)),
+        };
+        ottla_golden::check_bytes(ottla_types::Level::V1, MARKS, &marks.encode());
     }
 }

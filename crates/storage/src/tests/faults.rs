@@ -273,7 +273,7 @@ fn failed_full_truncation_rejects_appends_until_retried() {
     let mut rig = TestLog::new(config());
     rig.append("a", 2);
     rig.flush();
-    let floor = 18;
+    let floor = ottla_format::HEADER_BYTES as u64 + 8;
     rig.files.set_faults(Faults {
         space_left: Some(floor),
         ..Faults::default()

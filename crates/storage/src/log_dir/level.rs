@@ -1,0 +1,172 @@
+//! Keeps a binary away from files that it cannot read (ADR 35).
+//!
+//! # Invariants
+//! * [`check_formats`] runs before anything is written. It refuses a directory with a newer file, so
+//!   the code that later finds a file unreadable may take it for corrupt.
+//! * A file of some level is written only once [`LogDir::level`] has reached it.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use ottla_format::{HEADER_BYTES, LEVEL_FILE, level_file, level_of};
+use ottla_types::{Level, Levels};
+
+use super::LogDir;
+use crate::error::{DiskError, ForeignFile};
+use crate::files::{Access, Files, read_full_at};
+use crate::names;
+
+/// How the private files of builds before 0.2.0 began, in name and in content.
+const UNRELEASED: &str = "ottla-";
+
+impl LogDir {
+    /// Returns the highest level whose files may be written here.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        Level(self.level.load(Ordering::SeqCst))
+    }
+
+    /// Durably records a finalized level, unless it or a higher one is recorded already.
+    ///
+    /// # Errors
+    /// The directory cannot be written, and keeps its level.
+    pub fn raise_level(&self, level: Level) -> Result<(), DiskError> {
+        let _one_writer = self.meta.lock();
+        if level > self.level() {
+            self.state
+                .replace_file(&self.path().join(LEVEL_FILE), &level_file(level))?;
+            self.state.sync_dir(self.path())?;
+            self.level.store(level.0, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+
+    /// Checks that no file in a partition directory is above this directory's level.
+    pub(super) fn check_level_of(&self, dir: &Path) -> Result<(), ForeignFile> {
+        let (min, max) = (Level::V1, self.level());
+        check_files(&*self.state.files, dir, Levels { min, max }, 0)
+    }
+}
+
+/// Reads the header of every private file in `dir` and its subdirectories. Writes nothing, and
+/// leaves missing and damaged files to recovery.
+///
+/// # Errors
+/// A file needs another version of Ottla.
+pub fn check_formats(files: &dyn Files, dir: &Path, supported: Levels) -> Result<(), ForeignFile> {
+    check_files(files, dir, supported, 1)
+}
+
+fn check_files(
+    files: &dyn Files,
+    dir: &Path,
+    supported: Levels,
+    depth: u8,
+) -> Result<(), ForeignFile> {
+    for entry in files.list(dir).unwrap_or_default() {
+        let path = dir.join(&entry.name);
+        if entry.is_directory && depth > 0 {
+            check_files(files, &path, supported, depth - 1)?;
+        } else if !entry.is_directory && may_have_envelope(&entry.name) {
+            let header = read_header(files, &path);
+            if entry.name.starts_with(UNRELEASED) && header.starts_with(UNRELEASED.as_bytes()) {
+                return Err(ForeignFile::Unreleased(path));
+            }
+            // Only the level file shows that a directory is too old: other files keep old layouts.
+            let counts = |level: &Level| *level > supported.max || entry.name == LEVEL_FILE;
+            if let Some(Err(error)) = level_of(&header)
+                .filter(counts)
+                .map(|it| supported.check(it))
+            {
+                return Err(ForeignFile::Level(path, error));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Excludes Kafka's files, of which there are many, and whose first bytes a client may choose.
+fn may_have_envelope(name: &str) -> bool {
+    use names::{LOG, OFFSET_INDEX, SNAPSHOT, TIME_INDEX, TXN_INDEX};
+    let is_kafkas = |part| [LOG, OFFSET_INDEX, TIME_INDEX, TXN_INDEX, SNAPSHOT].contains(&part);
+    !name.split('.').any(is_kafkas) && ![names::EPOCHS, names::PARTITION_METADATA].contains(&name)
+}
+
+/// Returns the recorded level. Without an intact file it is the lowest, until it is raised again.
+pub(super) fn read(files: &dyn Files, dir: &Path) -> Level {
+    level_of(&read_header(files, &dir.join(LEVEL_FILE))).unwrap_or(Level::V1)
+}
+
+/// Returns the first bytes of a file, and zeros for those that cannot be read.
+fn read_header(files: &dyn Files, path: &Path) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    if let Ok(file) = files.open(path, Access::Read) {
+        let _ = read_full_at(&*file, &mut header, 0);
+    }
+    header
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, sync::Arc};
+
+    use ottla_types::BrokerId;
+
+    use super::*;
+    use crate::OsFiles;
+
+    const OLD: Levels = Levels {
+        min: Level::V1,
+        max: Level::V1,
+    };
+
+    #[test]
+    fn the_level_of_a_directory_only_rises_and_keeps_older_binaries_out() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || {
+            LogDir::open(dir.path(), BrokerId(1), Arc::new(OsFiles))
+                .unwrap()
+                .0
+        };
+        open().raise_level(Level::V1).unwrap();
+        check_formats(&OsFiles, dir.path(), OLD).unwrap();
+        open().raise_level(Level::V2).unwrap();
+        open().raise_level(Level::V1).unwrap();
+        assert_eq!(open().level(), Level::V2);
+        check_formats(&OsFiles, dir.path(), Levels::UNSTABLE).unwrap();
+        assert!(check_formats(&OsFiles, dir.path(), OLD).is_err());
+    }
+
+    #[test]
+    fn a_foreign_file_is_refused_and_a_corrupt_one_is_left_to_recovery() {
+        let newer = level_file(Level(9));
+        for (name, bytes, refusal) in [
+            ("t-0/cleaner-marks", &newer[..], "ottla.version 9"),
+            (
+                "t-0/00000000000000000000.producers",
+                &newer,
+                "ottla.version 9",
+            ),
+            (
+                "t-0.1-stray/a-kind-of-the-future",
+                &newer,
+                "ottla.version 9",
+            ),
+            ("ottla-boot", b"ottla-boot-1 x 00000000", "before 0.2.0"),
+            ("t-0/cleaner-marks", &newer[..HEADER_BYTES - 1], ""),
+            ("t-0/00000000000000000000.log.cut", &newer, ""),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, bytes).unwrap();
+            match check_formats(&OsFiles, dir.path(), OLD) {
+                Ok(()) => assert_eq!(refusal, "", "{name}"),
+                Err(error) => assert!(
+                    !refusal.is_empty() && error.to_string().contains(refusal),
+                    "{error}"
+                ),
+            }
+        }
+    }
+}
