@@ -71,6 +71,11 @@ pub enum GroupError {
     /// The group does not exist, or has a type that the request does not apply to.
     #[error("no such group, or it uses another protocol")]
     GroupIdNotFound,
+    #[error(
+        "the classic group cannot be upgraded to the consumer protocol: its assignor puts data of \
+         its own into assignments, or a subscription is malformed"
+    )]
+    NotUpgradable,
     /// The operation requires a group without members.
     #[error("the group is not empty")]
     NonEmptyGroup,

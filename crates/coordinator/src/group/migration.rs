@@ -52,7 +52,7 @@ impl Group {
         }
         empty
             .upgraded(now, &classic.metadata(Some(&classic.assignments())), topics)
-            .ok_or(GroupError::GroupIdNotFound)
+            .ok_or(GroupError::NotUpgradable)
     }
 
     /// Replaces the members by `membership`, or with `None` by an empty classic group.
