@@ -184,6 +184,7 @@ impl fmt::Display for Resource<'_> {
 
 /// A rule that allows or denies one principal one operation on a pattern of resources.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Acl {
     /// The type of the resources.
     pub resource_type: ResourceType,

@@ -6,6 +6,7 @@ use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
 /// A selection of ACLs. A field that is `None` matches every value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AclFilter {
     pub resource_type: Option<ResourceType>,
     /// A resource name, compared as `pattern` specifies.

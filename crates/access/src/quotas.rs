@@ -101,6 +101,7 @@ pub enum EntityName {
 
 /// The clients that a quota applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum QuotaEntity {
     /// A user, a client id, or a pair of both.
     Client {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
 use ottla_access::Authorizer;
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Levels};
 
 use crate::{
     access::QuotaConfig, layers::Layers, listeners::Listeners, metrics::MetricsConfig,
@@ -82,6 +82,8 @@ pub struct ClusterConfig {
     pub controller_snapshot_entries: u64,
     /// `ottla.shutdown.timeout.ms`.
     pub shutdown_timeout_ms: u64,
+    /// The levels of `ottla.version`, which `unstable.feature.versions.enable` extends.
+    pub supported_levels: Levels,
 }
 
 /// Settings of the web console.

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Levels};
 
 use crate::{
     access::{self, QuotaConfig},
@@ -266,6 +266,11 @@ impl Values<'_> {
             controller_election_timeout_ms: self.number("ottla.controller.election.timeout.ms"),
             controller_snapshot_entries: self.number("ottla.controller.snapshot.entries"),
             shutdown_timeout_ms: self.number("ottla.shutdown.timeout.ms"),
+            supported_levels: if self.flag("unstable.feature.versions.enable") {
+                Levels::UNSTABLE
+            } else {
+                Levels::STABLE
+            },
         }
     }
 

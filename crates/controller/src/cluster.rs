@@ -14,13 +14,9 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use ottla_metadata::{ClusterState, Command, Image, Outcome, Position, Record};
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Levels, UnsupportedLevel};
 
-use crate::{changes::Changes, counts::PartitionCounts};
-
-/// The newest `metadata.version` whose commands this code knows how to apply: Kafka's 4.3-IV0.
-/// Clusters formed at level 27 keep it, and have the same formats and features.
-pub(crate) const METADATA_VERSION: i16 = 30;
+use crate::{changes::Changes, counts::PartitionCounts, level::OwnLevel};
 
 /// The data that brings a subscribed broker up to the latest metadata index.
 #[derive(Debug)]
@@ -41,14 +37,6 @@ struct Applied {
     counts: PartitionCounts,
 }
 
-/// The reason why a committed entry cannot be applied.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ApplyError {
-    /// The cluster has finalized a `metadata.version` that this binary does not support.
-    #[error("metadata.version {found} is finalized, this program knows {METADATA_VERSION}")]
-    UnknownMetadataVersion { found: i16 },
-}
-
 /// The controller's applied metadata, shared between its tasks.
 pub(crate) struct Cluster {
     applied: RwLock<Applied>,
@@ -56,11 +44,12 @@ pub(crate) struct Cluster {
     cluster_id: Arc<OnceLock<String>>,
     /// Set from the metadata, or on an empty controller by the first raft message (C-16).
     pub(crate) lineage: Arc<OnceLock<Bytes>>,
+    pub(crate) level: Arc<OwnLevel>,
 }
 
 impl Cluster {
     /// Creates an empty state. The shared `cluster_id` is set once the metadata has one.
-    pub(crate) fn new(cluster_id: Arc<OnceLock<String>>) -> Cluster {
+    pub(crate) fn new(cluster_id: Arc<OnceLock<String>>, supported: Levels) -> Cluster {
         let applied = Applied {
             state: ClusterState::default(),
             index: 0,
@@ -72,6 +61,7 @@ impl Cluster {
             index: watch::Sender::new(0),
             cluster_id,
             lineage: Arc::default(),
+            level: Arc::new(OwnLevel::new(supported)),
         }
     }
 
@@ -81,18 +71,18 @@ impl Cluster {
         index: u64,
         command: &Command,
         live: &BTreeSet<BrokerId>,
-    ) -> Result<Outcome, ApplyError> {
+    ) -> Result<Outcome, UnsupportedLevel> {
         let mut guard = self.applied.write();
         let applied = &mut *guard;
         let decided = applied.state.apply(index, command, live);
-        check_version(applied.state.image())?;
+        self.level.set(applied.state.image().level())?;
         for record in &decided.records {
             applied.counts.record(record);
         }
         if !decided.records.is_empty() {
             applied
                 .changes
-                .push(index, Bytes::from(ottla_metadata::encode(&decided.records)));
+                .push(index, Bytes::from(Record::encode_all(&decided.records)));
         }
         applied.index = index;
         Ok(decided.outcome)
@@ -116,8 +106,8 @@ impl Cluster {
     }
 
     /// Replaces the state with a snapshot taken at `index`.
-    pub(crate) fn install(&self, state: ClusterState, index: u64) -> Result<(), ApplyError> {
-        check_version(state.image())?;
+    pub(crate) fn install(&self, state: ClusterState, index: u64) -> Result<(), UnsupportedLevel> {
+        self.level.set(state.image().level())?;
         {
             let mut applied = self.applied.write();
             applied.counts = PartitionCounts::of(state.image());
@@ -178,15 +168,6 @@ impl Cluster {
     }
 }
 
-fn check_version(image: &Image) -> Result<(), ApplyError> {
-    match image.features.get("metadata.version") {
-        Some(&found) if found > METADATA_VERSION => {
-            Err(ApplyError::UnknownMetadataVersion { found })
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
 /// Returns [`Image::lineage`] as controllers send it.
 pub(crate) fn lineage_bytes(image: &Image) -> Bytes {
     let ids = image.lineage().into_iter();
@@ -195,5 +176,5 @@ pub(crate) fn lineage_bytes(image: &Image) -> Bytes {
 
 /// Returns an encoded empty record list.
 pub(crate) fn no_records() -> Bytes {
-    Bytes::from(ottla_metadata::encode::<Vec<Record>>(&Vec::new()))
+    Bytes::from(Record::encode_all(&[]))
 }

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
 use ottla_metadata::Outcome;
-use ottla_rpc::{PROTOCOL_VERSION, convert::uuid_bytes, raft::RaftMessage};
+use ottla_rpc::{convert::uuid_bytes, raft::RaftMessage};
 use ottla_types::BrokerId;
 
 use harness::{LIMIT, TestQuorum, create_topic, until};
@@ -270,23 +270,17 @@ async fn a_voter_without_a_majority_does_not_raise_its_term() {
 }
 
 #[tokio::test]
-async fn envelopes_of_another_version_or_identity_are_rejected() {
+async fn envelopes_of_another_identity_are_rejected_and_a_newer_level_is_fatal() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let directory = uuid_bytes(net.handle(1).directory_id());
-    for (protocol_version, from_node_id, to_node_id, reason) in [
-        (0, 2, 1, "controller 2 does not speak version"),
-        (
-            PROTOCOL_VERSION + 1,
-            2,
-            1,
-            "controller 2 does not speak version",
-        ),
-        (PROTOCOL_VERSION, 1, 1, "has this controller's identity"),
-        (PROTOCOL_VERSION, 2, 3, "this is 1-"),
+    for (finalized_level, from_node_id, to_node_id, reason) in [
+        (1, 1, 1, "has this controller's identity"),
+        (9, 2, 3, "this is 1-"),
+        (8, 2, 1, "ottla.version 8 is finalized"),
     ] {
         let empty = RaftMessage {
-            protocol_version,
+            finalized_level,
             from_node_id,
             to_node_id,
             from_directory_id: directory.clone(),
@@ -296,5 +290,7 @@ async fn envelopes_of_another_version_or_identity_are_rejected() {
         let status = net.raft_client(1).append_entries(empty).await.unwrap_err();
         assert!(status.message().contains(reason), "{status}");
     }
+    let failure = net.handle(1).failure().await;
+    assert!(failure.contains("ottla.version 8"), "{failure}");
     net.stop_all().await;
 }

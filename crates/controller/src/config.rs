@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use ottla_metadata::ControllerAddress;
 use ottla_rpc::Connector;
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Levels};
 
 /// One entry of `controller.quorum.voters`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +57,7 @@ pub struct ControllerConfig {
     pub quorum: QuorumTiming,
     /// The snapshot and retention policy of the raft log.
     pub snapshots: SnapshotPolicy,
+    pub supported_levels: Levels,
 }
 
 /// Timing of raft among the controllers.
@@ -126,6 +127,7 @@ impl ControllerConfig {
             file_configs: BTreeMap::new(),
             quorum: QuorumTiming::default(),
             snapshots: SnapshotPolicy::default(),
+            supported_levels: Levels::STABLE,
         }
     }
 

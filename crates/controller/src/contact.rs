@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-use crate::raft::ReplicaKey;
+use crate::replica_key::ReplicaKey;
 
 #[derive(Clone, Copy)]
 struct LastContact {

@@ -18,10 +18,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::transport::Server;
 
 use ottla_metadata::{COMMAND_BYTES_MAX, sessions::Limits};
-use ottla_rpc::{
-    RejectOldBrokers, controller::controller_server::ControllerServer,
-    raft::raft_server::RaftServer,
-};
+use ottla_rpc::{controller::controller_server::ControllerServer, raft::raft_server::RaftServer};
 
 use crate::{
     balance::Balance,
@@ -233,10 +230,11 @@ async fn assemble(
         directory_id: identity.directory_id,
     };
     let cluster_id = Arc::new(OnceLock::new());
-    let cluster = Arc::new(Cluster::new(cluster_id.clone()));
+    let cluster = Arc::new(Cluster::new(cluster_id.clone(), config.supported_levels));
     let connector = config.connector.clone();
     let mut peers = Peers::new(me, &config.voters, cluster_id.clone(), connector);
     peers.lineage = cluster.lineage.clone();
+    peers.level = cluster.level.clone();
     let peers = Arc::new(peers);
     let quorum = Quorum::start(
         &config,
@@ -338,6 +336,7 @@ fn wire(
     let leadership = Leadership {
         quorum: quorum.clone(),
         cluster: cluster.clone(),
+        formation: formation.clone(),
         quorum_limit,
         cluster_id: config.cluster_id.clone(),
         initial_cluster_configs: config.initial_cluster_configs.clone(),
@@ -412,8 +411,6 @@ async fn serve(
     brokers: ControllerService,
     shutdown: CancellationToken,
 ) {
-    let peers = raft.peers.clone();
-    let incompatible = move || peers.incompatible("a broker");
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -426,9 +423,6 @@ async fn serve(
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20)
         .add_service(raft)
-        .add_service(RejectOldBrokers::<1, _>(incompatible.clone()))
-        .add_service(RejectOldBrokers::<3, _>(incompatible.clone()))
-        .add_service(RejectOldBrokers::<4, _>(incompatible))
         .add_service(brokers);
     let incoming = incoming.map(std::io::Result::Ok);
     let serving = server.serve_with_incoming_shutdown(incoming, shutdown.cancelled());

@@ -123,7 +123,6 @@ impl Responder {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let request = IdentifyRequest {
             node_id: self.node_id.get(),
-            protocol_version: ottla_rpc::PROTOCOL_VERSION,
             ..IdentifyRequest::default()
         };
         let status = match RaftClient::new(channel).identify(request).await {

@@ -8,6 +8,7 @@
 //! * One membership change runs at a time. A change interrupted by a crash is completed first
 //!   (C-14).
 
+mod levels;
 mod plan;
 mod reconcile;
 mod requests;
@@ -18,14 +19,15 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use ottla_metadata::{CommandError, QuorumRecord};
-use ottla_rpc::PROTOCOL_VERSION;
-use ottla_types::BrokerId;
+use ottla_rpc::{convert, raft::IdentifyReply};
+use ottla_types::{BrokerId, Levels};
 
 use crate::{
     cluster::Cluster,
     config::Voter,
     peers::Peers,
-    raft::{Address, Quorum, Relation, ReplicaKey},
+    raft::{Address, Quorum, ReplicaKey},
+    relation::Relation,
 };
 
 /// The interval between checks of the quorum's membership.
@@ -132,7 +134,7 @@ impl Formation {
     }
 
     /// Requests the identity of the controller at `address`. Fails unless it responds with the
-    /// expected node id, cluster id and protocol version.
+    /// expected node id and cluster id, and supports the finalized level.
     async fn identify(
         &self,
         node_id: BrokerId,
@@ -151,16 +153,15 @@ impl Formation {
                 return Err(CommandError::VoterUnreachable(reason));
             }
         };
-        if reply.protocol_version != PROTOCOL_VERSION {
-            let status = self.peers.incompatible(&format!("controller {node_id}"));
-            return Err(invalid(status.message()));
-        }
         if reply.node_id != node_id.get() {
             let found = reply.node_id;
             return Err(invalid(&format!("its node id is {found}, not {node_id}")));
         }
         if !self.peers.same_cluster(&reply.cluster_id) {
             return Err(invalid("it belongs to another cluster"));
+        }
+        if let Err(error) = supported_levels(&reply).check(self.cluster.level.get()) {
+            return Err(invalid(&error.to_string()));
         }
         let key = ReplicaKey::parse(reply.node_id, &reply.directory_id);
         Ok(Identified {
@@ -169,5 +170,12 @@ impl Formation {
             former_member: self.peers.relation(&reply.lineage) == Relation::Same && !reply.leads,
             log_directory_id: Uuid::from_slice(&reply.log_directory_id).ok(),
         })
+    }
+}
+
+fn supported_levels(reply: &IdentifyReply) -> Levels {
+    Levels {
+        min: convert::level(reply.min_level),
+        max: convert::level(reply.max_level),
     }
 }

@@ -20,11 +20,12 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource};
-use ottla_types::TopicId;
+use ottla_types::{Level, TopicId};
 use uuid::Uuid;
 
 use crate::{
-    cluster::{Cluster, METADATA_VERSION},
+    cluster::Cluster,
+    formation::Formation,
     raft::{ProposeError, Quorum, Role},
 };
 
@@ -48,6 +49,7 @@ pub(crate) type ActiveWatch = watch::Receiver<Option<Arc<Active>>>;
 pub(crate) struct Leadership {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) formation: Arc<Formation>,
     /// The controller is deactivated if no majority has acknowledged it for this long. Slow syncs
     /// or commits extend the limit.
     pub(crate) quorum_limit: Duration,
@@ -125,10 +127,16 @@ impl Leadership {
         }
     }
 
-    /// Forms a new cluster, or finalizes the features that an existing cluster predates.
+    /// Forms the cluster if it is new.
     async fn bootstrap(&self) -> Result<(), ProposeError> {
+        if self.cluster.read(|image, _| image.cluster_id.is_some()) {
+            return Ok(());
+        }
+        let level = self.formation.founding_level().await;
         let features = BTreeMap::from([
-            ("metadata.version".to_owned(), METADATA_VERSION),
+            (Level::FEATURE.to_owned(), level.0),
+            // Kafka's 4.3-IV0.
+            ("metadata.version".to_owned(), 30),
             ("eligible.leader.replicas.version".to_owned(), 1),
             ("kraft.version".to_owned(), 1),
             ("transaction.version".to_owned(), 2),
@@ -136,26 +144,10 @@ impl Leadership {
             ("share.version".to_owned(), 1),
             ("streams.version".to_owned(), 1),
         ]);
-        let (existing_id, is_current) = self.cluster.read(|image, _| {
-            let is_current = features
-                .keys()
-                .all(|name| image.features.contains_key(name));
-            (image.cluster_id.clone(), is_current)
-        });
-        if is_current {
-            return Ok(());
-        }
-        let is_new = existing_id.is_none();
-        let cluster_id = existing_id
-            .or_else(|| self.cluster_id.clone())
-            .unwrap_or_else(random_cluster_id);
-        if is_new {
-            tracing::info!(%cluster_id, "bootstrapping a new cluster");
-        } else {
-            tracing::info!(?features, "finalizing new features");
-        }
+        let cluster_id = self.cluster_id.clone().unwrap_or_else(random_cluster_id);
+        tracing::info!(%cluster_id, %level, "bootstrapping a new cluster");
         // Write the initial configs first, because the cluster id marks the bootstrap as complete.
-        if is_new && !self.initial_cluster_configs.is_empty() {
+        if !self.initial_cluster_configs.is_empty() {
             let ops = self.initial_cluster_configs.iter();
             let ops = ops.map(|(key, value)| (key.clone(), AlterConfigOp::Set(value.clone())));
             self.alter(ConfigResource::ClusterDefault, ops.collect())

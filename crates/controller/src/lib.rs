@@ -23,10 +23,13 @@ mod election;
 mod formation;
 mod handle;
 mod leadership;
+mod level;
 mod listener;
 mod peers;
 mod raft;
 mod recovery;
+mod relation;
+mod replica_key;
 mod service;
 mod sessions;
 

@@ -10,23 +10,20 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::{net::TcpStream, sync::watch, time::Instant};
+use tokio::{net::TcpStream, time::Instant};
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
 };
 
-use ottla_metadata::sessions::Dial;
+use ottla_metadata::{ControllerAddress as Address, sessions::Dial};
 use ottla_rpc::{
-    Connector, PROTOCOL_VERSION, convert,
+    Connector, convert,
     raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_client::RaftClient},
 };
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Levels};
 
-use crate::{
-    config::Voter,
-    raft::{Address, QuorumState, Relation, ReplicaKey},
-};
+use crate::{config::Voter, level::OwnLevel, relation::Relation, replica_key::ReplicaKey};
 
 /// Largest raft message: one append of about 1 MiB, or one entry however large it is.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -36,8 +33,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The HTTP/2 keep-alive settings. A dead peer is detected after the interval plus the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// Shortest time between two log lines about nodes of another protocol version.
-const INCOMPATIBLE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The DNS lookups in progress, so that an unresponsive DNS server blocks only one thread per name.
 #[derive(Clone, Default)]
@@ -75,6 +70,9 @@ async fn connect(lookups: &Lookups, address: &str) -> Dial {
     }
 }
 
+/// Returns the address with which a member joined the quorum.
+type MemberAddress = Box<dyn Fn(BrokerId) -> Option<Address> + Send + Sync>;
+
 /// Channels to the other controllers, by address.
 pub(crate) struct Peers {
     me: ReplicaKey,
@@ -82,10 +80,11 @@ pub(crate) struct Peers {
     cluster_id: Arc<OnceLock<String>>,
     /// This quorum's lineage, once it is known.
     pub(crate) lineage: Arc<OnceLock<Bytes>>,
+    pub(crate) level: Arc<OwnLevel>,
     /// A random number that tells this process from one that runs on a copy of its store.
     pub(crate) process_id: u64,
     /// The source of the addresses of members that are not configured.
-    membership: OnceLock<watch::Receiver<Arc<QuorumState>>>,
+    membership: OnceLock<MemberAddress>,
     /// The `controller.quorum.voters` that each node last reported, with its directory id.
     voter_lists: Mutex<BTreeMap<BrokerId, (ReplicaKey, BTreeSet<BrokerId>)>>,
     connector: Connector,
@@ -94,8 +93,6 @@ pub(crate) struct Peers {
     /// The time at which the connection to each controller last broke.
     broken: Mutex<BTreeMap<BrokerId, Instant>>,
     lookups: Lookups,
-    /// When a node of another protocol version was last logged.
-    incompatible_logged: Mutex<Option<Instant>>,
 }
 
 impl Peers {
@@ -114,6 +111,7 @@ impl Peers {
             voters,
             cluster_id,
             lineage: Arc::default(),
+            level: Arc::new(OwnLevel::new(Levels::STABLE)),
             process_id: rand::random(),
             membership: OnceLock::new(),
             voter_lists: Mutex::default(),
@@ -122,7 +120,6 @@ impl Peers {
             responses: Mutex::default(),
             broken: Mutex::default(),
             lookups: Lookups::default(),
-            incompatible_logged: Mutex::default(),
         }
     }
 
@@ -154,16 +151,13 @@ impl Peers {
         Relation::of(&self.lineage(), peer_lineage)
     }
 
-    pub(crate) fn follow_membership(&self, state: watch::Receiver<Arc<QuorumState>>) {
-        self.membership.get_or_init(|| state);
+    pub(crate) fn follow_membership(&self, address_of: MemberAddress) {
+        self.membership.get_or_init(|| address_of);
     }
 
     /// Returns a controller's configured address, or else the one with which it joined.
     pub(crate) fn address(&self, node_id: BrokerId) -> Option<Address> {
-        let joined = || {
-            let state = self.membership.get()?.borrow();
-            state.addresses.get(&node_id).cloned()
-        };
+        let joined = || self.membership.get()?(node_id);
         self.voters
             .get(&node_id)
             .map(Voter::address)
@@ -229,7 +223,7 @@ impl Peers {
             from_directory_id: convert::uuid_bytes(self.me.directory_id),
             to_node_id: to.node_id.get(),
             to_directory_id: convert::uuid_bytes(to.directory_id),
-            protocol_version: PROTOCOL_VERSION,
+            finalized_level: self.level.get().0.into(),
             body: body.into(),
             lineage: self.lineage(),
         }
@@ -241,23 +235,11 @@ impl Peers {
             node_id: self.me.node_id.get(),
             directory_id: convert::uuid_bytes(self.me.directory_id),
             cluster_id: self.cluster_id(),
-            protocol_version: PROTOCOL_VERSION,
             report: Bytes::new(),
             lineage: self.lineage(),
             process_id: self.process_id,
             configured_voters: self.voters.keys().map(|id| id.get()).collect(),
         }
-    }
-
-    /// Logs, rate-limited, that `peer` uses another protocol version; returns the error for it.
-    pub(crate) fn incompatible(&self, peer: &str) -> Status {
-        let reason = ottla_rpc::version_mismatch(peer);
-        let mut logged = self.incompatible_logged.lock();
-        if logged.is_none_or(|at| at.elapsed() >= INCOMPATIBLE_LOG_INTERVAL) {
-            *logged = Some(Instant::now());
-            tracing::error!(reason, "rejected a node of another version");
-        }
-        Status::failed_precondition(reason)
     }
 
     /// Records that `replica` has just responded to a call.

@@ -14,7 +14,6 @@ mod freshness;
 mod guards;
 mod latency;
 mod layout;
-mod legacy;
 mod lineage;
 mod log_store;
 mod membership;
@@ -34,7 +33,6 @@ mod types;
 #[cfg(test)]
 mod store_tests;
 
-pub(crate) use lineage::Relation;
 pub(crate) use probe::Probe;
 pub(crate) use quorum::{ProposeError, Quorum, QuorumStartError, open_disk};
 pub(crate) use quorum_state::{QuorumState, Role};

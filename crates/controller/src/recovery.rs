@@ -25,7 +25,8 @@ use crate::{
     config::ControllerConfig,
     controller::STORE_DIRECTORY,
     peers::Peers,
-    raft::{Address, Relation, ReplicaKey, Salvage},
+    raft::{Address, ReplicaKey, Salvage},
+    relation::Relation,
 };
 
 /// How long another controller may take to respond.
@@ -69,7 +70,7 @@ impl Survivor {
             if !crate::has_store(&path) {
                 return Err(RecoveryError::Empty(path));
             }
-            let salvage = Salvage::read(&path).map_err(store_error)?;
+            let salvage = Salvage::read(&path, config.supported_levels).map_err(store_error)?;
             let (me, image) = (salvage.me, salvage.metadata.image());
             let Some(cluster_id) = image.cluster_id.clone() else {
                 return Err(RecoveryError::Empty(path));

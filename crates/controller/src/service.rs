@@ -53,7 +53,7 @@ pub(crate) struct ControllerService {
     pub(crate) sessions: Arc<SessionHub>,
     pub(crate) active: ActiveWatch,
     pub(crate) formation: Arc<Formation>,
-    /// One permit, held from the validation of a voter change until it is committed.
+    /// One permit, held from the validation of a voter or level change until it is committed.
     pub(crate) voter_request: Arc<Semaphore>,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) tasks: TaskTracker,
@@ -232,6 +232,7 @@ impl controller_server::Controller for ControllerService {
             .read(|image, _| (image.cluster_id.clone(), image.formation_id));
         Ok(Response::new(DescribeQuorumReply {
             cluster_id: cluster_id.unwrap_or_default(),
+            finalized_level: self.cluster.level.get().0.into(),
             formation_id: convert::uuid_bytes(formation_id),
             node_id: self.quorum.me().node_id.get(),
             leader_id: leader.map_or(-1, |leader| leader.node_id.get()),

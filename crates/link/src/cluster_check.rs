@@ -1,4 +1,4 @@
-//! Checks the controllers' cluster id before the log directory is opened (S-21).
+//! Checks the controllers' cluster id and feature level before the log directory is opened (S-21).
 //!
 //! Registration makes the same checks, but by then recovery has written to the directory.
 
@@ -14,13 +14,13 @@ use ottla_rpc::{
     controller::{DescribeQuorumReply, DescribeQuorumRequest, controller_client::ControllerClient},
     convert,
 };
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Levels};
 
 const RETRY: Duration = Duration::from_millis(25);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Waits until one controller confirms the cluster id and, if given, the quorum's formation id.
-/// This needs no quorum leader.
+/// Waits until one controller confirms the cluster id, a `supported` level and, if given, the
+/// quorum's formation id. This needs no quorum leader.
 ///
 /// # Errors
 /// Returns the reason why the responding controllers would reject this broker.
@@ -29,6 +29,7 @@ pub async fn check_cluster(
     controllers: &[(Option<BrokerId>, String)],
     cluster_id: &str,
     formation_id: Option<Uuid>,
+    supported: Levels,
 ) -> Result<(), String> {
     let mut replies = JoinSet::new();
     for (_, address) in controllers {
@@ -39,38 +40,28 @@ pub async fn check_cluster(
     // broker.
     let (mut verdict, mut limit) = (Ok(()), Duration::MAX);
     while let Ok(Some(Ok(reply))) = timeout(limit, replies.join_next()).await {
-        verdict = reply.and_then(|reply| {
-            if reply.cluster_id != cluster_id {
-                let expected = reply.cluster_id;
-                return Err(CommandError::InconsistentClusterId { expected }.to_string());
-            }
-            match &formation_id {
-                Some(ours) if *ours != reply.formation_id => {
-                    Err(CommandError::ForgottenByControllers.to_string())
-                }
-                Some(_) | None => Ok(()),
-            }
-        });
-        if verdict.is_ok() {
-            break;
+        if reply.cluster_id != cluster_id {
+            let expected = reply.cluster_id;
+            verdict = Err(CommandError::InconsistentClusterId { expected }.to_string());
+        } else if formation_id
+            .as_ref()
+            .is_some_and(|ours| *ours != reply.formation_id)
+        {
+            verdict = Err(CommandError::ForgottenByControllers.to_string());
+        } else {
+            let level = convert::level(reply.finalized_level);
+            return supported.check(level).map_err(|error| error.to_string());
         }
         limit = ATTEMPT_TIMEOUT;
     }
     verdict
 }
 
-/// Polls a controller until it reports a cluster id. Fails only on a protocol version mismatch.
-async fn describe_once_formed(
-    connector: Connector,
-    address: String,
-) -> Result<DescribeQuorumReply, String> {
+/// Polls a controller until it reports a cluster id.
+async fn describe_once_formed(connector: Connector, address: String) -> DescribeQuorumReply {
     loop {
         match timeout(ATTEMPT_TIMEOUT, describe(&connector, &address)).await {
-            Ok(Ok(reply)) if !reply.cluster_id.is_empty() => return Ok(reply),
-            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                let peer = format!("the controller at {address}");
-                return Err(ottla_rpc::version_mismatch(&peer));
-            }
+            Ok(Ok(reply)) if !reply.cluster_id.is_empty() => return reply,
             outcome => debug!(%address, ?outcome, "controller has not named its cluster"),
         }
         tokio::time::sleep(RETRY).await;

@@ -18,9 +18,7 @@ use tokio::{
 use tonic::{Response, Status, transport::Channel};
 use tracing::debug;
 
-use ottla_metadata::{
-    COMMAND_BYTES_MAX, Command, ControllerAddress, Image, Outcome, decode, encode,
-};
+use ottla_metadata::{COMMAND_BYTES_MAX, Command, ControllerAddress, Image, Outcome};
 use ottla_rpc::{
     controller::{
         DescribeQuorumReply, DescribeQuorumRequest, ExecuteRequest, LeaderHint,
@@ -216,7 +214,7 @@ impl Controllers {
         match reply.await.map(|reply| reply.result) {
             Ok(Some(execute_reply::Result::Applied(applied))) => {
                 self.set_active(id, &address);
-                match decode(&applied.outcome) {
+                match Outcome::decode(&applied.outcome) {
                     Ok(outcome) => return Attempt::Applied(applied.index, outcome),
                     Err(error) => debug!(%error, "cannot decode a command outcome"),
                 }
@@ -243,7 +241,11 @@ impl Controllers {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(u64, Outcome), ControllerError>> {
         Box::pin(async move {
-            let mut bytes = Bytes::from(encode(&command));
+            // An older controller could not even decode the command to refuse it.
+            if let Err(error) = self.metadata.load().require_level(command.since()) {
+                return Ok((0, Outcome::Refused(error)));
+            }
+            let mut bytes = Bytes::from(command.encode());
             if bytes.len() > COMMAND_BYTES_MAX {
                 return Err(ControllerError::TooLarge);
             }
@@ -264,7 +266,7 @@ impl Controllers {
                     Attempt::Applied(index, outcome) => return Ok((index, outcome)),
                     Attempt::Unknown if !maybe_applied => {
                         bytes =
-                            Bytes::from(encode(retried.pin().ok_or(ControllerError::TimedOut)?));
+                            Bytes::from(retried.pin().ok_or(ControllerError::TimedOut)?.encode());
                         maybe_applied = true;
                     }
                     Attempt::NotApplied | Attempt::Unknown => {}
@@ -287,7 +289,7 @@ impl Controllers {
         command: &Command,
         timeout: Duration,
     ) -> Option<(u64, Outcome)> {
-        let bytes = Bytes::from(encode(command));
+        let bytes = Bytes::from(command.encode());
         let deadline = Instant::now() + timeout;
         loop {
             let left = time_left(deadline)?;

@@ -170,6 +170,7 @@ pub(crate) mod tests {
             endpoints: Vec::new(),
             replication_address: String::new(),
             rack: None,
+            supported_levels: ottla_types::Levels::STABLE,
             unclean,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),

@@ -325,6 +325,7 @@ mod tests {
             endpoints: Vec::new(),
             replication_address: String::new(),
             rack: None,
+            supported_levels: ottla_types::Levels::STABLE,
             fenced: true,
             in_controlled_shutdown: false,
             offline_directories: Vec::new(),

@@ -3,6 +3,8 @@
 //! # Invariants
 //! * Replaying the returned records reproduces the state: [`Draft::emit`] is the only writer.
 //! * A rejected command, or a rejected item of a command, has no effect.
+//! * At a released feature level, a command yields the same records in every version, because old
+//!   and new controllers apply the same log. A change of behaviour checks [`Image::level`] (ADR 35).
 
 mod access;
 mod alter_partition;
@@ -29,13 +31,13 @@ mod topics;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    hash::{DefaultHasher, Hasher},
 };
 
 use ottla_types::{BrokerId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 pub use counters::PRODUCER_ID_BLOCK;
-pub use imports::{ImportTarget, StraySource};
 pub use partitions::PARTITIONS_PER_REQUEST_MAX;
 
 use crate::{Command, CommandError, Image, Outcome, PartitionRecord, Record};
@@ -44,6 +46,7 @@ use crate::{Command, CommandError, Image, Outcome, PartitionRecord, Record};
 ///
 /// Cheap to clone: see [`Image`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ClusterState {
     image: Image,
 }
@@ -99,10 +102,9 @@ impl ClusterState {
     /// Returns a hash of the state, for comparing controllers (C-2).
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        let mut hash = Fnv1a::default();
-        rmp_serde::encode::write_named(&mut hash, self)
-            .expect("plain data into a hash cannot fail to encode");
-        hash.0
+        let mut hash = DefaultHasher::new();
+        hash.write(&self.encode());
+        hash.finish()
     }
 }
 
@@ -124,8 +126,15 @@ impl<'a> Draft<'a> {
     }
 
     fn decide(&mut self, index: u64, command: &Command, live: &BTreeSet<BrokerId>) -> Outcome {
+        if let Err(error) = self.image.require_level(command.since()) {
+            return Outcome::Refused(error);
+        }
         match command {
             Command::Barrier => Outcome::Done,
+            Command::UpdateFeatures {
+                levels,
+                validate_only,
+            } => self.tentative(*validate_only, |draft| draft.update_features(levels)),
             Command::Bootstrap {
                 cluster_id,
                 features,
@@ -240,6 +249,8 @@ impl<'a> Draft<'a> {
     }
 
     fn emit(&mut self, record: Record) {
+        let (since, level) = (record.since(), self.image.level());
+        assert!(since <= level, "a record of level {since} at level {level}");
         self.image.apply(&record);
         self.records.push(record);
     }
@@ -268,28 +279,6 @@ impl<K: Ord> Occurrences<K> {
             let reason = format!("{description} is named twice");
             return Err(CommandError::InvalidRequest(reason));
         }
-        Ok(())
-    }
-}
-
-/// A writer that computes the 64-bit FNV-1a hash, which is stable across builds.
-struct Fnv1a(u64);
-
-impl Default for Fnv1a {
-    fn default() -> Fnv1a {
-        Fnv1a(0xcbf2_9ce4_8422_2325)
-    }
-}
-
-impl std::io::Write for Fnv1a {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        for &byte in bytes {
-            self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
         Ok(())
     }
 }

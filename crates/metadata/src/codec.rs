@@ -1,7 +1,12 @@
 //! The network and disk encoding of commands, outcomes, records and images: a version byte, then
-//! MessagePack with field names, so that fields with defaults can be added compatibly (ADR 2).
+//! MessagePack with field names (ADR 2).
+//!
+//! This crate's types have `encode` and `decode` methods, which are compiled once. The generic
+//! functions are for the messages of other crates.
 
 use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{ClusterState, Command, Image, Outcome, Record};
 
 /// The format version that [`encode`] writes.
 const VERSION: u8 = 1;
@@ -27,7 +32,39 @@ pub enum CodecError {
 /// the election timeout, or the entry would trigger a leader change.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-/// Encodes a metadata value.
+macro_rules! codec {
+    ($($name:ty),*) => {$(
+        impl $name {
+            #[must_use]
+            pub fn encode(&self) -> Vec<u8> {
+                encode(self)
+            }
+
+            /// # Errors
+            /// The bytes are malformed, or hold a variant or field that this binary does not know.
+            pub fn decode(bytes: &[u8]) -> Result<$name, CodecError> {
+                decode(bytes)
+            }
+        }
+    )*};
+}
+
+codec!(ClusterState, Command, Image, Outcome);
+
+impl Record {
+    #[must_use]
+    pub fn encode_all(records: &[Record]) -> Vec<u8> {
+        encode(&records)
+    }
+
+    /// # Errors
+    /// The bytes are malformed, or hold a variant or field that this binary does not know.
+    pub fn decode_all(bytes: &[u8]) -> Result<Vec<Record>, CodecError> {
+        decode(bytes)
+    }
+}
+
+/// Encodes a value.
 ///
 /// # Panics
 /// If `T` fails to serialize, which the types of this crate never do.
@@ -60,7 +97,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, Record};
     use ottla_types::{BrokerId, ProducerId};
 
     #[test]
@@ -69,6 +105,17 @@ mod tests {
             broker_id: BrokerId(7),
         };
         assert_eq!(decode::<Command>(&encode(&command)), Ok(command));
+    }
+
+    #[test]
+    fn an_unknown_field_is_an_error() {
+        let command = |fields: &[(&'static str, i32)]| {
+            let fields = std::collections::BTreeMap::from_iter(fields.iter().copied());
+            let variant = std::collections::BTreeMap::from([("UnregisterBroker", fields)]);
+            Command::decode(&encode(&variant))
+        };
+        assert!(command(&[("broker_id", 7)]).is_ok());
+        assert!(command(&[("broker_id", 7), ("force", 1)]).is_err());
     }
 
     #[test]

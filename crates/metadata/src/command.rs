@@ -3,6 +3,8 @@
 //! A command is validated when it is applied, against the committed state. Non-deterministic
 //! inputs, such as new ids and seeds, are part of the command.
 
+mod imports;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -10,18 +12,20 @@ use uuid::Uuid;
 
 use ottla_access::{Acl, AclFilter};
 use ottla_types::{
-    BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch, PartitionId,
+    BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Levels, Offset, PartitionEpoch, PartitionId,
     PartitionIndex, ProducerId, TopicId,
 };
 
 use crate::{
     AlterPartitionError, CommandError, ConfigResource, DeleteDelay, Deletion, DirectoryEpoch,
-    Endpoint, ImportTarget, IntactLogs, InternalTopicSpec, LogEnd, MissedMarker, PartitionRecord,
-    QuotaAlteration, StraySource,
+    Endpoint, IntactLogs, InternalTopicSpec, LogEnd, MissedMarker, PartitionRecord,
+    QuotaAlteration,
 };
+pub use imports::{ImportTarget, StraySource};
 
 /// A request to change the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Command {
     /// Changes nothing. An image that includes a barrier includes every change committed before the
     /// barrier was sent.
@@ -33,15 +37,20 @@ pub enum Command {
         /// A random key that becomes the cluster's decoy key if it has none yet.
         decoy_key: ottla_types::SecretBytes,
     },
-    /// Sets the cluster id and the feature levels of a newly formed quorum. On an existing cluster
-    /// with the same id, only finalizes the features that have no level yet.
+    /// Sets the cluster id and the feature levels of a newly formed quorum. Does nothing on an
+    /// existing cluster with the same id.
     Bootstrap {
         cluster_id: String,
         /// Finalized feature levels.
         features: BTreeMap<String, i16>,
         /// A random id for this quorum; see [`crate::Image::formation_id`].
-        #[serde(default)]
         formation_id: Uuid,
+    },
+    /// Finalizes feature levels, all or none (KIP-584). The gateway has already validated Kafka's
+    /// features, and the active controller has asked the other controllers for their levels.
+    UpdateFeatures {
+        levels: BTreeMap<String, i16>,
+        validate_only: bool,
     },
     /// Records that a controller became active (C-18), and skips the producer ids that a forgotten
     /// predecessor may have issued (C-19).
@@ -213,6 +222,7 @@ impl Command {
             self,
             Command::Barrier
                 | Command::Bootstrap { .. }
+                | Command::UpdateFeatures { .. }
                 | Command::Activate { .. }
                 | Command::UnregisterBroker { .. }
                 | Command::Quorum(_)
@@ -232,19 +242,18 @@ impl Command {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Registration {
     /// The broker's `node.id`.
     pub broker_id: BrokerId,
     /// The cluster id that the broker expects, if it has one. A mismatch rejects the registration.
     pub cluster_id: Option<String>,
     /// The id of the controller quorum that the broker joined earlier, if any.
-    #[serde(default)]
     pub formation_id: Option<Uuid>,
     /// A random id that is regenerated on every process start and re-registration.
     pub incarnation: Uuid,
     /// The broker epoch that this registration replaces. It must be the current one, so that a
     /// delayed request cannot replace a newer registration (C-8).
-    #[serde(default)]
     pub replaces: Option<BrokerEpoch>,
     pub directory_ids: Vec<Uuid>,
     /// Advertised Kafka listeners.
@@ -253,31 +262,27 @@ pub struct Registration {
     pub replication_address: String,
     /// The broker's `broker.rack`.
     pub rack: Option<String>,
+    pub supported_levels: Levels,
     /// Whether every replica on the broker may have lost acknowledged data, as with a new log
     /// directory.
     pub unclean: bool,
     /// Replicas that lost durable records or whose log cannot be opened.
-    #[serde(default)]
     pub damaged: BTreeSet<PartitionId>,
     /// Replicas in the ISR or ELR whose directory does not exist (P-34).
-    #[serde(default)]
     pub missing: BTreeSet<PartitionId>,
     /// Set if the machine may have lost power since the broker last ran; holds the broker's default
     /// flush mode. Only topics in flush mode `page` can have lost acknowledged records.
-    #[serde(default)]
     pub power_cut: Option<FlushMode>,
     /// The broker's flush mode for topics that do not configure one.
-    #[serde(default)]
     pub default_flush_mode: FlushMode,
     /// The last broker epoch persisted in the log directory.
-    #[serde(default)]
     pub directory_epoch: DirectoryEpoch,
     /// The log directories that have failed since the process started.
-    #[serde(default)]
     pub offline_directories: Vec<Uuid>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CreateTopic {
     pub name: String,
     /// A new random topic id, generated by the sender.
@@ -293,7 +298,6 @@ pub struct CreateTopic {
     /// A random seed that selects the first broker for automatic placement.
     pub seed: u64,
     /// The tenant that is charged for the topic; empty if a node created it.
-    #[serde(default)]
     pub owner: String,
 }
 
@@ -305,6 +309,7 @@ pub enum TopicRef {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct DeleteTopic {
     /// The name or id of the topic.
     pub topic: TopicRef,
@@ -315,6 +320,7 @@ pub struct DeleteTopic {
 
 /// A request to add partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CreatePartitions {
     pub name: String,
     /// The new total number of partitions.
@@ -327,6 +333,7 @@ pub struct CreatePartitions {
 
 /// An incremental operation on one config key (KIP-339).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum AlterConfigOp {
     Set(String),
     /// Removes the dynamic value of the key.
@@ -349,6 +356,7 @@ pub enum AlterConfigOp {
 
 /// The config changes for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ConfigAlteration {
     /// The topic, broker or group to configure.
     pub resource: ConfigResource,
@@ -358,6 +366,7 @@ pub struct ConfigAlteration {
 
 /// A leader's proposed ISR for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AlterPartition {
     /// The partition that this entry applies to.
     pub id: PartitionId,
@@ -374,6 +383,7 @@ pub struct AlterPartition {
 
 /// A broker's report of where its log of one partition ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct LogReport {
     /// The partition that this entry applies to.
     pub id: PartitionId,
@@ -381,7 +391,6 @@ pub struct LogReport {
     pub last_epoch: Option<LeaderEpoch>,
     pub log_end_offset: Offset,
     /// The reported ends of the other logs that are a prefix of this one.
-    #[serde(default)]
     pub contains: BTreeSet<LogEnd>,
 }
 
@@ -396,6 +405,7 @@ pub enum ElectionKind {
 
 /// An election request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ElectLeaders {
     /// The election type.
     pub kind: ElectionKind,
@@ -404,6 +414,7 @@ pub struct ElectLeaders {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Reassignment {
     pub topic: String,
     /// The partition that this entry applies to.
@@ -414,6 +425,7 @@ pub struct Reassignment {
 
 /// The result of a successful topic creation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CreatedTopic {
     pub topic_id: TopicId,
     pub partitions: i32,
@@ -423,6 +435,7 @@ pub struct CreatedTopic {
 
 /// The result of applying a controller command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Outcome {
     /// The command succeeded and returns no data.
     Done,

@@ -1,10 +1,11 @@
 //! The errors with which the controller rejects commands or their items.
 
-use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Level, PartitionEpoch, UnsupportedLevel};
 use serde::{Deserialize, Serialize};
 
 /// The reason why an ISR change was rejected (KIP-497, KIP-903).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(deny_unknown_fields)]
 pub enum AlterPartitionError {
     /// No such topic or partition.
     #[error("unknown partition")]
@@ -34,6 +35,7 @@ pub enum AlterPartitionError {
 
 /// The reason why a command, or one item of it, was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(deny_unknown_fields)]
 pub enum CommandError {
     /// The sender's broker epoch is not the current one.
     #[error("the broker epoch is stale")]
@@ -87,6 +89,14 @@ pub enum CommandError {
          controller, or, to stay with these, start this broker with an empty log directory"
     )]
     OtherRecovery,
+    /// The registering broker does not support the finalized level.
+    #[error(transparent)]
+    UnsupportedLevel(UnsupportedLevel),
+    #[error("this needs ottla.version {0}: upgrade every node, then run `ottla cluster upgrade`")]
+    LevelNotFinalized(Level),
+    /// A feature cannot have the requested level.
+    #[error("{0}")]
+    InvalidUpdateVersion(String),
     /// The node to add is already a voter.
     #[error("node {0} is already a voter")]
     DuplicateVoter(BrokerId),

@@ -14,12 +14,12 @@ use crate::{
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TopicImage {
     pub topic_id: TopicId,
     pub name: String,
     pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
     /// See [`crate::CreateTopic::owner`].
-    #[serde(default)]
     pub owner: String,
 }
 
@@ -27,18 +27,16 @@ pub struct TopicImage {
 ///
 /// Cheap to clone: topics are copied on write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Image {
     /// The index of the last applied metadata log entry; zero for an empty image.
     pub index: u64,
     /// The cluster's id, once it has one.
     pub cluster_id: Option<String>,
     /// A random id generated when the controller quorum first formed. It distinguishes a quorum
-    /// that was formed again under the same cluster id after losing all its disks. Nil for quorums
-    /// that predate this field.
-    #[serde(default)]
+    /// that was formed again under the same cluster id after losing all its disks.
     pub formation_id: Uuid,
     /// The recent controller activations, which identify how this image came about.
-    #[serde(default)]
     pub history: History,
     /// The voters and recoveries of the controller quorum.
     #[serde(default, skip_serializing_if = "QuorumRecord::is_empty")]
@@ -47,7 +45,6 @@ pub struct Image {
     pub topic_ids: BTreeMap<String, TopicId>,
     /// Purged topics: brokers delete their logs (S-20), and a retried creation must not bring one
     /// back (C-6).
-    #[serde(default)]
     pub deleted_topics: Tombstones,
     /// Deleted topics that can still be undeleted (P-39).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -15,7 +15,7 @@ mod apply;
 mod catch_up;
 mod changed;
 pub mod clock;
-mod codec;
+pub mod codec;
 mod command;
 mod elections;
 mod error;
@@ -23,6 +23,7 @@ mod history;
 mod image;
 mod internal;
 mod invariants;
+mod level;
 mod queries;
 mod quorum;
 mod reassignment;
@@ -36,27 +37,25 @@ mod tests;
 mod tombstones;
 
 pub use apply::group_configs::GROUP_CONFIG_OWNER;
-pub use apply::{
-    Applied, ClusterState, ImportTarget, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK, StraySource,
-};
+pub use apply::{Applied, ClusterState, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK};
 pub use catch_up::{Backlog, CatchUp};
 pub use changed::Changed;
-pub use codec::{COMMAND_BYTES_MAX, CodecError, decode, encode};
+pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{
     AlterConfigOp, AlterPartition, Command, ConfigAlteration, CreatePartitions, CreateTopic,
-    CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, LogReport, Outcome, Reassignment,
-    Registration, TopicRef,
+    CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, ImportTarget, LogReport, Outcome,
+    Reassignment, Registration, StraySource, TopicRef,
 };
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};
 pub use image::{Image, TopicImage};
-pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopic, InternalTopicSpec};
+pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
 pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
 pub use record::{
-    AbsentLog, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, LogEnd, PartitionRecord,
-    QuotaAlteration, Record, ReportedLog, SecurityProtocol,
+    AbsentLog, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, InternalTopic, LogEnd,
+    PartitionRecord, QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
 };
-pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker, RetainedTopic};
+pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker};
 pub use scram::ScramChange;
 pub use tombstones::Tombstones;

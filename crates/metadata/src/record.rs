@@ -7,21 +7,21 @@ use uuid::Uuid;
 
 use ottla_access::{Acl, QuotaEntity, QuotaKind, QuotaValue};
 use ottla_types::{
-    BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch, PartitionId, ProducerId,
-    ScramUser, SecretBytes, TopicId,
+    BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Levels, Offset, PartitionEpoch, PartitionId,
+    PartitionIndex, ProducerId, ScramUser, SecretBytes, TopicId,
 };
 
-use crate::{InternalTopic, MissedMarker, RetainedTopic};
+use crate::{DeleteDelay, Deletion, MissedMarker};
 
 /// One metadata change. Each record carries the complete new value, so applying it is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Record {
     /// The cluster's id, fixed when the quorum first forms.
     Cluster {
         /// The configured `cluster.id`, or a generated id of 22 URL-safe base64 characters.
         cluster_id: String,
         /// The random id of the controller quorum; see [`crate::Image::formation_id`].
-        #[serde(default)]
         formation_id: Uuid,
     },
     /// A controller became active.
@@ -33,7 +33,6 @@ pub enum Record {
         topic_id: TopicId,
         name: String,
         /// See [`crate::CreateTopic::owner`].
-        #[serde(default)]
         owner: String,
     },
     /// A broker declared an internal topic, or changed its declaration.
@@ -108,21 +107,19 @@ pub enum Record {
 /// * `replicas` are distinct, `isr` is a subset of them, and `isr` and `elr` are disjoint.
 /// * Without a leader, `isr` may be one fenced broker, or empty after an unclean restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PartitionRecord {
     /// Assigned brokers, the preferred leader first.
     pub replicas: Vec<BrokerId>,
     /// Committed in-sync replicas.
     pub isr: Vec<BrokerId>,
     /// Eligible leader replicas: they left the ISR while it was below min ISR (KIP-966).
-    #[serde(default)]
     pub elr: Vec<BrokerId>,
     /// Former ISR or ELR members that left while nothing could be committed. They cannot be
     /// elected cleanly, but are the best candidates once the ISR and ELR are empty.
-    #[serde(default)]
     pub last_known_elr: Vec<BrokerId>,
     /// The log ends that election candidates reported in their current broker epoch. In flush mode
     /// `page`, the longest log is elected once all of `last_known_elr` have reported.
-    #[serde(default)]
     pub reported_logs: Vec<ReportedLog>,
     /// Log directories that hold all committed records but are not in use. They are remembered
     /// until the next election.
@@ -137,10 +134,8 @@ pub struct PartitionRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovered_isr: Vec<BrokerId>,
     /// Replicas being added by a reassignment.
-    #[serde(default)]
     pub adding_replicas: Vec<BrokerId>,
     /// Replicas being removed by a reassignment.
-    #[serde(default)]
     pub removing_replicas: Vec<BrokerId>,
     /// For each broker that a reassignment has ever removed, the leader epoch of its last removal:
     /// its evidence that it may delete its log (S-20). The entry stays if the broker is added again.
@@ -172,24 +167,21 @@ pub struct PartitionRecord {
     /// The partition epoch, which increases with every change of this record except `refilling`.
     pub partition_epoch: PartitionEpoch,
     /// The leader was elected uncleanly and has not reported its log recovered yet.
-    #[serde(default)]
     pub recovering: bool,
     /// The leader was elected because its log was the longest. Records that no replica has any
     /// more are gone: unflushed ones (P-13), or those newer than every restored snapshot.
-    #[serde(default)]
     pub possible_loss: bool,
     /// The leader epoch of the last election that was allowed to lose committed records (unclean
     /// or longest-log). Followers may truncate committed records of earlier epochs only.
-    #[serde(default)]
     pub last_unclean_epoch: Option<LeaderEpoch>,
     /// The last leader was removed because it lacked committed records. Until the next
     /// election, a newer leader epoch does not imply a more complete log.
-    #[serde(default)]
     pub leader_was_stale: bool,
 }
 
 /// The log end that a replica reported while its partition had no leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ReportedLog {
     /// The broker that holds the log.
     pub broker_id: BrokerId,
@@ -216,6 +208,7 @@ impl ReportedLog {
 
 /// A former ISR or ELR member's log, in a directory that its broker no longer runs on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AbsentLog {
     /// The broker that owns the directory.
     pub broker_id: BrokerId,
@@ -243,6 +236,7 @@ pub enum SecurityProtocol {
 
 /// One advertised address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Endpoint {
     /// The listener's name, upper case.
     pub listener: String,
@@ -255,6 +249,7 @@ pub struct Endpoint {
 
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct BrokerRecord {
     /// The broker's `node.id`.
     pub broker_id: BrokerId,
@@ -269,33 +264,29 @@ pub struct BrokerRecord {
     /// The `host:port` of the broker's replication service.
     pub replication_address: String,
     /// The broker's `broker.rack`.
-    #[serde(default)]
     pub rack: Option<String>,
+    pub supported_levels: Levels,
     /// Whether the broker is fenced: it cannot lead or join an ISR, and is not advertised to
     /// clients.
     pub fenced: bool,
     /// Whether the broker is in controlled shutdown and cannot be elected.
-    #[serde(default)]
     pub in_controlled_shutdown: bool,
     /// Log directories that failed in this registration (P-25). The controller does not track
     /// partitions by directory, so one failure takes all of the broker's replicas offline.
-    #[serde(default)]
     pub offline_directories: Vec<Uuid>,
     /// Whether the broker's disk is full or stalled. If so, it leads only as a last resort (P-23,
     /// P-24).
-    #[serde(default)]
     pub no_space: bool,
     /// The broker's flush mode for topics that do not configure one.
-    #[serde(default)]
     pub default_flush_mode: FlushMode,
     /// The broker epoch that the log directory is known to have persisted.
-    #[serde(default)]
     pub directory_epoch: DirectoryEpoch,
 }
 
 /// The broker epoch stored in a log directory, which identifies an older copy of that directory
 /// (R-22; the previous broker epoch of KIP-966).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct DirectoryEpoch {
     /// The directory durably holds this epoch or a later one.
     pub recorded: Option<BrokerEpoch>,
@@ -331,9 +322,52 @@ pub enum ConfigResource {
 
 /// Changes to the client quotas of one entity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct QuotaAlteration {
     /// The user, client id or IP address.
     pub entity: QuotaEntity,
     /// The new limits. `None` removes a quota, and unlisted quotas are unchanged.
     pub values: BTreeMap<QuotaKind, Option<QuotaValue>>,
+}
+
+/// A deleted topic that has not been purged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RetainedTopic {
+    pub deletion: Deletion,
+    /// The topic's name, which a new topic may have taken.
+    pub name: String,
+    /// How long the logs are kept.
+    pub delay: DeleteDelay,
+    pub configs: BTreeMap<String, String>,
+    /// Each partition's last state. A replica that loses data later leaves its ISR and ELR.
+    pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
+    /// See [`crate::CreateTopic::owner`].
+    pub owner: String,
+}
+
+/// What the brokers have declared about an internal topic, which need not exist yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct InternalTopic {
+    /// Whether the topic's reader needs exactly one partition.
+    pub single_partition: bool,
+    pub replication_factors: BTreeMap<BrokerId, i16>,
+}
+
+impl PartitionRecord {
+    /// Returns whether the replica is in the ISR or ELR, and so has all committed records.
+    #[must_use]
+    pub fn is_complete_on(&self, broker_id: BrokerId) -> bool {
+        self.isr.contains(&broker_id) || self.elr.contains(&broker_id)
+    }
+
+    /// Returns whether a retained partition has a marker of this producer since its deletion. Only
+    /// the first one can belong to a transaction that is open in the log.
+    #[must_use]
+    pub fn has_missed_marker(&self, producer_id: ProducerId) -> bool {
+        self.missed_markers.iter().any(|marker| {
+            marker.producer_id == producer_id && marker.leader_epoch == self.leader_epoch
+        })
+    }
 }

@@ -8,6 +8,7 @@ mod directories;
 mod disks;
 mod histories;
 mod internal;
+mod levels;
 mod missing_logs;
 mod quorum;
 mod reassignments;

@@ -63,7 +63,7 @@ impl From<Tombstones> for Vec<TopicId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{decode, encode};
+    use crate::codec::{decode, encode};
 
     fn id(number: usize) -> TopicId {
         TopicId::new(uuid::Uuid::from_u128(number as u128 + 10)).unwrap()

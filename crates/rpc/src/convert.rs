@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use ottla_types::{ClockReading, PartitionId, PartitionIndex, TopicId, WallClockMs};
+use ottla_types::{ClockReading, Level, PartitionId, PartitionIndex, TopicId, WallClockMs};
 
 use crate::controller;
 
@@ -49,6 +49,12 @@ impl From<controller::ClockReading> for ClockReading {
             steady: WallClockMs(reading.steady_ms),
         }
     }
+}
+
+/// Reads a level of `ottla.version`. No node supports a value that does not fit.
+#[must_use]
+pub fn level(field: i32) -> Level {
+    Level(i16::try_from(field).unwrap_or(i16::MAX))
 }
 
 #[cfg(test)]

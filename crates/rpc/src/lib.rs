@@ -10,13 +10,11 @@ mod gate;
 mod login;
 mod sessions;
 pub mod stream;
-mod version;
 
 pub use connect::Connector;
 pub use connection::{Connection, PeerAccess};
 pub use gate::Gate;
 pub use login::receive_login;
-pub use version::{PROTOCOL_VERSION, RejectOldBrokers, version_mismatch};
 
 #[allow(
     unreachable_pub,
@@ -27,7 +25,7 @@ pub use version::{PROTOCOL_VERSION, RejectOldBrokers, version_mismatch};
 )]
 pub mod raft {
     //! The raft service between controllers.
-    tonic::include_proto!("ottla.raft.v1");
+    tonic::include_proto!("ottla.raft");
 }
 
 #[allow(
@@ -39,7 +37,7 @@ pub mod raft {
 )]
 pub mod controller {
     //! The controller service that brokers call.
-    tonic::include_proto!("ottla.controller.v5");
+    tonic::include_proto!("ottla.controller");
 }
 
 #[allow(
@@ -51,7 +49,7 @@ pub mod controller {
 )]
 pub mod monitor {
     //! The statistics that brokers exchange.
-    tonic::include_proto!("ottla.monitor.v1");
+    tonic::include_proto!("ottla.monitor");
 }
 
 #[allow(
@@ -63,7 +61,7 @@ pub mod monitor {
 )]
 pub mod replication {
     //! The replication service that followers call on partition leaders.
-    tonic::include_proto!("ottla.replication.v1");
+    tonic::include_proto!("ottla.replication");
 }
 
 #[allow(
@@ -75,5 +73,5 @@ pub mod replication {
 )]
 pub mod peer {
     //! The service for calls between brokers.
-    tonic::include_proto!("ottla.peer.v1");
+    tonic::include_proto!("ottla.peer");
 }

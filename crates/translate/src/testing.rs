@@ -25,6 +25,7 @@ pub fn image_of_brokers(count: i32, fenced: &[i32]) -> Image {
             }],
             replication_address: String::new(),
             rack: None,
+            supported_levels: ottla_types::Levels::STABLE,
             fenced: fenced.contains(&id),
             in_controlled_shutdown: false,
             offline_directories: Vec::new(),

@@ -84,6 +84,7 @@ pub(super) mod tests {
             endpoints: Vec::new(),
             replication_address: String::new(),
             rack: None,
+            supported_levels: ottla_types::Levels::STABLE,
             fenced: false,
             in_controlled_shutdown: false,
             offline_directories: Vec::new(),

@@ -40,6 +40,7 @@ fn registration(broker_id: BrokerId, address: &str) -> Registration {
         endpoints: Vec::new(),
         replication_address: address.to_owned(),
         rack: None,
+        supported_levels: ottla_types::Levels::STABLE,
         unclean: false,
         damaged: BTreeSet::new(),
         missing: BTreeSet::new(),
@@ -159,10 +160,10 @@ async fn follow(
         while !wanted(image) {
             let update = updates.message().await.unwrap().expect("an update");
             if let Some(bytes) = &update.image {
-                *image = ottla_metadata::decode(bytes).unwrap();
+                *image = Image::decode(bytes).unwrap();
             }
             assert!(update.index >= image.index, "indices only rise");
-            let records: Vec<Record> = ottla_metadata::decode(&update.records).unwrap();
+            let records = Record::decode_all(&update.records).unwrap();
             image.fold(update.index, &records);
         }
     };
@@ -442,7 +443,7 @@ async fn elections_use_the_active_controllers_static_config() {
     };
     let request = ExecuteRequest {
         cluster_id: String::new(),
-        command: ottla_metadata::encode(&command).into(),
+        command: command.encode().into(),
     };
     let status = net.client(1).execute(request).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::InvalidArgument);

@@ -260,7 +260,7 @@ impl TestQuorum {
 
     /// Executes a command on the active controller, retrying as needed.
     pub(super) async fn execute(&self, command: Command) -> (u64, Outcome) {
-        let body = bytes::Bytes::from(ottla_metadata::encode(&command));
+        let body = bytes::Bytes::from(command.encode());
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
             for id in self.running() {
@@ -272,10 +272,7 @@ impl TestQuorum {
                     continue;
                 };
                 if let Some(execute_reply::Result::Applied(applied)) = reply.into_inner().result {
-                    return (
-                        applied.index,
-                        ottla_metadata::decode(&applied.outcome).unwrap(),
-                    );
+                    return (applied.index, Outcome::decode(&applied.outcome).unwrap());
                 }
             }
             tokio::time::sleep(PAUSE).await;

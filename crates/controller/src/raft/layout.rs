@@ -11,9 +11,10 @@
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
+use ottla_metadata::{ClusterState, CodecError, codec};
 use ottla_types::BrokerId;
 
-use super::types::SnapshotMeta;
+use super::types::{Entry, SnapshotMeta};
 
 pub(crate) const META: &str = "meta";
 pub(crate) const LOG: &str = "log";
@@ -58,14 +59,24 @@ pub(crate) struct BadValue {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    ottla_metadata::encode(value)
+    codec::encode(value)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, BadValue> {
-    ottla_metadata::decode(bytes).map_err(|error| BadValue {
-        what,
-        reason: error.to_string(),
-    })
+    codec::decode(bytes).map_err(|error| bad_value(what, &error))
+}
+
+pub(crate) fn decode_entry(bytes: &[u8]) -> Result<Entry, BadValue> {
+    decode("entry", bytes)
+}
+
+pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<ClusterState, BadValue> {
+    ClusterState::decode(bytes).map_err(|error| bad_value("snapshot", &error))
+}
+
+fn bad_value(what: &'static str, error: &CodecError) -> BadValue {
+    let reason = error.to_string();
+    BadValue { what, reason }
 }
 
 pub(crate) fn log_key(index: u64) -> [u8; 8] {
@@ -90,7 +101,7 @@ pub(crate) fn chunk_key(number: u64, chunk: u32) -> [u8; 12] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::{Entry, Proposal, ReplicaKey, Vote, log_id};
+    use crate::raft::types::{Proposal, ReplicaKey, Vote, log_id};
     use openraft::{EntryPayload, Membership};
     use ottla_metadata::Command;
     use std::collections::{BTreeMap, BTreeSet};
@@ -113,7 +124,8 @@ mod tests {
     }
 
     #[test]
-    fn entries_votes_and_memberships_survive_the_round_trip() {
+    fn golden_entries_and_votes_survive_the_round_trip() {
+        let mut encoded = Vec::new();
         let log_id = log_id(3, 9);
         let nodes = BTreeMap::from([(
             key(1),
@@ -137,15 +149,18 @@ mod tests {
         ];
         for payload in payloads {
             let entry = Entry { log_id, payload };
-            assert_eq!(decode::<Entry>("entry", &encode(&entry)), Ok(entry));
+            encoded.extend(encode(&entry));
+            assert_eq!(decode_entry(&encode(&entry)), Ok(entry));
         }
         let vote = Vote::new_committed(7, key(2));
         assert_eq!(decode::<Vote>("vote", &encode(&vote)), Ok(vote));
         assert!(decode::<Vote>("vote", b"\x01junk").is_err());
+        encoded.extend(encode(&vote));
+        ottla_golden::check_bytes(ottla_types::Level::V1, "raft-log", &encoded);
     }
 
     #[test]
-    fn a_snapshot_head_survives_the_round_trip() {
+    fn golden_snapshot_head_survives_the_round_trip() {
         let head = SnapshotHead {
             meta: SnapshotMeta::default(),
             number: 3,
@@ -153,6 +168,7 @@ mod tests {
             size_bytes: 1_048_577,
             crc32c: 17,
         };
+        ottla_golden::check_bytes(ottla_types::Level::V1, "raft-snapshot-head", &encode(&head));
         assert_eq!(decode::<SnapshotHead>("snapshot", &encode(&head)), Ok(head));
     }
 }

@@ -3,7 +3,9 @@
 use std::{fmt::Debug, io, ops::Bound, ops::RangeBounds};
 
 use openraft::storage::{IOFlushed, RaftLogStorage};
-use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
+use openraft::{EntryPayload, LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
+
+use ottla_types::Level;
 
 use super::disk::Disk;
 use super::layout;
@@ -46,9 +48,7 @@ impl LogStore {
         }
         let job = move |store: &mut super::store::Store| store.entries(start, end, bytes_max);
         let values = self.disk.run(job).await?;
-        let decoded = values
-            .iter()
-            .map(|value| super::legacy::decode_entry(value));
+        let decoded = values.iter().map(|value| layout::decode_entry(value));
         decoded.collect::<Result<_, _>>().map_err(io::Error::other)
     }
 }
@@ -119,14 +119,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<(u64, Vec<u8>)> = entries
-            .into_iter()
-            .map(|entry| (entry.log_id.index, layout::encode(&entry)))
-            .collect();
-        let synced = self
-            .disk
-            .run_synced(move |store| store.append(&entries))
-            .await;
+        let mut level = Level::V1;
+        let encode = |entry: Entry| {
+            if let EntryPayload::Normal(proposal) = &entry.payload {
+                level = level.max(proposal.since());
+            }
+            (entry.log_id.index, layout::encode(&entry))
+        };
+        let entries: Vec<(u64, Vec<u8>)> = entries.into_iter().map(encode).collect();
+        // A follower may store entries of a level before it has applied the finalization.
+        let append = move |store: &mut super::store::Store| {
+            store.raise_level(level)?;
+            store.append(&entries)
+        };
+        let synced = self.disk.run_synced(append).await;
         callback.io_completed(synced.clone().map_err(io::Error::from));
         Ok(synced?)
     }

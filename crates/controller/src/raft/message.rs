@@ -24,7 +24,7 @@ pub(super) struct SnapshotHeader {
 
 /// Decodes a message body, reporting a malformed one as INVALID_ARGUMENT.
 pub(super) fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
-    ottla_metadata::decode(body).map_err(|error| Status::invalid_argument(error.to_string()))
+    ottla_metadata::codec::decode(body).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// Splits a snapshot into message bodies: the header, then the chunks.
@@ -35,7 +35,7 @@ pub(super) fn split_snapshot(vote: Vote, snapshot: Snapshot) -> Vec<Bytes> {
         meta: snapshot.meta,
         size_bytes: data.len(),
     };
-    let mut bodies = vec![ottla_metadata::encode(&header).into()];
+    let mut bodies = vec![ottla_metadata::codec::encode(&header).into()];
     bodies.extend(data.chunks(CHUNK_BYTES).map(|chunk| data.slice_ref(chunk)));
     bodies
 }
@@ -75,6 +75,38 @@ pub(super) async fn collect_snapshot(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// An upgrade of openraft must not change what controllers send to each other.
+    #[test]
+    fn golden_raft_messages() {
+        use crate::raft::types::{TypeConfig, log_id};
+        use openraft::raft::{
+            AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+            VoteRequest, VoteResponse,
+        };
+
+        let (vote, id) = (Vote::new_committed(3, 1.into()), Some(log_id(3, 9)));
+        let append = AppendEntriesRequest::<TypeConfig> {
+            vote,
+            prev_log_id: id,
+            entries: Vec::new(),
+            leader_commit: id,
+        };
+        let appended = [
+            AppendEntriesResponse::<TypeConfig>::Success,
+            AppendEntriesResponse::Conflict,
+            AppendEntriesResponse::HigherVote(vote),
+        ];
+        let messages = (
+            (append, appended),
+            VoteRequest::<TypeConfig>::new(vote, id),
+            VoteResponse::<TypeConfig>::new(vote, id, true),
+            SnapshotResponse::<TypeConfig>::new(vote),
+            TransferLeaderRequest::<TypeConfig>::new(vote, 2.into(), id),
+        );
+        let encoded = ottla_metadata::codec::encode(&messages);
+        ottla_golden::check_bytes(ottla_types::Level::V1, "raft-messages", &encoded);
+    }
 
     #[tokio::test]
     async fn a_snapshot_survives_the_round_trip_and_an_incomplete_one_is_rejected() {

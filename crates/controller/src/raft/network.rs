@@ -106,7 +106,7 @@ impl Link {
     fn message(&self, body: &impl Serialize) -> RaftMessage {
         let message = self
             .peers
-            .envelope(self.target, ottla_metadata::encode(body));
+            .envelope(self.target, ottla_metadata::codec::encode(body));
         let mut traffic = self.shared.traffic.lock();
         traffic.requests += 1;
         traffic.request_bytes += message.body.len() as u64;

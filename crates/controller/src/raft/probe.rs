@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tonic::Status;
 
-use ottla_rpc::{PROTOCOL_VERSION, raft::IdentifyRequest};
+use ottla_rpc::{convert, raft::IdentifyRequest};
 use ottla_types::BrokerId;
 
 use super::message::decode_body;
@@ -138,7 +138,7 @@ impl Probe {
             return Ok(false);
         };
         let request = IdentifyRequest {
-            report: ottla_metadata::encode(&self.quorum.shared.report()).into(),
+            report: ottla_metadata::codec::encode(&self.quorum.shared.report()).into(),
             ..self.peers.identify_request()
         };
         let reply = match tokio::time::timeout(RESPONSE_LIMIT, client.identify(request)).await {
@@ -149,15 +149,6 @@ impl Probe {
             }
             Ok(Err(_)) | Err(_) => return Ok(false),
         };
-        if reply.protocol_version != PROTOCOL_VERSION {
-            let status = self.peers.incompatible(&format!("controller {voter}"));
-            // Only a starting node fails on a version mismatch: one outdated node must not stop a
-            // running quorum.
-            if starting {
-                self.quorum.fail(status.message().to_owned());
-            }
-            return Err(status);
-        }
         let relation = self.peers.relation(&reply.lineage);
         self.quorum
             .give_way(reply.node_id, relation, starting)
@@ -165,6 +156,8 @@ impl Probe {
         if relation.is_separated() {
             return Ok(false);
         }
+        self.quorum
+            .check_level(convert::level(reply.finalized_level))?;
         let from = ReplicaKey::parse(reply.node_id, &reply.directory_id)?;
         self.peers.record_voter_list(from, &reply.configured_voters);
         self.quorum

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use ottla_metadata::{Command, Outcome};
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
 use super::disk::Disk;
 use super::freshness::{Freshness, Report};
@@ -74,6 +74,7 @@ pub(crate) struct Quorum {
     pub(super) raft: Raft,
     pub(super) disk: Disk,
     pub(super) shared: Arc<Shared>,
+    cluster: Arc<Cluster>,
     me: ReplicaKey,
     failures: mpsc::Sender<String>,
     lease: Duration,
@@ -130,7 +131,10 @@ impl Quorum {
         let (generation, known) = disk.run(|store| store.generations()).await?;
         let freshness = Freshness::new(me, peers.voters().keys().copied(), generation, known);
         let (publish, state) = watch::channel(Arc::new(QuorumState::default()));
-        peers.follow_membership(state.clone());
+        let members = state.clone();
+        peers.follow_membership(Box::new(move |id| {
+            members.borrow().addresses.get(&id).cloned()
+        }));
         let shared = Arc::new(Shared {
             state,
             freshness: Mutex::new(freshness),
@@ -157,6 +161,7 @@ impl Quorum {
             raft,
             disk,
             shared,
+            cluster,
             me,
             failures,
             lease: config.quorum.lease,
@@ -201,6 +206,14 @@ impl Quorum {
         self.shared.freshness.lock().halt();
         // If the channel is full, an earlier failure is already being reported.
         let _ = self.failures.try_send(reason);
+    }
+
+    /// Fails this controller if a peer of its quorum has applied a level that it does not support.
+    pub(super) fn check_level(&self, level: Level) -> Result<(), tonic::Status> {
+        self.cluster.level.check(level).map_err(|error| {
+            self.fail(error.to_string());
+            tonic::Status::failed_precondition(error.to_string())
+        })
     }
 
     /// Returns whether the store is known to be an older copy that has not caught up yet.
@@ -297,6 +310,13 @@ impl Quorum {
         command: Command,
         live: BTreeSet<BrokerId>,
     ) -> Result<(u64, Option<Outcome>), ProposeError> {
+        // An older follower could not decode the entry.
+        if let Err(error) = self
+            .cluster
+            .read(|image, _| image.require_level(command.since()))
+        {
+            return Ok((self.cluster.index(), Some(Outcome::Refused(error))));
+        }
         self.write(Proposal::Apply { command, live }).await
     }
 

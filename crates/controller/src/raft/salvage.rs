@@ -17,13 +17,12 @@ use uuid::Uuid;
 
 use ottla_metadata::{ClusterState, Command, QuorumCommand};
 use ottla_rpc::raft::IdentifyReply;
+use ottla_types::{Levels, UnsupportedLevel};
 
 use super::freshness::Report;
 use super::layout;
-use super::legacy::decode_entry;
 use super::message::decode_body;
 use super::quorum_state::QuorumState;
-use super::state_machine::Body;
 use super::store::{Store, StoreError};
 use super::types::{Address, LogId, Membership, Proposal, ReplicaKey, Vote};
 use crate::cluster::Cluster;
@@ -45,10 +44,10 @@ pub(crate) struct Salvage {
 
 impl Salvage {
     /// Reads the store at `path` without changing it.
-    pub(crate) fn read(path: &Path) -> Result<Salvage, StoreError> {
+    pub(crate) fn read(path: &Path, supported: Levels) -> Result<Salvage, StoreError> {
         let store = Store::open_read_only(path)?;
-        let failed = |error: crate::cluster::ApplyError| StoreError::Failed(error.to_string());
-        let cluster = Cluster::new(Arc::default());
+        let failed = |error: UnsupportedLevel| StoreError::Failed(error.to_string());
+        let cluster = Cluster::new(Arc::default(), supported);
         let (mut applied, mut membership) = (None, openraft::Membership::default());
         if let Some(head) = store.snapshot() {
             let chunks = (0..head.chunks).map(|chunk| store.snapshot_chunk(head.number, chunk));
@@ -56,14 +55,14 @@ impl Salvage {
             if crc32c::crc32c(&bytes) != head.crc32c {
                 return Err(StoreError::Missing("an intact snapshot"));
             }
-            let body: Body = layout::decode("snapshot", &bytes)?;
+            let state = layout::decode_snapshot(&bytes)?;
             applied = head.meta.last_log_id;
             membership = head.meta.last_membership.membership().clone();
             let index = applied.index().unwrap_or(0);
-            cluster.install(body.state, index).map_err(failed)?;
+            cluster.install(state, index).map_err(failed)?;
         }
         for bytes in store.entries(applied.next_index(), u64::MAX, usize::MAX)? {
-            let entry = decode_entry(&bytes)?;
+            let entry = layout::decode_entry(&bytes)?;
             if entry.log_id.index != applied.next_index() {
                 return Err(StoreError::Missing("the start of its log"));
             }
@@ -109,13 +108,14 @@ impl Salvage {
     /// Atomically makes the store at `path` the only voter, listening at `address`.
     pub(crate) fn recover(mut self, path: &Path, address: Address) -> Result<(), StoreError> {
         let survivor = self.me.node_id;
-        let store = Store::open(path, survivor)?;
+        let mut store = Store::open(path, survivor)?;
         if store.identity().directory_id != self.me.directory_id
             || store.bounds()?.last != self.raft.last_log
         {
             return Err(StoreError::Failed("it changed meanwhile".to_owned()));
         }
         let image = self.metadata.image();
+        store.raise_level(image.level())?;
         let (id, index) = (
             Uuid::new_v4(),
             image.recovery_index(survivor, rand::random()),
@@ -129,8 +129,7 @@ impl Salvage {
         let term = self.raft.term.saturating_add(MISSED_TERMS_MAX);
         let last = LogId::new(Vote::new(term, me).leader_id, index);
         let members = openraft::Membership::from(BTreeMap::from([(me, address)]));
-        let state = self.metadata;
-        let snapshot = layout::encode(&Body { state });
+        let snapshot = self.metadata.encode();
         store.reset(last, Membership::new(Some(last), members), &snapshot)
     }
 }

@@ -9,9 +9,10 @@
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
+use ottla_format::STORE_SEQUENCE;
+
 /// The name of the file, in the controller's store, that records how many writes the store holds.
 pub(super) const SEQUENCE_FILE: &str = "ottla-sequence";
-const MAGIC: &str = "ottla-sequence-1";
 
 /// Returns whether the directory holds a controller's store, or what is left of one.
 #[must_use]
@@ -27,9 +28,8 @@ pub(super) struct SequenceFile(File);
 impl SequenceFile {
     /// Returns the recorded number, or `None` if the file is missing or unreadable.
     pub(super) fn read(store: &Path) -> Option<u64> {
-        let text = std::fs::read_to_string(store.join(SEQUENCE_FILE)).ok()?;
-        let sequence = text.split(' ').nth(1)?.parse().ok()?;
-        (encode(sequence) == text).then_some(sequence)
+        let bytes = std::fs::read(store.join(SEQUENCE_FILE)).ok()?;
+        STORE_SEQUENCE.open_text(&bytes).ok()?.parse().ok()
     }
 
     pub(super) fn open(store: &Path) -> io::Result<SequenceFile> {
@@ -41,7 +41,7 @@ impl SequenceFile {
 
     pub(super) fn record(&self, sequence: u64) {
         // A failure only weakens the check, and RocksDB reports a failing disk itself.
-        let _ = self.0.write_all_at(encode(sequence).as_bytes(), 0);
+        let _ = self.0.write_all_at(&encode(sequence), 0);
     }
 }
 
@@ -52,7 +52,18 @@ impl Drop for SequenceFile {
 }
 
 /// Encodes the number at a fixed width, so that the file can be overwritten in place.
-fn encode(sequence: u64) -> String {
-    let crc = crc32c::crc32c(&sequence.to_be_bytes());
-    format!("{MAGIC} {sequence:020} {crc:08x}\n")
+fn encode(sequence: u64) -> Vec<u8> {
+    STORE_SEQUENCE.seal(format!("{sequence:020}").as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn golden_sequence_file() {
+        ottla_golden::check_bytes(
+            ottla_types::Level::V1,
+            super::SEQUENCE_FILE,
+            &super::encode(7),
+        );
+    }
 }

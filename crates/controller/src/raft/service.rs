@@ -3,7 +3,7 @@
 //! # Invariants
 //! * A message from another cluster, or addressed to another directory id, has no effect (C-14,
 //!   P-30).
-//! * Neither does a message with another protocol version, or one that fails [`super::guards`].
+//! * Neither does a message that fails [`super::guards`].
 //! * Neither does a message from another lineage (C-16).
 //! * This node never follows a leader whose log contradicts its own committed entries (C-15).
 
@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
 use ottla_rpc::{
-    PROTOCOL_VERSION, convert,
+    convert,
     raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_server},
 };
 use ottla_types::TopicId;
@@ -55,12 +55,11 @@ pub(crate) struct RaftService {
 }
 
 impl RaftService {
-    /// Validates a message's cluster id, protocol version and recipient, and returns its sender.
+    /// Validates a message's cluster id, recipient and level, and returns its sender.
     fn open(&self, message: &RaftMessage) -> Result<ReplicaKey, Status> {
         if !self.peers.same_cluster(&message.cluster_id) {
             return Err(other_cluster(&self.peers.cluster_id()));
         }
-        self.check_version(message.from_node_id, message.protocol_version)?;
         let to = ReplicaKey::parse(message.to_node_id, &message.to_directory_id)?;
         if to != self.quorum.me() {
             let me = self.quorum.me();
@@ -78,6 +77,8 @@ impl RaftService {
         {
             return Err(Status::failed_precondition("this is another quorum"));
         }
+        self.quorum
+            .check_level(convert::level(message.finalized_level))?;
         Ok(from)
     }
 
@@ -99,20 +100,13 @@ impl RaftService {
         self.quorum.save_generations().await.map_err(unavailable)
     }
 
-    fn check_version(&self, node_id: i32, version: u32) -> Result<(), Status> {
-        if version == PROTOCOL_VERSION {
-            return Ok(());
-        }
-        Err(self.peers.incompatible(&format!("controller {node_id}")))
-    }
-
     fn reply<T: serde::Serialize>(
         &self,
         to: ReplicaKey,
         body: &T,
     ) -> Result<Response<RaftMessage>, Status> {
         Ok(Response::new(
-            self.peers.envelope(to, ottla_metadata::encode(body)),
+            self.peers.envelope(to, ottla_metadata::codec::encode(body)),
         ))
     }
 
@@ -201,7 +195,6 @@ impl raft_server::Raft for RaftService {
         if !self.peers.same_cluster(&request.cluster_id) {
             return Err(other_cluster(&self.peers.cluster_id()));
         }
-        self.check_version(request.node_id, request.protocol_version)?;
         let relation = self.peers.relation(&request.lineage);
         self.quorum.give_way(request.node_id, relation, false).await;
         let mut directory_id = None;
@@ -223,12 +216,14 @@ impl raft_server::Raft for RaftService {
             process_id: self.peers.process_id,
             configured_voters: self.peers.voters().keys().map(|id| id.get()).collect(),
             log_directory_id: directory_id.map(convert::uuid_bytes).unwrap_or_default(),
-            protocol_version: PROTOCOL_VERSION,
+            min_level: self.peers.level.supported.min.0.into(),
+            max_level: self.peers.level.supported.max.0.into(),
+            finalized_level: self.peers.level.get().0.into(),
             leads: self
                 .quorum
                 .state()
                 .has_committed_as_leader(self.quorum_limit),
-            report: ottla_metadata::encode(&self.quorum.shared.report()).into(),
+            report: ottla_metadata::codec::encode(&self.quorum.shared.report()).into(),
             leader_id: self
                 .quorum
                 .state()

@@ -14,9 +14,9 @@ use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use ottla_metadata::{ClusterState, Outcome};
+use ottla_types::{Level, UnsupportedLevel};
 
 use super::disk::Disk;
 use super::layout::{self, SNAPSHOT_CHUNK_BYTES, SnapshotHead};
@@ -24,13 +24,7 @@ use super::store::StoreError;
 use super::types::{
     Decision, Entry, LogId, Membership, Proposal, Snapshot, SnapshotMeta, TypeConfig,
 };
-use crate::cluster::{ApplyError, Cluster};
-
-/// The contents of a snapshot. Its log id and membership are stored separately.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Body {
-    pub(super) state: ClusterState,
-}
+use crate::cluster::Cluster;
 
 /// The last applied log id and raft membership.
 #[derive(Clone, Default)]
@@ -44,6 +38,8 @@ pub(crate) struct StateMachine {
     disk: Disk,
     cluster: Arc<Cluster>,
     position: Arc<Mutex<Position>>,
+    /// The highest level that this process has recorded in the store.
+    level: Level,
 }
 
 impl StateMachine {
@@ -57,18 +53,19 @@ impl StateMachine {
             disk,
             cluster,
             position,
+            level: Level::V1,
         };
         if let Some((meta, bytes)) = load(&machine.disk).await? {
-            let (body, _) = decode(bytes).await.map_err(StoreError::Failed)?;
-            machine.adopt(&meta, body).map_err(StoreError::Failed)?;
+            let (state, _) = decode(bytes).await.map_err(StoreError::Failed)?;
+            machine.adopt(&meta, state).map_err(StoreError::Failed)?;
         }
         Ok(machine)
     }
 
-    fn adopt(&self, meta: &SnapshotMeta, body: Body) -> Result<(), String> {
+    fn adopt(&self, meta: &SnapshotMeta, state: ClusterState) -> Result<(), String> {
         let index = meta.last_log_id.map_or(0, |id| id.index);
         self.cluster
-            .install(body.state, index)
+            .install(state, index)
             .map_err(|error| error.to_string())?;
         *self.position.lock() = Position {
             last_applied: meta.last_log_id,
@@ -77,7 +74,15 @@ impl StateMachine {
         Ok(())
     }
 
-    fn apply_one(&self, entry: &Entry) -> Result<Option<Outcome>, ApplyError> {
+    async fn raise_level(&mut self, level: Level) -> Result<(), StoreError> {
+        if level > self.level {
+            self.disk.run(move |store| store.raise_level(level)).await?;
+            self.level = level;
+        }
+        Ok(())
+    }
+
+    fn apply_one(&self, entry: &Entry) -> Result<Option<Outcome>, UnsupportedLevel> {
         let mut membership = None;
         let outcome = match &entry.payload {
             EntryPayload::Blank | EntryPayload::Normal(Proposal::Activate) => None,
@@ -112,7 +117,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            let outcome = self.apply_one(&entry).map_err(io::Error::other)?;
+            let outcome = self.apply_one(&entry);
+            // Record an unsupported level too, so that the next start refuses the store unopened.
+            self.raise_level(self.cluster.level.get()).await?;
+            let outcome = outcome.map_err(io::Error::other)?;
             self.cluster.publish(entry.log_id.index);
             if let Some(responder) = responder {
                 responder.send(Decision { outcome });
@@ -133,9 +141,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> io::Result<()> {
         // Decode before storing, so that an unreadable snapshot never replaces a valid one.
-        let (body, bytes) = decode(snapshot).await.map_err(io::Error::other)?;
+        let (state, bytes) = decode(snapshot).await.map_err(io::Error::other)?;
+        let level = state.image().level();
+        self.cluster.level.check(level).map_err(io::Error::other)?;
+        self.raise_level(level).await?;
         store(&self.disk, meta.clone(), bytes, true).await?;
-        self.adopt(meta, body).map_err(io::Error::other)
+        self.adopt(meta, state).map_err(io::Error::other)
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -145,10 +156,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Decodes a snapshot on a blocking thread, so that a large one does not delay heartbeats.
-async fn decode(bytes: Vec<u8>) -> Result<(Body, Vec<u8>), String> {
+async fn decode(bytes: Vec<u8>) -> Result<(ClusterState, Vec<u8>), String> {
     let decoding = tokio::task::spawn_blocking(move || {
-        let body = layout::decode::<Body>("snapshot", &bytes);
-        body.map(|body| (body, bytes))
+        let state = layout::decode_snapshot(&bytes);
+        state
+            .map(|state| (state, bytes))
             .map_err(|error| error.to_string())
     });
     decoding.await.map_err(|error| error.to_string())?
@@ -170,11 +182,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             last_log_id: last,
             last_membership: self.position.membership.clone(),
         };
-        let body = Body {
-            state: std::mem::take(&mut self.state),
-        };
+        let state = std::mem::take(&mut self.state);
         // Encode on a blocking thread, so that a large snapshot does not delay heartbeats.
-        let bytes = tokio::task::spawn_blocking(move || layout::encode(&body)).await?;
+        let bytes = tokio::task::spawn_blocking(move || state.encode()).await?;
         let bytes = store(&self.disk, meta.clone(), bytes, false).await?;
         tracing::info!(
             index = last.map(|id| id.index),

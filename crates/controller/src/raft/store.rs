@@ -10,9 +10,13 @@
 //!   the batch that makes the snapshot durable (C-3).
 //! * After a failed write, all further writes fail (S-6, S-11).
 
+mod level;
 mod recovery;
 
-use std::{fs::File, path::Path};
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
 
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBRecoveryMode, Direction, IteratorMode,
@@ -22,7 +26,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
 use super::freshness::Generations;
 use super::layout::{
@@ -80,6 +84,9 @@ pub(crate) struct LogBounds {
 /// An open raft store.
 pub(crate) struct Store {
     db: DB,
+    path: PathBuf,
+    /// The level in the directory's level file.
+    level: Level,
     /// `None` if the store is open for reading only.
     sequence: Option<SequenceFile>,
     writes: u64,
@@ -115,6 +122,8 @@ impl Store {
         let mut store = Store {
             writes: writes(&db)?,
             db,
+            path: path.to_owned(),
+            level: level::read(path),
             sequence: Some(sequence),
             identity: fresh,
             purged: None,
@@ -189,7 +198,7 @@ impl Store {
             .iterator_cf(self.family(LOG)?, IteratorMode::End)
             .next();
         let last = match newest.transpose()? {
-            Some((_, value)) => Some(super::legacy::decode_entry(&value)?.log_id),
+            Some((_, value)) => Some(layout::decode_entry(&value)?.log_id),
             None => None,
         };
         let purged_to = self.purged.map(|id| id.index);

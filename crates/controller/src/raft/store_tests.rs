@@ -40,7 +40,10 @@ struct Opened {
 
 async fn open(directory: &TempDir) -> Result<Opened, StoreError> {
     let disk = Disk::open(&directory.path().join("store"), NODE).await?;
-    let cluster = Arc::new(Cluster::new(Arc::new(OnceLock::new())));
+    let cluster = Arc::new(Cluster::new(
+        Arc::new(OnceLock::new()),
+        ottla_types::Levels::STABLE,
+    ));
     let machine = StateMachine::open(disk.clone(), cluster.clone()).await?;
     Ok(Opened {
         log: LogStore::new(disk.clone()),
@@ -251,12 +254,12 @@ async fn a_crash_between_purge_and_installation_leaves_the_old_log() {
 }
 
 #[tokio::test]
-async fn a_metadata_version_from_the_future_stops_the_state_machine() {
+async fn an_unsupported_level_stops_the_state_machine_and_is_recorded() {
     let directory = tempfile::tempdir().unwrap();
     let mut opened = open(&directory).await.unwrap();
     let command = Command::Bootstrap {
         cluster_id: "c".to_owned(),
-        features: BTreeMap::from([("metadata.version".to_owned(), 31)]),
+        features: BTreeMap::from([("ottla.version".to_owned(), 31)]),
         formation_id: Uuid::nil(),
     };
     let entry = Entry {
@@ -267,7 +270,9 @@ async fn a_metadata_version_from_the_future_stops_the_state_machine() {
         }),
     };
     let error = opened.apply([entry]).await.unwrap_err();
-    assert!(error.to_string().contains("metadata.version 31"), "{error}");
+    assert!(error.to_string().contains("ottla.version 31"), "{error}");
+    let file = std::fs::read(directory.path().join("store/ottla-level")).unwrap();
+    assert_eq!(ottla_format::level_of(&file), Some(ottla_types::Level(31)));
     opened.disk.close().await;
 }
 

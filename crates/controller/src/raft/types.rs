@@ -4,41 +4,12 @@ use std::{collections::BTreeSet, fmt};
 
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 pub(crate) use ottla_metadata::ControllerAddress as Address;
 use ottla_metadata::{Command, Outcome};
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
-/// A raft node id, like KRaft's replica key. It includes the directory id, so a node with a new
-/// disk cannot vote or acknowledge in place of its predecessor (C-14).
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub(crate) struct ReplicaKey {
-    /// The controller's `node.id`.
-    pub(crate) node_id: BrokerId,
-    /// A random id generated when the store was created.
-    pub(crate) directory_id: Uuid,
-}
-
-impl ReplicaKey {
-    /// Reads a key from the fields of a gRPC message.
-    pub(crate) fn parse(node_id: i32, directory_id: &[u8]) -> Result<ReplicaKey, tonic::Status> {
-        let directory_id = ottla_rpc::convert::uuid(directory_id, "directory_id")
-            .map_err(|error| tonic::Status::invalid_argument(error.to_string()))?;
-        Ok(ReplicaKey {
-            node_id: BrokerId(node_id),
-            directory_id,
-        })
-    }
-}
-
-impl fmt::Display for ReplicaKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.node_id, self.directory_id.simple())
-    }
-}
+pub(crate) use crate::replica_key::ReplicaKey;
 
 /// The payload of a raft log entry.
 #[allow(
@@ -46,14 +17,40 @@ impl fmt::Display for ReplicaKey {
     reason = "nearly every entry is a command; a box would cost each of them an allocation"
 )]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) enum Proposal {
     /// A no-op written by a new leader. Once it is applied, so are all entries of earlier leaders.
     Activate,
     /// A metadata command, with the brokers that had a live heartbeat stream when it was proposed.
     Apply {
+        #[serde(with = "encoded_command")]
         command: Command,
         live: BTreeSet<BrokerId>,
     },
+}
+
+impl Proposal {
+    /// Returns the lowest level at which every controller can read this entry.
+    pub(super) fn since(&self) -> Level {
+        match self {
+            Proposal::Activate => Level::V1,
+            Proposal::Apply { command, .. } => command.since(),
+        }
+    }
+}
+
+/// Embeds a command as bytes, so that its serde code is compiled only in `ottla-metadata`.
+mod encoded_command {
+    use ottla_metadata::Command;
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub(super) fn serialize<S: Serializer>(command: &Command, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(&command.encode())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Command, D::Error> {
+        Command::decode(&bytes::Bytes::deserialize(from)?).map_err(D::Error::custom)
+    }
 }
 
 impl fmt::Display for Proposal {
@@ -101,7 +98,7 @@ impl From<u64> for ReplicaKey {
         let node_id = BrokerId(i32::try_from(number).unwrap());
         ReplicaKey {
             node_id,
-            directory_id: Uuid::nil(),
+            directory_id: uuid::Uuid::nil(),
         }
     }
 }

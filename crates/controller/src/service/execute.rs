@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use ottla_metadata::{Command, ConfigResource, Outcome};
+use ottla_metadata::{Command, CommandError, ConfigResource, Outcome};
 use ottla_rpc::controller::{Applied, execute_reply};
+use ottla_types::Level;
 
 use super::ControllerService;
 use crate::raft::ProposeError;
@@ -22,7 +23,7 @@ impl ControllerService {
         cluster_id: &str,
         body: &[u8],
     ) -> Result<execute_reply::Result, Status> {
-        let decoded = ottla_metadata::decode(body);
+        let decoded = Command::decode(body);
         // Let the state machine reject a registration from another cluster. The broker then gets a
         // typed error and exits instead of retrying (S-10).
         let is_checked_on_apply =
@@ -46,14 +47,14 @@ impl ControllerService {
             ));
         };
         let mut voter_request = None;
-        if let Command::Quorum(request) = &command {
+        if matches!(command, Command::Quorum(_) | Command::UpdateFeatures { .. }) {
             voter_request = self.voter_request.clone().acquire_owned().await.ok();
-            if let Err(error) = self.formation.check_request(request).await {
-                return Ok(execute_reply::Result::Applied(Applied {
-                    index: self.cluster.index(),
-                    outcome: ottla_metadata::encode(&Outcome::Refused(error)).into(),
-                }));
-            }
+        }
+        if let Err(error) = self.check_controllers(&command).await {
+            return Ok(execute_reply::Result::Applied(Applied {
+                index: self.cluster.index(),
+                outcome: Outcome::Refused(error).encode().into(),
+            }));
         }
         let may_elect = command.needs_live_brokers();
         if may_elect {
@@ -85,7 +86,7 @@ impl ControllerService {
                 }
                 execute_reply::Result::Applied(Applied {
                     index,
-                    outcome: ottla_metadata::encode(&outcome).into(),
+                    outcome: outcome.encode().into(),
                 })
             }
             Ok(Some(Err(ProposeError::NotLeader { leader }))) => {
@@ -96,6 +97,18 @@ impl ControllerService {
                 unavailable("the leadership ended or the quorum is slow; the outcome is not known")
             }
         })
+    }
+
+    /// Checks what applying the command cannot, because it depends on the other controllers.
+    async fn check_controllers(&self, command: &Command) -> Result<(), CommandError> {
+        match command {
+            Command::Quorum(request) => self.formation.check_request(request).await,
+            Command::UpdateFeatures { levels, .. } => match levels.get(Level::FEATURE) {
+                Some(&level) => self.formation.check_upgrade(Level(level)).await,
+                None => Ok(()),
+            },
+            _ => Ok(()),
+        }
     }
 }
 
@@ -115,8 +128,8 @@ fn only_for_controllers(command: &Command) -> bool {
     }
 }
 
-/// Returns whether the command is an admin change, which its client expects every broker to show
-/// afterwards.
+/// Returns whether the command is a change that its sender expects every broker to show afterwards:
+/// an admin's, or the fencing that a stopping broker requests for itself.
 fn is_admin_change(command: &Command) -> bool {
     matches!(
         command,
@@ -133,6 +146,8 @@ fn is_admin_change(command: &Command) -> bool {
             | Command::ElectLeaders { .. }
             | Command::AlterPartitionReassignments { .. }
             | Command::UnregisterBroker { .. }
+            | Command::UpdateFeatures { .. }
+            | Command::FenceBroker { .. }
     )
 }
 

@@ -120,7 +120,7 @@ impl ControllerService {
             }
             Update::Image(image) => {
                 let index = image.index;
-                let encoding = tokio::task::spawn_blocking(move || ottla_metadata::encode(&*image));
+                let encoding = tokio::task::spawn_blocking(move || image.encode());
                 let image = Bytes::from(encoding.await.ok()?);
                 self.send(updates, index, Some(image), no_records()).await?;
                 Some(index)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 
 use ottla_broker::{BrokerHandle, vital};
-use ottla_metadata::{decode, encode};
+use ottla_metadata::codec::{decode, encode};
 use ottla_rpc::peer::call::Body;
 use ottla_types::BrokerId;
 

@@ -123,6 +123,7 @@ impl Cluster {
                 endpoints: Vec::new(),
                 replication_address: String::new(),
                 rack: None,
+                supported_levels: ottla_types::Levels::STABLE,
                 fenced: false,
                 in_controlled_shutdown: false,
                 offline_directories: Vec::new(),

@@ -30,7 +30,6 @@ struct AssignmentValue {
     assigned: Vec<Run>,
     revoking: Vec<Run>,
     /// Whether the member still owes a report. That report covers all of its units.
-    #[serde(default)]
     is_unreported: bool,
 }
 

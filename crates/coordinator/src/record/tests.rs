@@ -160,6 +160,32 @@ fn encoding_matches_kafka() {
 }
 
 #[test]
+fn golden_records_of_ottlas_own_types() {
+    let group_id = || "g".to_owned();
+    let keys = MembershipKey::of_member("m")
+        .into_iter()
+        .chain([MembershipKey::Header]);
+    let parts = keys.map(|key| OffsetsRecord::Membership {
+        group_id: group_id(),
+        key,
+        value: None,
+    });
+    let owner = OffsetsRecord::Owner {
+        group_id: group_id(),
+        value: Some(GroupOwner {
+            tenant: ottla_budget::Tenant::named("User:a"),
+            member_bytes: 7,
+        }),
+    };
+    let mut bytes = Vec::new();
+    for record in parts.chain([owner]) {
+        let (key, value) = record.encode().unwrap();
+        bytes.extend([key, value.unwrap_or_default()].concat());
+    }
+    ottla_golden::check_bytes(ottla_types::Level::V1, "group-records", &bytes);
+}
+
+#[test]
 fn keys_of_other_kinds_of_groups_are_skipped() {
     assert_eq!(
         OffsetsRecord::decode(&hex("0003000167"), Some(&[0, 0])),

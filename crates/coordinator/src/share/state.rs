@@ -26,7 +26,6 @@ pub struct ShareState {
     /// All records below this offset are finished.
     pub start_offset: Offset,
     /// The topic's partition count when the group began to read the topic; 0 if it is unknown.
-    #[serde(default)]
     pub(super) first_partition_count: i32,
     /// The encoded [`Window`].
     pub(super) runs: Bytes,
@@ -150,4 +149,48 @@ fn decode_state(value: &[u8]) -> Result<ShareState, DecodeError> {
         runs: value.bytes()?,
         first_partition_count: value.buf.try_get_i32().unwrap_or(0),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::share::api::DeadLetterCause::{DeliveryLimit, Rejected};
+
+    #[test]
+    fn golden_share_record() {
+        let offset = Offset::saturating;
+        let mut window = Window::decode(offset(5), &[]);
+        window.set(offset(5)..offset(6), RecordState::Available(1));
+        window.set(offset(6)..offset(300), RecordState::Finished);
+        window.set(
+            offset(300)..offset(301),
+            RecordState::Archiving(2, Rejected),
+        );
+        window.set(
+            offset(301)..offset(302),
+            RecordState::Archiving(3, DeliveryLimit),
+        );
+        let record = ShareRecord {
+            group_id: "g".to_owned(),
+            partition: PartitionId {
+                topic_id: TopicId::new(Uuid::from_u128(8)).unwrap(),
+                partition: PartitionIndex(7),
+            },
+            value: Some(ShareState {
+                state_epoch: StateEpoch(LeaderEpoch::saturating(1), 2),
+                leader_epoch: LeaderEpoch::saturating(3),
+                version: 4,
+                start_offset: offset(5),
+                first_partition_count: 6,
+                runs: window.encode(),
+            }),
+        };
+        let mut key = Vec::new();
+        let value = record.encode(&mut key).unwrap().unwrap();
+        ottla_golden::check_bytes(
+            ottla_types::Level::V1,
+            "share-record",
+            &[key, value].concat(),
+        );
+    }
 }

@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use tonic::Code;
 use tracing::{debug, info, warn};
 
-use ottla_metadata::{CommandError, Image, Record, decode};
+use ottla_metadata::{CommandError, Image, Record};
 use ottla_rpc::{
     controller::{MetadataUpdate, SubscribeRequest},
     convert,
@@ -51,12 +51,6 @@ async fn subscribe(link: &Link) -> bool {
     let mut updates = match opening.await {
         Ok(updates) => updates,
         Err(CallError::Status(status)) => {
-            // Only a starting broker gives up on a version mismatch: one outdated controller must
-            // not stop running brokers.
-            if status.code() == Code::Unimplemented && from_index == 0 {
-                let reason = ottla_rpc::version_mismatch(&format!("the controller at {address}"));
-                link.inner.rejection.send_replace(Some(reason));
-            }
             if status.code() == Code::DataLoss {
                 let reason = status.message().to_owned();
                 link.inner.rejection.send_replace(Some(reason));
@@ -98,7 +92,7 @@ async fn subscribe(link: &Link) -> bool {
 fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
     let records: Vec<Record> = match &update.records[..] {
         [] => Vec::new(),
-        bytes => decode(bytes).map_err(|error| format!("records: {error}"))?,
+        bytes => Record::decode_all(bytes).map_err(|error| format!("records: {error}"))?,
     };
     for record in &records {
         if let Record::Cluster { cluster_id, .. } = record {
@@ -106,7 +100,7 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
         }
     }
     if let Some(bytes) = &update.image {
-        let image: Image = decode(bytes).map_err(|error| format!("image: {error}"))?;
+        let image = Image::decode(bytes).map_err(|error| format!("image: {error}"))?;
         if let Some(cluster_id) = &image.cluster_id {
             check_cluster_id(link, cluster_id)?;
         }
@@ -148,7 +142,7 @@ mod tests {
     use futures::future::BoxFuture;
     use parking_lot::Mutex;
 
-    use ottla_metadata::{Changed, encode};
+    use ottla_metadata::Changed;
     use ottla_replication::{IsrProposal, IsrResponse};
     use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
@@ -202,7 +196,7 @@ mod tests {
     fn snapshot(index: u64) -> MetadataUpdate {
         MetadataUpdate {
             index,
-            image: Some(encode(&image(index, "sent")).into()),
+            image: Some(image(index, "sent").encode().into()),
             ..MetadataUpdate::default()
         }
     }
@@ -214,7 +208,7 @@ mod tests {
         };
         MetadataUpdate {
             index,
-            records: encode(&vec![record]).into(),
+            records: Record::encode_all(&[record]).into(),
             ..MetadataUpdate::default()
         }
     }
@@ -254,7 +248,7 @@ mod tests {
             let recovery = ottla_metadata::Recovery { id, index };
             image.quorum.recoveries.push(recovery);
             MetadataUpdate {
-                image: Some(encode(&image).into()),
+                image: Some(image.encode().into()),
                 ..snapshot(index)
             }
         };

@@ -63,7 +63,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{ClusterState, Command, Image, decode, encode};
+    use crate::{ClusterState, Command, Image};
 
     #[test]
     fn acls_and_quotas_survive_snapshots() {
@@ -96,7 +96,7 @@ mod tests {
         state.apply(2, &Command::AlterQuotas(alterations.into()), &live);
         assert_eq!(state.image().quotas.iter().count(), 2);
 
-        assert_eq!(decode(&encode(&state)), Ok(state.clone()));
+        assert_eq!(ClusterState::decode(&state.encode()), Ok(state.clone()));
         let mut image = Image::default();
         image.fold(2, &state.to_records());
         assert_eq!(&image, state.image());

@@ -81,6 +81,7 @@ impl Draft<'_> {
             endpoints: registration.endpoints.clone(),
             replication_address: registration.replication_address.clone(),
             rack: registration.rack.clone(),
+            supported_levels: registration.supported_levels,
             fenced: true,
             in_controlled_shutdown: false,
             offline_directories: registration.offline_directories.clone(),
@@ -139,7 +140,8 @@ impl Draft<'_> {
             let reason = format!("broker id {} is negative", registration.broker_id);
             return Err(CommandError::InvalidRequest(reason));
         }
-        Ok(())
+        let supported = registration.supported_levels.check(self.image.level());
+        supported.map_err(CommandError::UnsupportedLevel)
     }
 
     /// Updates the ISR, ELR and leader of a restarted broker's partitions, depending on whether it

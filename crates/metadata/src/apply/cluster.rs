@@ -1,7 +1,8 @@
-//! Cluster bootstrap and controller activation.
+//! Cluster bootstrap, feature levels and controller activation.
 
 use std::collections::BTreeMap;
 
+use ottla_types::Level;
 use uuid::Uuid;
 
 use super::Draft;
@@ -26,25 +27,38 @@ impl Draft<'_> {
             let reason = "the cluster id is empty".to_owned();
             return Outcome::Refused(CommandError::InvalidRequest(reason));
         }
-        if let Some((name, level)) = features.iter().find(|&(_, &level)| level < 0) {
-            let reason = format!("feature {name} cannot have level {level}");
-            return Outcome::Refused(CommandError::InvalidRequest(reason));
+        if let Err(error) = check_not_negative(features) {
+            return Outcome::Refused(error);
         }
         if self.image.cluster_id.is_none() {
             self.emit(Record::Cluster {
                 cluster_id: cluster_id.to_owned(),
                 formation_id,
             });
-        }
-        for (name, &level) in features {
-            if !self.image.features.contains_key(name) {
-                self.emit(Record::Feature {
-                    name: name.clone(),
-                    level,
-                });
-            }
+            self.set_features(features);
         }
         Outcome::Done
+    }
+
+    pub(super) fn update_features(&mut self, levels: &BTreeMap<String, i16>) -> Outcome {
+        let own = levels.get(Level::FEATURE);
+        let checked = own.map_or(Ok(()), |&own| {
+            self.image.check_upgrade(Level(own), Vec::new())
+        });
+        if let Err(error) = checked.and(check_not_negative(levels)) {
+            return Outcome::Refused(error);
+        }
+        self.set_features(levels);
+        Outcome::Done
+    }
+
+    fn set_features(&mut self, levels: &BTreeMap<String, i16>) {
+        for (name, &level) in levels {
+            if self.image.features.get(name).copied().unwrap_or(0) != level {
+                let name = name.clone();
+                self.emit(Record::Feature { name, level });
+            }
+        }
     }
 
     pub(super) fn activate(&mut self, index: u64, activation: Uuid) -> Outcome {
@@ -56,4 +70,12 @@ impl Draft<'_> {
         self.emit(Record::History(history));
         Outcome::Done
     }
+}
+
+fn check_not_negative(levels: &BTreeMap<String, i16>) -> Result<(), CommandError> {
+    let negative = levels.iter().find(|&(_, &level)| level < 0);
+    negative.map_or(Ok(()), |(name, level)| {
+        let reason = format!("feature {name} cannot have level {level}");
+        Err(CommandError::InvalidRequest(reason))
+    })
 }

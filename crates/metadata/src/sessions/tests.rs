@@ -30,6 +30,7 @@ fn broker(id: i32, epoch: i64, fenced: bool) -> BrokerRecord {
         endpoints: Vec::new(),
         replication_address: format!("127.0.0.1:{id}"),
         rack: None,
+        supported_levels: ottla_types::Levels::STABLE,
         fenced,
         in_controlled_shutdown: false,
         offline_directories: Vec::new(),

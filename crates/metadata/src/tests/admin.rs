@@ -7,7 +7,7 @@ use ottla_types::{BrokerId, PartitionIndex};
 use super::world::{World, ids, new_topic, part, topic_id};
 use crate::{
     AlterConfigOp, Command, CommandError, ConfigResource, CreatePartitions, CreateTopic,
-    DeleteTopic, Image, Outcome, TopicRef, decode, encode,
+    DeleteTopic, Image, Outcome, TopicRef,
 };
 
 fn create_one(world: &mut World, topic: CreateTopic) -> Result<(), CommandError> {
@@ -320,7 +320,7 @@ fn a_state_survives_snapshot_and_replay_of_its_own_records() {
         broker_epoch,
     });
 
-    let snapshot: crate::ClusterState = decode(&encode(&world.state)).unwrap();
+    let snapshot = crate::ClusterState::decode(&world.state.encode()).unwrap();
     assert_eq!(snapshot, world.state);
     assert_eq!(snapshot.state_hash(), world.state.state_hash());
     let mut image = Image::default();

@@ -159,21 +159,6 @@ fn the_controllers_file_allows_unclean_elections_where_no_dynamic_config_says_ot
 }
 
 #[test]
-fn a_repeated_bootstrap_only_finalizes_new_features() {
-    let mut world = World::with_brokers(1);
-    let formation_id = world.state.image().formation_id;
-    for level in [2, 1] {
-        world.apply(crate::Command::Bootstrap {
-            cluster_id: "c".to_owned(),
-            features: [("transaction.version".to_owned(), level)].into(),
-            formation_id: uuid::Uuid::max(),
-        });
-        assert_eq!(world.state.image().features["transaction.version"], 2);
-        assert_eq!(world.state.image().formation_id, formation_id);
-    }
-}
-
-#[test]
 fn x20_group_configs_are_charged_to_the_tenant_that_enlarged_them() {
     let mut world = World::with_brokers(1);
     let group = |number: usize| ConfigResource::Group(format!("{number:032000}"));

@@ -165,7 +165,7 @@ fn allows_unclean(image: &Image, id: PartitionId) -> bool {
         .is_some_and(|name| image.unclean_leader_election_enabled(name))
 }
 
-fn run(steps: &[Step]) -> World {
+pub(super) fn run(steps: &[Step]) -> World {
     let mut world = World::with_brokers(3);
     world.create_on(900, &[1, 2, 3]);
     let mut model = Model::default();
@@ -240,7 +240,7 @@ proptest! {
         let mut image = Image::default();
         image.fold(world.state.image().index, &world.state.to_records());
         prop_assert_eq!(&image, world.state.image());
-        let snapshot: ClusterState = crate::decode(&crate::encode(&world.state)).unwrap();
+        let snapshot = ClusterState::decode(&world.state.encode()).unwrap();
         prop_assert_eq!(&snapshot, &world.state);
     }
 
@@ -248,8 +248,8 @@ proptest! {
     fn random_bytes_are_never_a_command(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut versioned = vec![1];
         versioned.extend(&bytes);
-        let _ = crate::decode::<Command>(&bytes);
-        let _ = crate::decode::<Command>(&versioned);
+        let _ = Command::decode(&bytes);
+        let _ = Command::decode(&versioned);
     }
 }
 

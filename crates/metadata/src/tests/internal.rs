@@ -10,7 +10,7 @@ use crate::{
     DeleteTopic, INTERNAL_TOPIC_PROTECTION, InternalTopicSpec, Outcome, TopicRef,
 };
 
-fn declare(world: &mut World, broker: i32, replication_factor: Option<i16>) {
+pub(super) fn declare(world: &mut World, broker: i32, replication_factor: Option<i16>) {
     let spec = InternalTopicSpec {
         name: "t1".to_owned(),
         single_partition: true,

@@ -67,7 +67,7 @@ fn c18_the_history_is_bounded_and_survives_a_rebuild_from_records() {
     let first = position(&state);
     (1..1000).for_each(|number| activate(&mut state, number));
     apply(&mut state, 0, &Command::Barrier);
-    assert!(has_passed(&state, first) && crate::encode(&state).len() < 20_000);
+    assert!(has_passed(&state, first) && state.encode().len() < 20_000);
     let mut rebuilt = Image::default();
     rebuilt.fold(state.image().index, &state.to_records());
     assert_eq!(&rebuilt, state.image());

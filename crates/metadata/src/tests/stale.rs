@@ -32,7 +32,7 @@ fn stopped(min_isr: &str) -> (World, PartitionId, Option<BrokerEpoch>) {
     (world, id, Some(old))
 }
 
-fn report(world: &mut World, reporter: i32, id: PartitionId, epoch: LeaderEpoch) {
+pub(super) fn report(world: &mut World, reporter: i32, id: PartitionId, epoch: LeaderEpoch) {
     world.apply(Command::ReportStaleLeaders {
         broker_id: BrokerId(reporter),
         broker_epoch: world.epoch(reporter),

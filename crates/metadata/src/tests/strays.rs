@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::world::{World, ids, new_topic, part};
 use crate::{Command, CreatePartitions, CreateTopic, ImportTarget, Outcome, StraySource};
 
-fn import(
+pub(super) fn import(
     world: &mut World,
     target: ImportTarget,
     partition: i32,
@@ -25,7 +25,7 @@ fn import(
     })
 }
 
-fn topic(number: u128) -> ImportTarget {
+pub(super) fn topic(number: u128) -> ImportTarget {
     ImportTarget::Topic(CreateTopic {
         replication_factor: Some(2),
         ..new_topic(number)

@@ -201,7 +201,9 @@ fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() 
             state.image().index + 1,
             Command::RecordMissedMarkers(markers),
         );
-        bytes += crate::encode(&state.apply(index, &command, &Default::default()).records).len();
+        bytes +=
+            crate::Record::encode_all(&state.apply(index, &command, &Default::default()).records)
+                .len();
     }
     assert!(
         state.image().retained_topics.is_empty() && bytes < 2 << 20,

@@ -25,6 +25,8 @@ pub(super) struct World {
     pub(super) live: BTreeSet<BrokerId>,
     /// The broker epoch recorded in each directory that was replaced.
     pub(super) recorded: BTreeMap<Vec<Uuid>, BrokerEpoch>,
+    /// Every applied command, with its index and the live brokers.
+    pub(super) log: Vec<(u64, Command, BTreeSet<BrokerId>)>,
     incarnations: u128,
 }
 
@@ -81,6 +83,7 @@ impl World {
         if matches!(outcome, Outcome::Refused(_)) {
             assert!(records.is_empty());
         }
+        self.log.push((index, command, self.live.clone()));
         outcome
     }
 
@@ -97,6 +100,7 @@ impl World {
             endpoints: Vec::new(),
             replication_address: format!("broker-{id}:9094"),
             rack: None,
+            supported_levels: ottla_types::Levels::STABLE,
             unclean: false,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::replication::{FollowerMessage, LeaderMessage};
 
-pub(super) const PATH: &str = "/ottla.replication.v1.Replication/Replicate";
+pub(super) const PATH: &str = "/ottla.replication.Replication/Replicate";
 
 /// The leader's handler for replica streams.
 pub trait Replicate: Clone + Send + 'static {
@@ -56,7 +56,7 @@ impl<H> ReplicateService<H> {
 }
 
 impl<H> NamedService for ReplicateService<H> {
-    const NAME: &'static str = "ottla.replication.v1.Replication";
+    const NAME: &'static str = "ottla.replication.Replication";
 }
 
 impl<H: Replicate> Service<Request<Body>> for ReplicateService<H> {

@@ -24,6 +24,7 @@ pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
         server.metadata_log_dir.clone(),
     );
     config.cluster_id.clone_from(&server.cluster_id);
+    config.supported_levels = cluster.supported_levels;
     config.session_timeout = Duration::from_millis(cluster.broker_session_timeout_ms);
     config.session_grace = Duration::from_millis(cluster.broker_fencing_grace_ms);
     config.auto_leader_rebalance = cluster.auto_leader_rebalance_enable;

@@ -7,16 +7,15 @@ use std::{
 
 use ottla_metadata::{
     AlterPartition, AlterPartitionError, ClusterState, Command, CreateTopic, Outcome,
-    PartitionRecord, Registration, encode,
+    PartitionRecord, Record, Registration,
 };
 use ottla_replication::{Assignment, IsrProposal, IsrResponse, Registered};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
 
 use crate::{
-    node::Loss,
+    cluster::{BROKERS, Loss},
     rules::{Guard, Rules},
-    world::BROKERS,
 };
 
 /// Log index spacing between broker registrations. It makes broker epochs independent of the number
@@ -134,7 +133,7 @@ impl Controller {
             _ => last + 1,
         };
         let outcome = self.state.apply(index, &command, &self.live).outcome;
-        self.contents = encode(&self.state.to_records());
+        self.contents = Record::encode_all(&self.state.to_records());
         outcome
     }
 
@@ -153,6 +152,7 @@ impl Controller {
             endpoints: Vec::new(),
             replication_address: String::new(),
             rack: None,
+            supported_levels: ottla_types::Levels::STABLE,
             unclean: loss == Loss::Disk && reports_loss,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),

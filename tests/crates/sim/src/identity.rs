@@ -7,38 +7,7 @@ use ottla_metadata::{Command, DirectoryEpoch, Outcome, Registration};
 use ottla_storage::testing::MemFiles;
 use uuid::Uuid;
 
-use crate::{
-    nemesis::End,
-    params::{Fault, FaultKind, MS, Params, SECOND},
-    rng::Rng,
-    world::World,
-};
-
-/// Adds these faults to some plans. A separate random number generator leaves the others unchanged.
-pub(crate) fn add_to_plan(params: &Params, plan: &mut Vec<Fault>) {
-    let mut rng = Rng::new(params.seed ^ 0x69_6465_6e74);
-    let kind = match rng.below(100) {
-        0..10 => FaultKind::StartCopy,
-        // An internal topic that is created without the volumes is lost with the empty directories.
-        10..25 if params.groups.is_none() => FaultKind::Unmount,
-        _ => return,
-    };
-    // So is a re-created topic. A directory that also loses records does not count as complete.
-    let conflicts = |fault: &Fault| {
-        let loses_records = fault.kind.damages_disk() || params.page && fault.kind.cuts_power();
-        let copies = matches!(fault.kind, FaultKind::Snapshot | FaultKind::RestoreSnapshot);
-        loses_records || copies || fault.kind == FaultKind::RecreateTopic
-    };
-    if kind == FaultKind::Unmount && plan.iter().any(conflicts) {
-        return;
-    }
-    plan.push(Fault {
-        at: rng.between(2 * SECOND, params.faults_until - SECOND),
-        kind,
-        lasts: rng.between(500, 5_000) * MS,
-        choice: rng.draw(),
-    });
-}
+use crate::{nemesis::End, params::MS, rng::Rng, world::World};
 
 impl World {
     /// Restarts every broker on an empty directory.
@@ -90,6 +59,7 @@ impl World {
             endpoints: original.endpoints.clone(),
             replication_address: original.replication_address.clone(),
             rack: None,
+            supported_levels: ottla_types::Levels::STABLE,
             unclean: false,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use ottla_invariants::Violation;
-use ottla_metadata::{Applied, ClusterState, Command, decode, encode};
+use ottla_metadata::{Applied, ClusterState, Command};
 use ottla_types::BrokerId;
 
 /// Number of commands between snapshots.
@@ -17,15 +17,15 @@ const RESTART_EVERY: u64 = 17;
 pub(crate) struct Standby {
     state: ClusterState,
     snapshot: Vec<u8>,
-    /// Encoded commands since the last snapshot, with their log indexes.
-    tail: Vec<(u64, Vec<u8>)>,
+    /// Encoded commands since the last snapshot, with their log indexes and live brokers.
+    tail: Vec<(u64, Vec<u8>, BTreeSet<BrokerId>)>,
 }
 
 impl Default for Standby {
     fn default() -> Standby {
         let state = ClusterState::default();
         Standby {
-            snapshot: encode(&state),
+            snapshot: state.encode(),
             tail: Vec::new(),
             state,
         }
@@ -43,9 +43,9 @@ impl Standby {
         leader: &ClusterState,
         found: &mut Vec<Violation>,
     ) {
-        let entry = encode(&(command, live));
-        match decode::<(Command, BTreeSet<BrokerId>)>(&entry) {
-            Ok((command, live)) if self.state.apply(index, &command, &live) == *applied => {}
+        let entry = command.encode();
+        match Command::decode(&entry) {
+            Ok(command) if self.state.apply(index, &command, live) == *applied => {}
             read => found.push(Violation::new(
                 "C-2",
                 format!(
@@ -53,7 +53,7 @@ impl Standby {
                 ),
             )),
         }
-        self.tail.push((index, entry));
+        self.tail.push((index, entry, live.clone()));
         if index.is_multiple_of(RESTART_EVERY) {
             self.restart(found);
         }
@@ -64,21 +64,21 @@ impl Standby {
             ));
         }
         if self.tail.len() >= SNAPSHOT_EVERY {
-            self.snapshot = encode(&self.state);
+            self.snapshot = self.state.encode();
             self.tail.clear();
         }
     }
 
     /// Rebuilds the state from the snapshot and log, and checks that it is byte-identical.
     fn restart(&mut self, found: &mut Vec<Violation>) {
-        let before = encode(&self.state);
-        self.state = decode(&self.snapshot).unwrap_or_default();
-        for (index, entry) in &self.tail {
-            if let Ok((command, live)) = decode::<(Command, BTreeSet<BrokerId>)>(entry) {
-                self.state.apply(*index, &command, &live);
+        let before = self.state.encode();
+        self.state = ClusterState::decode(&self.snapshot).unwrap_or_default();
+        for (index, entry, live) in &self.tail {
+            if let Ok(command) = Command::decode(entry) {
+                self.state.apply(*index, &command, live);
             }
         }
-        if encode(&self.state) != before {
+        if self.state.encode() != before {
             let (index, tail) = (self.state.image().index, self.tail.len());
             found.push(Violation::new(
                 "C-3",

@@ -8,7 +8,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeSet;
 
 use ottla_metadata::{
-    ClusterState, Command, Image, Outcome, Record, decode, encode, violations_between,
+    ClusterState, Command, Image, Outcome, Record,
+    codec::{decode, encode},
+    violations_between,
 };
 use ottla_types::BrokerId;
 

@@ -14,7 +14,7 @@ use tokio::{net::TcpListener, sync::watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use ottla_metadata::{BrokerRecord, ClusterState, Command, Image, Outcome, Record, decode, encode};
+use ottla_metadata::{BrokerRecord, ClusterState, Command, Image, Outcome, Record};
 use ottla_rpc::controller::{
     Applied, DescribeQuorumReply, DescribeQuorumRequest, ExecuteReply, ExecuteRequest, Heartbeat,
     HeartbeatAccepted, HeartbeatReply, MetadataUpdate, SubscribeRequest,
@@ -214,12 +214,12 @@ impl Controller for FakeController {
         &self,
         request: Request<ExecuteRequest>,
     ) -> Result<Response<ExecuteReply>, Status> {
-        let command: Command = decode(&request.into_inner().command)
+        let command = Command::decode(&request.into_inner().command)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let (index, outcome) = self.apply(command);
         let applied = Applied {
             index,
-            outcome: Bytes::from(encode(&outcome)),
+            outcome: Bytes::from(outcome.encode()),
         };
         let result = Some(execute_reply::Result::Applied(applied));
         Ok(Response::new(ExecuteReply { result }))
@@ -277,7 +277,7 @@ impl Controller for FakeController {
                 indexes.wait_for(has_update).await.ok()?;
                 let (update, index) = {
                     let state = controller.state.lock();
-                    let image = (from == 0).then(|| Bytes::from(encode(state.cluster.image())));
+                    let image = (from == 0).then(|| Bytes::from(state.cluster.image().encode()));
                     let records: Vec<Record> = state
                         .log
                         .iter()
@@ -287,7 +287,7 @@ impl Controller for FakeController {
                     let update = MetadataUpdate {
                         index: state.index,
                         image,
-                        records: Bytes::from(encode(&records)),
+                        records: Bytes::from(Record::encode_all(&records)),
                         applied_index: state.index,
                         active_controller_id: 100,
                     };

@@ -13,7 +13,7 @@ async fn s10_a_broker_of_another_cluster_gets_inconsistent_cluster_id() {
     net.active().await;
     let register = |cluster_id: Option<&str>| ExecuteRequest {
         cluster_id: "another".to_owned(),
-        command: ottla_metadata::encode(&Command::RegisterBroker(Registration {
+        command: Command::encode(&Command::RegisterBroker(Registration {
             cluster_id: cluster_id.map(str::to_owned),
             ..registration(BrokerId(7), "127.0.0.1:1")
         }))
@@ -23,7 +23,7 @@ async fn s10_a_broker_of_another_cluster_gets_inconsistent_cluster_id() {
     let Some(execute_reply::Result::Applied(applied)) = answer.unwrap().into_inner().result else {
         panic!("the command was not applied");
     };
-    let outcome: Outcome = ottla_metadata::decode(&applied.outcome).unwrap();
+    let outcome = Outcome::decode(&applied.outcome).unwrap();
     let refusal = matches!(
         outcome,
         Outcome::Refused(CommandError::InconsistentClusterId { .. })

@@ -18,6 +18,8 @@ impl Store {
         let db = DB::open_cf_descriptors_read_only(&database_options(), path, families(), false)?;
         let mut store = Store {
             db,
+            path: path.to_owned(),
+            level: super::level::read(path),
             sequence: None,
             writes: 0,
             identity: Identity::default(),

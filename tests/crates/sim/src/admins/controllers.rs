@@ -43,6 +43,7 @@ impl Controllers {
             endpoints: Vec::new(),
             replication_address: String::new(),
             rack: None,
+            supported_levels: ottla_types::Levels::STABLE,
             unclean: false,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),

@@ -8,9 +8,8 @@ use ottla_coordinator_runtime::groups::{
 };
 
 use crate::{
-    groups::GroupParams,
     net::Place,
-    params::{MS, Micros},
+    params::{GroupParams, MS, Micros},
     rng::Rng,
     tasks::{Delivery, Sim, until},
     topics::TOPIC,
@@ -150,7 +149,8 @@ impl World {
                 GroupError::UnknownMemberId
                 | GroupError::FencedMemberEpoch
                 | GroupError::FencedInstanceId
-                | GroupError::GroupIdNotFound,
+                | GroupError::GroupIdNotFound
+                | GroupError::NotUpgradable,
             ) => {
                 self.trace.reach("a consumer was fenced");
                 if std::mem::take(consumer).lease > now {

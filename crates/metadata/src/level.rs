@@ -1,0 +1,145 @@
+//! The finalized level of `ottla.version`, and the level that each command and record needs (ADR 35).
+//!
+//! # Invariants
+//! * The level never decreases.
+//! * Every registered broker supports it. Registration and finalization are both commands, so
+//!   whichever comes second is refused.
+//! * No command or record above it is proposed or emitted.
+
+use ottla_types::Level;
+
+use crate::{Command, CommandError, Image, QuorumCommand, Record};
+
+impl Image {
+    /// Returns the finalized level: the highest whose formats may be written.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        let finalized = self.features.get(Level::FEATURE);
+        finalized.copied().map_or(Level::V1, Level)
+    }
+
+    /// # Errors
+    /// The cluster has not finalized `level` yet.
+    pub fn require_level(&self, level: Level) -> Result<(), CommandError> {
+        if level > self.level() {
+            return Err(CommandError::LevelNotFinalized(level));
+        }
+        Ok(())
+    }
+
+    /// Checks that `level` may be finalized. `obstacles` describes the controllers that prevent it.
+    ///
+    /// # Errors
+    /// It is a downgrade, or the named nodes are not known to support it.
+    pub fn check_upgrade(
+        &self,
+        level: Level,
+        mut obstacles: Vec<String>,
+    ) -> Result<(), CommandError> {
+        let finalized = self.level();
+        if level < finalized {
+            return Err(CommandError::InvalidUpdateVersion(format!(
+                "ottla.version cannot be lowered from {finalized} to {level}: nodes may already hold \
+                 data of level {finalized}"
+            )));
+        }
+        for broker in self.brokers.values() {
+            let (id, supported) = (broker.broker_id, broker.supported_levels);
+            if supported.check(level).is_err() {
+                let hint = " (it is fenced: start it with the new version, or unregister it)";
+                let hint = if broker.fenced { hint } else { "" };
+                obstacles.push(format!("broker {id} supports {supported}{hint}"));
+            }
+        }
+        if obstacles.is_empty() {
+            return Ok(());
+        }
+        Err(CommandError::InvalidUpdateVersion(format!(
+            "ottla.version cannot be raised to {level}: {}",
+            obstacles.join("; ")
+        )))
+    }
+}
+
+impl Command {
+    /// Returns the lowest level at which every node can decode and apply this command. A field that
+    /// was added later gets an arm of its own, for the values in which it is set.
+    #[must_use]
+    pub fn since(&self) -> Level {
+        match self {
+            Command::Quorum(command) => command.since(),
+            Command::Barrier
+            | Command::AlterScram { .. }
+            | Command::Bootstrap { .. }
+            | Command::UpdateFeatures { .. }
+            | Command::Activate { .. }
+            | Command::RegisterBroker(..)
+            | Command::FenceBroker { .. }
+            | Command::UnfenceBroker { .. }
+            | Command::BeginControlledShutdown { .. }
+            | Command::FailDirectories { .. }
+            | Command::ReportSpace { .. }
+            | Command::ReportLogs { .. }
+            | Command::ReportDamage { .. }
+            | Command::ReportStaleLeaders { .. }
+            | Command::UnregisterBroker { .. }
+            | Command::CreateTopics { .. }
+            | Command::DeleteTopics { .. }
+            | Command::UndeleteTopic(..)
+            | Command::PurgeTopics(..)
+            | Command::RecordMissedMarkers(..)
+            | Command::DeclareInternalTopics(..)
+            | Command::CreatePartitions { .. }
+            | Command::ImportStrays { .. }
+            | Command::AlterConfigs { .. }
+            | Command::AlterPartition { .. }
+            | Command::CreateAcls(..)
+            | Command::DeleteAcls(..)
+            | Command::AlterQuotas(..)
+            | Command::ElectLeaders { .. }
+            | Command::AlterPartitionReassignments { .. }
+            | Command::AdvanceCounters { .. }
+            | Command::AllocateProducerIds { .. } => Level::V1,
+        }
+    }
+}
+
+impl QuorumCommand {
+    fn since(&self) -> Level {
+        match self {
+            QuorumCommand::AddVoter { .. }
+            | QuorumCommand::RemoveVoter { .. }
+            | QuorumCommand::SetVoters(..)
+            | QuorumCommand::Recover { .. } => Level::V1,
+        }
+    }
+}
+
+impl Record {
+    /// Like [`Command::since`].
+    #[must_use]
+    pub fn since(&self) -> Level {
+        match self {
+            Record::Cluster { .. }
+            | Record::History(..)
+            | Record::Quorum(..)
+            | Record::Topic { .. }
+            | Record::InternalTopic { .. }
+            | Record::RetainTopic(..)
+            | Record::RetainedPartition { .. }
+            | Record::MissedMarker(..)
+            | Record::RemoveTopic { .. }
+            | Record::Partition { .. }
+            | Record::Acl(..)
+            | Record::RemoveAcl(..)
+            | Record::Quotas(..)
+            | Record::Broker(..)
+            | Record::RemoveBroker { .. }
+            | Record::Config { .. }
+            | Record::ScramUser(..)
+            | Record::ScramDecoyKey(..)
+            | Record::ProducerIds { .. }
+            | Record::Feature { .. } => Level::V1,
+        }
+    }
+}
