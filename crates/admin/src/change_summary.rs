@@ -66,6 +66,12 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
             }
         }),
         Command::ElectLeaders { request } => vec![format!("{request:?}")],
+        Command::UpdateFeatures { levels, .. } => {
+            let levels = levels
+                .iter()
+                .map(|(name, level)| format!(" {name}={level}"));
+            vec![format!("finalize{}", String::from_iter(levels))]
+        }
         Command::UnregisterBroker { broker_id } => vec![format!("unregister broker {broker_id}")],
         Command::Quorum(QuorumCommand::AddVoter {
             node_id, address, ..

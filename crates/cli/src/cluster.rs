@@ -3,6 +3,7 @@
 mod brokers;
 mod debug_check;
 mod features;
+mod upgrade;
 
 use clap::{Args, Subcommand};
 
@@ -21,6 +22,7 @@ Examples:
   ottla cluster log-dirs --broker 1
   ottla cluster api-versions --broker 2
   ottla cluster features
+  ottla cluster upgrade --dry-run
   ottla cluster unregister-broker 4
   ottla cluster debug-check --topic orders
   ottla cluster id";
@@ -49,6 +51,8 @@ enum ClusterCommand {
     ApiVersions(brokers::ApiVersionsArguments),
     /// Show or change finalized feature levels
     Features(features::FeaturesArguments),
+    /// Finalize an upgrade, after which no node can be rolled back
+    Upgrade(upgrade::UpgradeArguments),
     /// Unregister a permanently removed broker
     UnregisterBroker(brokers::UnregisterArguments),
     /// Check that replicas are consistent and contain all committed records
@@ -66,6 +70,7 @@ pub(crate) async fn run(arguments: ClusterArguments) -> Outcome {
         ClusterCommand::LogDirs(arguments) => brokers::log_dirs(&session, &arguments).await,
         ClusterCommand::ApiVersions(arguments) => brokers::api_versions(&session, &arguments).await,
         ClusterCommand::Features(arguments) => features::run(&session, arguments).await,
+        ClusterCommand::Upgrade(arguments) => upgrade::run(&session, &arguments).await,
         ClusterCommand::UnregisterBroker(arguments) => {
             brokers::unregister(&session, &arguments).await
         }

@@ -1,12 +1,14 @@
-//! UpdateFeatures: validates requested feature levels (KIP-584).
+//! UpdateFeatures: finalizes feature levels, all or none (KIP-584).
 //!
-//! Feature levels are fixed at cluster creation. Requesting the current level succeeds as a no-op,
-//! and any other level is rejected.
+//! `ottla.version` can be raised, and `transaction.version` set either way. Kafka's other features
+//! keep the level that the cluster was created with.
 
 use std::collections::BTreeMap;
 
 use ottla_gateway::{RequestContext, supported_levels};
+use ottla_metadata::{Command, Outcome};
 use ottla_translate::Rejection;
+use ottla_types::Level;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -15,33 +17,61 @@ use ottla_wire::{
     },
 };
 
+use crate::controller_call::{Call, execute, missing_result};
+
 /// The wire code for a feature upgrade. Codes 2 and 3 are a safe and an unsafe downgrade.
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
+/// Only clients act on `transaction.version`: brokers serve both protocols at every level.
+const CHANGEABLE: [&str; 2] = [Level::FEATURE, "transaction.version"];
 
 pub(crate) async fn handle(
     cx: &RequestContext,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    let version = cx.version();
-    let features = &cx.image().features;
-    let check = |update: &FeatureUpdateKey| check(features, update, direction(version, update));
-    let updates = &request.feature_updates;
-    let failed = updates
-        .iter()
-        .find_map(|update| check(update).err().map(|rejection| (update, rejection)));
-    let Some((update, (code, reason))) = failed else {
-        return UpdateFeaturesResponse::default();
-    };
-    if version >= 2 {
-        let feature = &update.feature;
-        let message = format!("nothing was updated because of {feature}: {reason}");
-        return UpdateFeaturesResponse::default()
+    let response = UpdateFeaturesResponse::default();
+    if let Err((code, reason)) = update(cx, &request).await {
+        return response
             .with_error_code(code.code())
-            .with_error_message(Some(message.into()));
+            .with_error_message(Some(format!("nothing was updated: {reason}").into()));
     }
-    let rows = updates.iter().map(|update| row(update, check(update)));
-    UpdateFeaturesResponse::default().with_results(rows.collect())
+    let listed = request.feature_updates.iter().filter(|_| cx.version() < 2);
+    let rows = listed.map(|it| UpdatableFeatureResult::default().with_feature(it.feature.clone()));
+    response.with_results(rows.collect())
+}
+
+async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<(), Rejection> {
+    let mut levels = BTreeMap::new();
+    for update in &request.feature_updates {
+        let name = update.feature.as_str();
+        check(
+            &cx.image().features,
+            update,
+            direction(cx.version(), update),
+        )
+        .map_err(|(code, reason)| (code, format!("{name}: {reason}")))?;
+        if CHANGEABLE.contains(&name) {
+            levels.insert(name.to_owned(), update.max_version_level);
+        }
+    }
+    if levels.is_empty() {
+        return Ok(());
+    }
+    let validate_only = request.validate_only;
+    let call = Call {
+        command: Command::UpdateFeatures {
+            levels,
+            validate_only,
+        },
+        items: 1,
+        deadline: cx.controller_deadline(request.timeout_ms),
+        validate_only,
+    };
+    let results = execute(cx, call, |outcome| match outcome {
+        Outcome::Done => Ok(vec![Ok(())]),
+        other => Err(other),
+    });
+    results.await.pop().unwrap_or_else(missing_result)
 }
 
 /// Returns the upgrade type of a feature update. Version 0 has only an `allow_downgrade` flag.
@@ -63,6 +93,14 @@ fn check(
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&direction) {
         return invalid(format!("unknown upgrade type {direction}"));
     }
+    let current = finalized.get(name).copied().unwrap_or(0);
+    if level > current && direction != UPGRADE {
+        return invalid(format!("level {level} would be an upgrade from {current}"));
+    }
+    if name == Level::FEATURE {
+        // The controller decides, and names every node that prevents the level.
+        return Ok(());
+    }
     let Some((lowest, highest)) = supported_levels(name) else {
         return invalid("unknown feature".to_owned());
     };
@@ -71,14 +109,10 @@ fn check(
             "level {level} is outside the supported range {lowest} to {highest}"
         ));
     }
-    let current = finalized.get(name).copied().unwrap_or(0);
     if level < current && direction == UPGRADE {
         return invalid(format!("level {level} would be a downgrade from {current}"));
     }
-    if level > current && direction != UPGRADE {
-        return invalid(format!("level {level} would be an upgrade from {current}"));
-    }
-    if level != current {
+    if level != current && !CHANGEABLE.contains(&name) {
         return invalid(format!(
             "changing the finalized level from {current} to {level} is not supported"
         ));
@@ -86,22 +120,12 @@ fn check(
     Ok(())
 }
 
-fn row(update: &FeatureUpdateKey, result: Result<(), Rejection>) -> UpdatableFeatureResult {
-    let row = UpdatableFeatureResult::default().with_feature(update.feature.clone());
-    match result {
-        Ok(()) => row,
-        Err((code, reason)) => row
-            .with_error_code(code.code())
-            .with_error_message(Some(reason.into())),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_the_finalized_level_is_accepted() {
+    fn a_fixed_feature_accepts_only_its_finalized_level() {
         let finalized = BTreeMap::from([
             ("metadata.version".to_owned(), 27),
             ("eligible.leader.replicas.version".to_owned(), 1),
