@@ -50,7 +50,6 @@ pub struct ProduceEntry {
     pub batch: BytesMut,
     /// The batch's parsed header.
     pub header: BatchHeader,
-    /// The coordinator's confirmation, for a transactional batch or a marker.
     pub condition: AppendCondition,
 }
 
@@ -433,7 +432,7 @@ pub struct ReplicaStatus {
     pub isr: Vec<BrokerId>,
 }
 
-/// The state of this broker's log directory, for DescribeLogDirs.
+/// The state of a log directory, for DescribeLogDirs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirInfo {
     pub path: std::path::PathBuf,

@@ -1,11 +1,16 @@
-//! The evidence that lets a partition leader accept a transactional batch or marker (KIP-890).
+//! What must hold on a partition leader for a batch to be appended.
+//!
+//! # Invariant
+//! A batch opens a transaction only if the coordinator will send a marker after it (KIP-890, T-6).
 
+use ottla_records::BatchHeader;
+use ottla_storage::{Log, SequenceVerdict};
 use ottla_types::{LeaderEpoch, Offset};
 
-/// States what the transaction coordinator has confirmed about a batch.
+/// What the writer of a batch knew when it decided to write. The leader checks that it still holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AppendCondition {
-    /// The coordinator was not involved. A transactional batch must continue an open transaction.
+    /// Nothing. A transactional batch must continue an open transaction.
     /// A marker is an operator's abort.
     #[default]
     None,
@@ -38,4 +43,71 @@ pub struct VerificationGuard {
     /// `None` if this broker was not the leader.
     pub(crate) leader_epoch: Option<LeaderEpoch>,
     pub(crate) log_end_offset: Offset,
+}
+
+/// The part of an [`AppendCondition`] that does not hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unmet {
+    LeaderEpoch,
+    Offset,
+    Transaction,
+}
+
+impl AppendCondition {
+    /// Evaluates the condition for a batch that is next in `log`. If it `continues` a batch of its
+    /// producer that was accepted but is not yet in the log, it is in the same transaction.
+    pub(crate) fn check(
+        self,
+        header: &BatchHeader,
+        continues: bool,
+        log: &Log,
+        current_epoch: LeaderEpoch,
+    ) -> Result<(), Unmet> {
+        let holds = |is_met: bool, unmet| is_met.then_some(()).ok_or(unmet);
+        match self {
+            AppendCondition::None | AppendCondition::Added => {}
+            AppendCondition::Verified(guard) => {
+                holds(
+                    guard.leader_epoch == Some(current_epoch),
+                    Unmet::LeaderEpoch,
+                )?;
+            }
+            AppendCondition::Marker { leader_epoch, .. }
+            | AppendCondition::CoordinatorState(leader_epoch) => {
+                holds(leader_epoch == current_epoch, Unmet::LeaderEpoch)?;
+            }
+            AppendCondition::AtOffset(offset) => {
+                holds(offset == log.log_end_offset(), Unmet::Offset)?
+            }
+        }
+        let is_transactional_data = header.attributes.is_transactional()
+            && !header.attributes.is_control()
+            && header.producer_id >= 0;
+        if !is_transactional_data || continues || self.is_in_transaction(header, log) {
+            return Ok(());
+        }
+        match log.check_sequence(header) {
+            SequenceVerdict::New | SequenceVerdict::OutOfOrder { .. } => Err(Unmet::Transaction),
+            // These append nothing. A duplicate gets its first result even after its transaction.
+            SequenceVerdict::Duplicate { .. }
+            | SequenceVerdict::FencedEpoch { .. }
+            | SequenceVerdict::TransactionOpen => Ok(()),
+        }
+    }
+
+    /// Returns whether a transactional batch continues an open transaction or may open one.
+    fn is_in_transaction(self, header: &BatchHeader, log: &Log) -> bool {
+        let producer = log.producer(header.producer_id);
+        match self {
+            AppendCondition::Added => true,
+            AppendCondition::CoordinatorState(_) | AppendCondition::AtOffset(_) => false,
+            AppendCondition::Verified(guard) => {
+                producer.and_then(|it| it.last_marker_offset) < Some(guard.log_end_offset)
+            }
+            AppendCondition::None | AppendCondition::Marker { .. } => producer.is_some_and(|it| {
+                it.transaction_start_offset.is_some()
+                    && it.producer_epoch.get() == header.producer_epoch
+            }),
+        }
+    }
 }

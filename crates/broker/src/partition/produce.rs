@@ -11,7 +11,7 @@ use ottla_types::{LeaderEpoch, Offset, WallClockMs};
 
 use crate::{
     api::{Acks, NotServed, ProduceError, Produced},
-    append_condition::AppendCondition,
+    append_condition::{AppendCondition, Unmet},
     completion::Ticket,
     disk::Writer,
     env::Env,
@@ -21,7 +21,7 @@ use crate::{
 
 use super::{
     Now, Partition,
-    transactions::{MarkerId, MarkerVerdict, is_in_transaction},
+    transactions::{MarkerId, MarkerVerdict},
 };
 
 /// Size at which the batches collected in a round are written with one vectored write.
@@ -136,7 +136,7 @@ impl Partition {
             {
                 self.record_rejected(now, batch);
             }
-            match checked.and_then(|()| self.check_sequence(env, now, &mut group, &queued)) {
+            match checked.and_then(|()| self.check_batch(env, now, &mut group, &queued)) {
                 Ok(None) => group.push(queued),
                 Ok(Some((original, end))) => self.appended(queued.ticket, original, end),
                 Err(error) => {
@@ -175,7 +175,6 @@ impl Partition {
             let (in_sync, required) = (leader.isr().len(), leader.min_isr());
             return Err(ProduceError::NotEnoughReplicas { in_sync, required });
         }
-        self.check_txn_epoch(queued.condition)?;
         if let Some(log) = self.log.as_mut() {
             log.ensure_producer_state()
                 .map_err(|error| produce_error(&error.into()))?;
@@ -185,7 +184,7 @@ impl Partition {
             _ => Writer::Producer,
         };
         // Markers are small, and rejecting them would block `read_committed` consumers.
-        if env.disk.space.is_blocked(writer) && !queued.header.attributes.is_control() {
+        if self.disk.space.is_blocked(writer) && !queued.header.attributes.is_control() {
             env.metrics.no_space_rejections.inc();
             return Err(ProduceError::NoSpace);
         }
@@ -198,32 +197,29 @@ impl Partition {
         Ok(())
     }
 
-    /// Validates the batch's expected offset and producer sequence. Returns `None` for a new batch.
-    /// For a duplicate it returns the result and the end offset of the original append (P-8).
-    fn check_sequence(
+    /// Checks the batch's condition and producer sequence. Returns `None` for a new batch. For a
+    /// duplicate it returns the result and the end offset of the original append (P-8).
+    fn check_batch(
         &mut self,
         env: &Env,
         now: Now,
         group: &mut WriteGroup,
         input: &ProduceInput,
     ) -> Result<Option<(Produced, Offset)>, ProduceError> {
-        if let AppendCondition::AtOffset(expected) = input.condition {
-            self.append_group(env, now, group);
-            let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
-            if log.log_end_offset() != expected {
-                return Err(ProduceError::UnexpectedOffset);
-            }
-        }
         let header = &input.header;
-        if header.producer_id < 0 {
-            return Ok(None);
-        }
-        if let Some(last) = group.producers.get(&header.producer_id) {
-            if continues(&group.tickets[*last].1, header) {
-                return Ok(None);
-            }
-            // Append the pending batches first, so that the log's producer state includes them.
+        let last = group.producers.get(&header.producer_id);
+        let continues = match (input.condition, last) {
+            (AppendCondition::AtOffset(_), _) => Some(false),
+            (_, last) => last.map(|last| continues(&group.tickets[*last].1, header)),
+        };
+        if continues == Some(false) {
+            // The checks read the log, so it must have the pending batches.
             self.append_group(env, now, group);
+        }
+        let continues = continues == Some(true);
+        self.check_condition(now, input, continues)?;
+        if header.producer_id < 0 || continues {
+            return Ok(None);
         }
         if !header.attributes.is_control() {
             return self.check_data_batch(now, header, input.condition);
@@ -244,7 +240,27 @@ impl Partition {
         }
     }
 
-    /// Checks a data batch against the log's producer state. Returns like `check_sequence`.
+    fn check_condition(
+        &mut self,
+        now: Now,
+        input: &ProduceInput,
+        continues: bool,
+    ) -> Result<(), ProduceError> {
+        let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
+        let checked = (input.condition).check(&input.header, continues, log, self.leader_epoch());
+        checked.map_err(|unmet| match unmet {
+            Unmet::LeaderEpoch => {
+                if let Some(batch) = BatchSequence::new(&input.header) {
+                    self.record_rejected(now, batch);
+                }
+                NotServed::NotLeader(self.metadata.leader).into()
+            }
+            Unmet::Offset => ProduceError::UnexpectedOffset,
+            Unmet::Transaction => ProduceError::InvalidTxnState,
+        })
+    }
+
+    /// Checks a data batch against the log's producer state. Returns like `check_batch`.
     fn check_data_batch(
         &mut self,
         now: Now,
@@ -254,12 +270,6 @@ impl Partition {
         let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
         let rejected = &mut self.produces.rejected;
         match (log.check_sequence(header), BatchSequence::new(header)) {
-            (SequenceVerdict::New | SequenceVerdict::OutOfOrder { .. }, _)
-                if header.attributes.is_transactional()
-                    && !is_in_transaction(log, header, condition) =>
-            {
-                Err(ProduceError::InvalidTxnState)
-            }
             (SequenceVerdict::New, None) => Ok(None),
             (SequenceVerdict::New, Some(batch)) => {
                 // The log accepts any first sequence from an unknown producer, so it cannot detect
@@ -350,7 +360,7 @@ impl Partition {
                 }
                 match &error {
                     AppendError::Io(_) => self.fail(env, &error),
-                    AppendError::NoSpace => env.disk.space.mark_full(),
+                    AppendError::NoSpace => self.disk.space.mark_full(),
                     AppendError::Corrupt(_)
                     | AppendError::TooManyFiles
                     | AppendError::BatchTooLarge { .. }
@@ -361,6 +371,14 @@ impl Partition {
                 return;
             }
         };
+        // Missed markers have no tickets.
+        assert!(
+            tickets.is_empty() || tickets.len() == appended.len(),
+            "{}: {} requests would get the offsets of {} batches",
+            self.id,
+            tickets.len(),
+            appended.len()
+        );
         self.count_appended(env, &tickets, &appended);
         self.push_appended(env, &appended);
         let log_start_offset = self.replica.marks().log_start_offset;
@@ -385,7 +403,7 @@ impl Partition {
         env.metrics.messages_in.add(records);
         env.metrics.batches_in.add_len(appended.len());
         env.metrics.bytes_in.add_len(bytes);
-        env.disk.space.on_appended(bytes);
+        self.disk.space.on_appended(bytes);
         let topic = &self.handle.topic_metrics;
         topic.messages_in.add(records);
         topic.batches_in.add_len(appended.len());

@@ -1,23 +1,18 @@
-//! The leader's checks of transactional batches and markers, and the transaction state that a
+//! The leader's checks of transaction markers, and the transaction state that a
 //! replica publishes (KIP-98, KIP-890).
 //!
-//! # Invariants
-//! * A batch opens a transaction only if the coordinator will send a marker after it (T-6).
+//! # Invariant
 //! * A marker with an older producer epoch or coordinator epoch is rejected (T-3).
 
 use std::collections::BTreeMap;
 
 use ottla_metadata::MissedMarker;
-use ottla_records::{BatchHeader, end_transaction, end_transaction_marker};
-use ottla_storage::Log;
+use ottla_records::{end_transaction, end_transaction_marker};
 use ottla_types::Offset;
 
 use super::{Now, Partition};
 use crate::{
-    api::{NotServed, ProduceError},
-    append_condition::AppendCondition,
-    env::Env,
-    mailbox::ProduceInput,
+    api::ProduceError, append_condition::AppendCondition, env::Env, mailbox::ProduceInput,
     view::TransactionView,
 };
 
@@ -51,22 +46,6 @@ pub(super) struct Transactions {
 }
 
 impl Partition {
-    /// Rejects a batch that was verified or decided for another leader epoch.
-    pub(super) fn check_txn_epoch(&self, condition: AppendCondition) -> Result<(), ProduceError> {
-        let epoch = match condition {
-            AppendCondition::None | AppendCondition::Added | AppendCondition::AtOffset(_) => {
-                return Ok(());
-            }
-            AppendCondition::Verified(guard) => guard.leader_epoch,
-            AppendCondition::Marker { leader_epoch, .. }
-            | AppendCondition::CoordinatorState(leader_epoch) => Some(leader_epoch),
-        };
-        if epoch != Some(self.leader_epoch()) {
-            return Err(NotServed::NotLeader(self.metadata.leader).into());
-        }
-        Ok(())
-    }
-
     pub(super) fn check_marker(&self, input: &ProduceInput) -> Result<MarkerVerdict, ProduceError> {
         let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
         let header = &input.header;
@@ -170,28 +149,6 @@ impl Partition {
         let open = || log.open_transactions().take(PUBLISHED_OPEN_MAX);
         if self.changes.view && !open().eq(view.open().iter().copied()) {
             view.open = Some(open().collect());
-        }
-    }
-}
-
-/// Returns whether a transactional batch continues an open transaction or may open one.
-pub(super) fn is_in_transaction(
-    log: &Log,
-    header: &BatchHeader,
-    condition: AppendCondition,
-) -> bool {
-    let producer = log.producer(header.producer_id);
-    match condition {
-        AppendCondition::Added => true,
-        AppendCondition::CoordinatorState(_) | AppendCondition::AtOffset(_) => false,
-        AppendCondition::Verified(guard) => {
-            producer.and_then(|producer| producer.last_marker_offset) < Some(guard.log_end_offset)
-        }
-        AppendCondition::None | AppendCondition::Marker { .. } => {
-            producer.is_some_and(|producer| {
-                producer.transaction_start_offset.is_some()
-                    && producer.producer_epoch.get() == header.producer_epoch
-            })
         }
     }
 }
