@@ -18,17 +18,20 @@ use tokio::{task::JoinError, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use ottla_access::{Operation, Resource};
-use ottla_broker::ProduceEntry;
+use ottla_broker::{ProduceEntry, TopicSettings};
 use ottla_budget::{Budget, background};
 use ottla_records::{BATCH_OVERHEAD, BatchError, Codec, RecordIter, decompress};
 use ottla_wire::ErrorCode;
 
-use super::{RecordError, Rejection, ValidatedRequest, run_with_permit};
+use super::{
+    Produce,
+    entry::{RecordError, Rejection, State},
+    validate::run_with_permit,
+};
 use crate::{
     connection::MemoryPermit,
     context::RequestContext,
     schema_source::{BatchScope, RecordPart, SchemaSource},
-    topic_rules::TopicRules,
 };
 
 /// Maximum decompressed size of a batch, which is held in memory while it is checked.
@@ -44,11 +47,9 @@ const SLICE_MAX: Duration = Duration::from_millis(320);
 const BYTES_PER_CHECK: usize = 16 << 10;
 const RECORD_BYTES_MIN: usize = BYTES_PER_CHECK / 16;
 
-/// A batch that has not passed schema validation.
-pub(super) struct Pending {
-    /// The batch's index in [`ValidatedRequest::entries`].
-    entry: usize,
-    rules: Arc<TopicRules>,
+/// The progress of a batch that has not passed schema validation.
+pub(super) struct SchemaCheck {
+    settings: Arc<TopicSettings>,
     /// `None` until all records have been checked.
     rejection: Option<Rejection>,
     /// The number of records that have been checked, and the errors among them.
@@ -68,32 +69,34 @@ struct Turn<'a> {
     errors_max: usize,
 }
 
-impl ValidatedRequest {
+impl Produce {
     /// Rejects the batches that fail their topic's schema validation.
     pub(super) async fn check_schemas(
         mut self,
         cx: &RequestContext,
         mut permit: MemoryPermit,
-    ) -> Result<(ValidatedRequest, MemoryPermit), JoinError> {
+    ) -> Result<(Produce, MemoryPermit), JoinError> {
         let (deadline, slots) = (cx.default_deadline(), &cx.shared.budgets.schema_checks);
         for current in [false, true] {
-            if self.schema_checks.is_empty() {
+            let unpassed = self.schema_checks().count();
+            if unpassed == 0 {
                 return Ok((self, permit));
             }
             let source = match &cx.config().schemas {
                 Some(source) => source.refresh(current).await.map(|()| source),
                 None => Err("this broker has no schema registry".to_owned()),
             };
-            for pending in &mut self.schema_checks {
+            for pending in self.schema_checks() {
                 // Producers retry this code, and know that nothing was written.
-                let unavailable = |reason| rejection(ErrorCode::NotEnoughReplicas, reason);
+                let unavailable = |reason| Rejection::new(ErrorCode::NotEnoughReplicas, reason);
                 pending.rejection = source.clone().err().map(unavailable);
                 (pending.checked, pending.errors) = (0, Vec::new());
             }
             let Ok(source) = source else { break };
-            let errors_max = RECORD_ERRORS_MAX.div_ceil(self.schema_checks.len());
+            let errors_max = RECORD_ERRORS_MAX.div_ceil(unpassed);
             let mut slice = SLICE_MIN;
-            while self.has_unchecked_batches() && Instant::now() < deadline {
+            while self.schema_checks().any(|it| it.rejection.is_none()) && Instant::now() < deadline
+            {
                 let slot = slots.acquire(&cx.peer.tenant, 1).await;
                 let (own, source) = (cx.clone(), Arc::clone(source));
                 let job = move |abandoned: &CancellationToken| {
@@ -109,8 +112,8 @@ impl ValidatedRequest {
                         errors_max,
                     };
                     match &own.throttle {
-                        Some(throttle) => throttle.timed(|| self.check_pending(&own, &turn)),
-                        None => self.check_pending(&own, &turn),
+                        Some(throttle) => throttle.timed(|| self.take_turn(&own, &turn)),
+                        None => self.take_turn(&own, &turn),
                     }
                 };
                 (self, permit) =
@@ -118,58 +121,54 @@ impl ValidatedRequest {
                 slice = SLICE_MAX.min(2 * slice);
             }
         }
-        self.reject_pending();
+        self.reject_unpassed();
         Ok((self, permit))
     }
 
-    fn has_unchecked_batches(&self) -> bool {
-        let mut all = self.schema_checks.iter();
-        all.any(|pending| pending.rejection.is_none())
+    pub(super) fn schema_checks(&mut self) -> impl Iterator<Item = &mut SchemaCheck> {
+        (self.entries.iter_mut()).filter_map(|entry| match &mut entry.state {
+            State::Valid(_, check) => check.as_deref_mut(),
+            _ => None,
+        })
     }
 
-    /// Removes the valid batches from `schema_checks`, and records the errors of the others.
-    fn check_pending(mut self, cx: &RequestContext, turn: &Turn<'_>) -> ValidatedRequest {
+    /// Drops the checks that pass, and records the errors of the others.
+    fn take_turn(mut self, cx: &RequestContext, turn: &Turn<'_>) -> Produce {
         let image = cx.image();
-        self.schema_checks.retain_mut(|pending| {
-            let entry = &self.entries[pending.entry];
-            match image.topic_name(entry.id.topic_id) {
-                _ if pending.rejection.is_some() => {}
-                Some(topic) => return !pending.check(topic, entry, turn),
-                None => pending.rejection = Some(ErrorCode::UnknownTopicOrPartition.into()),
+        for entry in &mut self.entries {
+            if let State::Valid(batch, check) = &mut entry.state {
+                check.take_if(|check| match image.topic_name(batch.id.topic_id) {
+                    _ if check.rejection.is_some() => false,
+                    Some(topic) => check.check(topic, batch, turn),
+                    None => {
+                        check.rejection = Some(ErrorCode::UnknownTopicOrPartition.into());
+                        false
+                    }
+                });
             }
-            true
-        });
+        }
         self
     }
 
-    fn reject_pending(&mut self) {
-        let mut failed = self.schema_checks.drain(..).peekable();
-        let accepted = self.slots.iter_mut().filter(|(_, _, state)| state.is_ok());
-        let entries = std::mem::take(&mut self.entries).into_iter().enumerate();
-        for ((_, _, state), (index, entry)) in accepted.zip(entries) {
-            let Some(Pending { rejection, .. }) = failed.next_if(|pending| pending.entry == index)
-            else {
-                self.entries.push(entry);
-                continue;
-            };
-            let rejection = rejection.unwrap_or_else(|| {
-                let reason =
-                    "schema validation did not finish within the broker's request.timeout.ms";
-                self::rejection(ErrorCode::RequestTimedOut, reason.to_owned())
-            });
-            if rejection.code.is_retriable() {
-                self.retriable.push((entry.id, entry.header));
+    fn reject_unpassed(&mut self) {
+        for entry in &mut self.entries {
+            if let State::Valid(_, Some(check)) = &mut entry.state {
+                let rejection = check.rejection.take().unwrap_or_else(|| {
+                    let reason =
+                        "schema validation did not finish within the broker's request.timeout.ms";
+                    Rejection::new(ErrorCode::RequestTimedOut, reason.to_owned())
+                });
+                let is_retriable = rejection.code.is_retriable();
+                entry.reject(rejection, is_retriable);
             }
-            *state = Err(rejection);
         }
     }
 }
 
-impl Pending {
-    pub(super) fn new(entry: usize, rules: Arc<TopicRules>) -> Pending {
-        Pending {
-            entry,
-            rules,
+impl SchemaCheck {
+    pub(super) fn new(settings: Arc<TopicSettings>) -> SchemaCheck {
+        SchemaCheck {
+            settings,
             rejection: None,
             checked: 0,
             errors: Vec::new(),
@@ -207,7 +206,7 @@ impl Pending {
         };
         self.rejection = Some(Rejection {
             records: std::mem::take(&mut self.errors),
-            ..rejection(ErrorCode::InvalidRecord, message)
+            ..Rejection::new(ErrorCode::InvalidRecord, message)
         });
         false
     }
@@ -228,8 +227,8 @@ impl Pending {
             codec => Cow::Owned(decompress(codec, body, DECOMPRESSED_BYTES_MAX)?),
         };
         let parts = [
-            (RecordPart::Key, self.rules.key_validation),
-            (RecordPart::Value, self.rules.value_validation),
+            (RecordPart::Key, self.settings.config.key_validation),
+            (RecordPart::Value, self.settings.config.value_validation),
         ];
         let mut checks = parts.map(|(part, rule)| Some(turn.source.check(scope, part, rule?)));
         let records = RecordIter::new(&entry.header, &body).zip(0..);
@@ -260,12 +259,5 @@ impl Pending {
             bytes += RECORD_BYTES_MIN.max(size[0] + size[1]);
         }
         Ok(())
-    }
-}
-
-fn rejection(code: ErrorCode, message: String) -> Rejection {
-    Rejection {
-        message: Some(message),
-        ..code.into()
     }
 }

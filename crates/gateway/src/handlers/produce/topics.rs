@@ -5,25 +5,124 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use ottla_access::Resource;
+use ottla_broker::BatchTarget;
 use ottla_metadata::{Image, TopicImage};
-use ottla_translate::lookup;
-use ottla_types::PartitionId;
-use ottla_wire::{ErrorCode, ProduceRequest, ProduceTopic};
+use ottla_records::BatchHeader;
+use ottla_translate::{lookup, topic_names};
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
+use ottla_wire::{ErrorCode, ProduceRequest, ProduceTopic, TopicKey};
 
+use super::{
+    Produce,
+    entry::{Entry, State},
+};
 use crate::context::RequestContext;
 
+/// The only client id that may produce to internal topics, as in Kafka.
+const ADMIN_CLIENT: &str = "__admin_client";
 /// Maximum time that a Produce request waits for this broker's metadata to catch up with the
 /// client's.
 const METADATA_WAIT: Duration = Duration::from_millis(500);
 
+impl Produce {
+    /// Creates the entries, unless the request should wait for newer metadata.
+    pub(super) fn try_resolve(&mut self, cx: &RequestContext) -> bool {
+        let topics = Topics::resolve(cx, &self.request);
+        let is_ready = topics.is_ready(cx, &self.request);
+        if is_ready {
+            self.create_entries(cx, topics);
+        }
+        is_ready
+    }
+
+    pub(super) async fn resolve_after_wait(&mut self, cx: &RequestContext) {
+        let topics = wait_for_metadata(cx, &self.request).await;
+        self.create_entries(cx, topics);
+    }
+
+    fn create_entries(&mut self, cx: &RequestContext, Topics { image, found }: Topics) {
+        let requested = std::mem::take(&mut self.request.topics);
+        self.topics = Vec::with_capacity(requested.len());
+        self.entries = Vec::with_capacity(requested.iter().map(|it| it.partitions.len()).sum());
+        for (topic, found) in requested.into_iter().zip(&found) {
+            let found = found.as_ref().map_err(|code| *code);
+            let found = found
+                .and_then(|found| check_topic(cx, found))
+                .map(|found| (found, cx.broker().topic_settings(&image, &found.name)));
+            for partition in topic.partitions {
+                let index = partition.index;
+                let records = partition.records.unwrap_or_default();
+                let found = found
+                    .as_ref()
+                    .map_err(|code| *code)
+                    .and_then(|(found, settings)| {
+                        Ok((lookup::partition(found, index)?, Arc::clone(settings)))
+                    });
+                let state = match found {
+                    _ if self.acks().is_none() => {
+                        State::Rejected(ErrorCode::InvalidRequiredAcks.into(), None)
+                    }
+                    Ok((id, settings)) => State::Resolved(id, settings, records),
+                    Err(code) => {
+                        if !is_denial(code) {
+                            record_unknown(cx, &topic.topic, index, &records);
+                        }
+                        State::Rejected(code.into(), None)
+                    }
+                };
+                let topic = self.topics.len();
+                self.entries.push(Entry {
+                    topic,
+                    index,
+                    state,
+                });
+            }
+            self.topics.push(topic.topic);
+        }
+    }
+}
+
+/// Reports a batch for an unknown topic or partition to the broker. The partition may appear before
+/// the producer's next batch arrives, and that batch must not overtake this one (P-9).
+fn record_unknown(cx: &RequestContext, topic: &TopicKey, index: i32, records: &[u8]) {
+    let (Ok(header), Some(partition)) = (BatchHeader::parse(records), PartitionIndex::new(index))
+    else {
+        return;
+    };
+    let target = match topic {
+        TopicKey::Name(name) => ottla_types::validate_topic_name(name)
+            .is_ok()
+            .then(|| BatchTarget::Name(name.as_str().into(), partition)),
+        TopicKey::Id(id) => TopicId::new(*id).map(|topic_id| {
+            BatchTarget::Id(PartitionId {
+                topic_id,
+                partition,
+            })
+        }),
+    };
+    if let Some(target) = target {
+        cx.broker().record_rejected(&target, &header);
+    }
+}
+
+fn check_topic<'a>(
+    cx: &RequestContext,
+    topic: &'a Arc<TopicImage>,
+) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+    if topic_names::is_internal(&topic.name) && cx.client_id() != ADMIN_CLIENT {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    Ok(topic)
+}
+
 /// The lookup result for each topic of a Produce request, and the image used for the lookup.
-pub(super) struct Topics {
-    pub(super) image: Arc<Image>,
-    pub(super) found: Vec<Result<Arc<TopicImage>, ErrorCode>>,
+struct Topics {
+    image: Arc<Image>,
+    found: Vec<Result<Arc<TopicImage>, ErrorCode>>,
 }
 
 impl Topics {
-    pub(super) fn resolve(cx: &RequestContext, request: &ProduceRequest) -> Topics {
+    fn resolve(cx: &RequestContext, request: &ProduceRequest) -> Topics {
         let image = cx.image();
         let topics = request.topics.iter();
         let transaction = request
@@ -44,7 +143,7 @@ impl Topics {
     /// An unknown topic may have just been created; rejecting its first batch and accepting a later
     /// one would reorder records (P-9). With acks=0 the client never retries, so this broker must
     /// also lead every partition.
-    pub(super) fn is_ready(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
+    fn is_ready(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
         if request.acks != 0 {
             return self
                 .found
@@ -72,7 +171,7 @@ fn is_denied<T>(found: &Result<T, ErrorCode>) -> bool {
     matches!(found, Err(code) if is_denial(*code))
 }
 
-pub(super) fn is_denial(code: ErrorCode) -> bool {
+fn is_denial(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::TopicAuthorizationFailed | ErrorCode::TransactionalIdAuthorizationFailed
@@ -80,11 +179,8 @@ pub(super) fn is_denial(code: ErrorCode) -> bool {
 }
 
 /// Waits briefly for this broker to learn about the request's new topics or leaderships.
-pub(super) async fn wait_for_metadata(
-    cx: &RequestContext,
-    request: &ProduceRequest,
-    topics: Topics,
-) -> Topics {
+async fn wait_for_metadata(cx: &RequestContext, request: &ProduceRequest) -> Topics {
+    let topics = Topics::resolve(cx, request);
     let Ok(_permit) = (cx.shared.budgets.metadata_waits).try_acquire(&cx.peer.tenant, 1) else {
         return topics;
     };

@@ -1,14 +1,15 @@
 //! Verifies the transactional batches of a Produce request with their coordinator (KIP-890).
-//!
-//! The connection reads no further request meanwhile, so later batches cannot overtake these.
 
-use ottla_broker::{AppendCondition, ProduceEntry};
+use ottla_broker::ProduceEntry;
 use ottla_coordinator_runtime::transactions::{Producer, TxnError};
 use ottla_translate::{error_code, lookup};
 use ottla_types::PartitionId;
 use ottla_wire::ErrorCode;
 
-use super::{Rejection, ValidatedRequest};
+use super::{
+    Produce,
+    entry::{Rejection, State},
+};
 use crate::context::RequestContext;
 
 /// The first Produce version whose partitions join the transaction implicitly.
@@ -18,14 +19,17 @@ fn is_transactional(entry: &ProduceEntry) -> bool {
     entry.header.attributes.is_transactional()
 }
 
-impl ValidatedRequest {
-    pub(super) fn has_transactional_batches(&self) -> bool {
-        self.entries.iter().any(is_transactional)
+impl Produce {
+    pub(super) fn transactional_batches(&self) -> impl Iterator<Item = &ProduceEntry> + Clone {
+        self.entries.iter().filter_map(|entry| match &entry.state {
+            State::Valid(batch, _) if is_transactional(batch) => Some(batch),
+            _ => None,
+        })
     }
 
     /// Attaches the verification result to each transactional batch, or rejects the batch.
     pub(super) async fn verify_transaction(&mut self, cx: &RequestContext) {
-        let Some(transactional_id) = &self.transactional_id else {
+        let Some(transactional_id) = &self.request.transactional_id else {
             return self.reject_all(ErrorCode::TransactionalIdAuthorizationFailed);
         };
         let (producer, partitions) = match self.transactional_writes() {
@@ -37,12 +41,29 @@ impl ValidatedRequest {
             .transactions()
             .verify(transactional_id, producer, &partitions, add)
             .await;
-        self.apply(results, cx.version());
+        let mut results = results.into_iter();
+        for entry in &mut self.entries {
+            if let State::Valid(batch, _) = &mut entry.state
+                && is_transactional(batch)
+                && let Some(result) = results.next()
+            {
+                match result {
+                    Ok(condition) => batch.condition = condition,
+                    Err(error) => {
+                        let code = error_code::verification(error, cx.version());
+                        entry.reject(
+                            Rejection::new(code, error.to_string()),
+                            error.is_retriable(),
+                        );
+                    }
+                }
+            }
+        }
     }
 
     /// Returns the partitions of the transactional batches, which must all have the same producer.
     fn transactional_writes(&self) -> Result<(Producer, Vec<PartitionId>), TxnError> {
-        let entries = self.entries.iter().filter(|entry| is_transactional(entry));
+        let entries = self.transactional_batches();
         let mut producers = entries
             .clone()
             .map(|entry| (entry.header.producer_id, entry.header.producer_epoch));
@@ -56,30 +77,9 @@ impl ValidatedRequest {
         ))
     }
 
-    fn apply(&mut self, results: Vec<Result<AppendCondition, TxnError>>, version: i16) {
-        let mut results = results.into_iter();
-        let accepted = self.slots.iter_mut().filter(|(_, _, state)| state.is_ok());
-        for ((_, _, state), entry) in accepted.zip(std::mem::take(&mut self.entries)) {
-            match is_transactional(&entry).then(|| results.next()).flatten() {
-                None => self.entries.push(entry),
-                Some(Ok(condition)) => self.entries.push(ProduceEntry { condition, ..entry }),
-                Some(Err(error)) => {
-                    if error.is_retriable() {
-                        self.retriable.push((entry.id, entry.header));
-                    }
-                    *state = Err(Rejection {
-                        message: Some(error.to_string()),
-                        ..error_code::verification(error, version).into()
-                    });
-                }
-            }
-        }
-    }
-
     fn reject_all(&mut self, code: ErrorCode) {
-        self.entries.clear();
-        for (_, _, state) in &mut self.slots {
-            *state = Err(code.into());
+        for entry in &mut self.entries {
+            entry.reject(code.into(), false);
         }
     }
 }

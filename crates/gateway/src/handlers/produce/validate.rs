@@ -1,35 +1,38 @@
 //! Validates the batches of one Produce request in order.
 //!
-//! # Invariants
-//! * The limits on decompressed bytes and on reported record errors apply to the whole
-//!   request.
-//! * The broker learns of a retriable rejection before the producer's later batches are queued
-//!   (P-9).
+//! # Invariant
+//! The limits on decompressed bytes and on reported record errors apply to the whole
+//! request.
 
-use std::collections::VecDeque;
+use std::sync::Arc;
 
-use tokio::task::JoinError;
+use tokio::{runtime::Handle, task::JoinError};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use ottla_broker::{Acks, AppendCondition, ProduceEntry};
+use ottla_broker::{AppendCondition, ProduceEntry};
 use ottla_records::{BatchHeader, DecompressionBudget, InvalidBatch, admit_client_batch_in_place};
-use ottla_types::{Offset, PartitionId, WallClockMs};
+use ottla_types::{Offset, WallClockMs};
 use ottla_wire::ErrorCode;
 
 use super::{
-    PartitionEntry, Rejection, ResolvedRequest, Target, ValidatedRequest, schemas::Pending,
+    Produce,
+    entry::{Rejection, State},
+    schemas::SchemaCheck,
 };
-use crate::connection::MemoryPermit;
+use crate::{connection::MemoryPermit, context::RequestContext};
+
+/// The first version of Produce that allows zstd (KIP-110).
+const ZSTD_VERSION_MIN: i16 = 7;
 
 /// Maximum number of per-record errors in one Produce response, which bounds the response size.
-const RECORD_ERRORS_MAX: usize = 10_000;
+pub(super) const RECORD_ERRORS_MAX: usize = 10_000;
 
 /// Runs `job` on a blocking thread of `pool`. The job holds `slot` and the request's memory until it
 /// returns. Its token is cancelled if the caller stops waiting.
 pub(super) async fn run_with_permit<T: Send + 'static>(
     slot: impl Send + 'static,
     tasks: &TaskTracker,
-    pool: &tokio::runtime::Handle,
+    pool: &Handle,
     permit: MemoryPermit,
     job: impl FnOnce(&CancellationToken) -> T + Send + 'static,
 ) -> Result<(T, MemoryPermit), JoinError> {
@@ -43,109 +46,91 @@ pub(super) async fn run_with_permit<T: Send + 'static>(
     tasks.spawn_blocking_on(job, pool).await
 }
 
-/// The validation state of one Produce request. Validation starts on the connection's task and
-/// moves to a blocking thread at the first batch that exceeds the inline decompression budget.
-pub(super) struct Validation {
-    now: WallClockMs,
-    version: i16,
-    record_errors_left: usize,
-    condition: AppendCondition,
-    pending: VecDeque<PartitionEntry>,
-    valid: ValidatedRequest,
-}
-
-impl Validation {
+impl Produce {
     /// Validates batches on the connection's task until the inline decompression budget is used up.
-    pub(super) fn begin(plan: ResolvedRequest, now: WallClockMs) -> Validation {
-        let mut validation = Validation {
-            now,
-            version: plan.version,
-            condition: plan
-                .expected_offset
-                .map(Offset::saturating)
-                .map_or(AppendCondition::None, AppendCondition::AtOffset),
-            record_errors_left: RECORD_ERRORS_MAX,
-            valid: ValidatedRequest {
-                slots: Vec::with_capacity(plan.slots.len()),
-                acks: plan.acks.unwrap_or(Acks::None),
-                needs_response: plan.acks != Some(Acks::None),
-                timeout_ms: plan.timeout_ms,
-                transactional_id: plan.transactional_id,
-                topics: plan.topics,
-                entries: Vec::with_capacity(plan.slots.len()),
-                retriable: Vec::new(),
-                schema_checks: Vec::new(),
-            },
-            pending: plan.slots.into(),
+    /// Returns whether none is left.
+    pub(super) fn try_validate(&mut self, now: WallClockMs, version: i16) -> bool {
+        self.validate(now, version, DecompressionBudget::inline(), || false)
+    }
+
+    /// Validates the remaining batches, whose decompression can take much CPU and memory.
+    pub(super) async fn validate_on_thread(
+        mut self,
+        cx: &RequestContext,
+        permit: MemoryPermit,
+    ) -> Result<(Produce, MemoryPermit), JoinError> {
+        let (now, version, throttle) = (
+            cx.broker().time().timestamp,
+            cx.version(),
+            cx.throttle.clone(),
+        );
+        let slot = cx
+            .shared
+            .budgets
+            .decompressions
+            .acquire(&cx.peer.tenant, 1)
+            .await;
+        let job = move |abandoned: &CancellationToken| {
+            let budget = DecompressionBudget::default();
+            let validate = || self.validate(now, version, budget, || abandoned.is_cancelled());
+            match throttle {
+                Some(throttle) => throttle.timed(validate),
+                None => validate(),
+            };
+            self
         };
-        validation.run(DecompressionBudget::inline(), || false);
-        validation
+        run_with_permit(slot, &cx.shared.tasks, &Handle::current(), permit, job).await
     }
 
-    pub(super) fn is_done(&self) -> bool {
-        self.pending.is_empty()
-    }
-
-    /// Validates the remaining batches, or skips them once the request `is_abandoned`.
-    pub(super) fn finish(mut self, is_abandoned: impl Fn() -> bool) -> ValidatedRequest {
-        self.run(DecompressionBudget::default(), is_abandoned);
-        self.valid
-    }
-
-    fn run(&mut self, mut budget: DecompressionBudget, is_abandoned: impl Fn() -> bool) {
-        while let Some(slot) = self.pending.pop_front() {
-            let state = match slot.target {
-                Err(rejection) => Err(rejection),
-                Ok(_) if is_abandoned() => Err(ErrorCode::RequestTimedOut.into()),
-                Ok(mut target) => {
-                    let rules = target.rules.at(self.now, self.version);
-                    let (batch, compression) = (&mut target.records, target.rules.compression);
-                    let admitted =
-                        admit_client_batch_in_place(batch, &rules, compression, &mut budget);
-                    if budget.is_inline() && matches!(admitted, Err(InvalidBatch::BudgetExceeded)) {
-                        let target = Ok(target);
-                        self.pending.push_front(PartitionEntry { target, ..slot });
-                        return;
-                    }
-                    self.accept_or_reject(target, admitted)
+    /// Returns false if it stopped at a batch that exceeds an inline `budget`.
+    fn validate(
+        &mut self,
+        now: WallClockMs,
+        version: i16,
+        mut budget: DecompressionBudget,
+        is_abandoned: impl Fn() -> bool,
+    ) -> bool {
+        let condition = (self.request.expected_offset.map(Offset::saturating))
+            .map_or(AppendCondition::None, AppendCondition::AtOffset);
+        for entry in &mut self.entries {
+            let State::Resolved(id, settings, batch) = &mut entry.state else {
+                continue;
+            };
+            if is_abandoned() {
+                entry.reject(ErrorCode::RequestTimedOut.into(), false);
+                continue;
+            }
+            let (id, limits) = (
+                *id,
+                settings.produce_rules(now, version >= ZSTD_VERSION_MIN),
+            );
+            let admitted =
+                admit_client_batch_in_place(batch, &limits, settings.compression(), &mut budget);
+            entry.state = match admitted {
+                Err(InvalidBatch::BudgetExceeded) if budget.is_inline() => return false,
+                Ok(header) => {
+                    let check = || Box::new(SchemaCheck::new(Arc::clone(settings)));
+                    let batch = std::mem::take(batch);
+                    let batch = ProduceEntry {
+                        id,
+                        batch,
+                        header,
+                        condition,
+                    };
+                    State::Valid(batch, settings.config.validates_schemas().then(check))
+                }
+                Err(error) => {
+                    let header = BatchHeader::parse(batch).ok();
+                    let retried = header.filter(|header| is_retriable(&error, header));
+                    let mut rejection = Rejection::invalid(error);
+                    rejection.records.truncate(self.record_errors_left);
+                    rejection.records.shrink_to_fit();
+                    self.record_errors_left -= rejection.records.len();
+                    State::Rejected(rejection, retried.map(|header| (id, header)))
                 }
             };
-            self.valid.slots.push((slot.topic, slot.index, state));
         }
-    }
-
-    fn accept_or_reject(
-        &mut self,
-        target: Target,
-        admitted: Result<BatchHeader, InvalidBatch>,
-    ) -> Result<PartitionId, Rejection> {
-        let (id, batch) = (target.id, target.records);
-        let header = admitted.map_err(|error| self.reject(id, &batch, error))?;
-        if target.rules.validates_schemas() {
-            self.valid
-                .schema_checks
-                .push(Pending::new(self.valid.entries.len(), target.rules));
-        }
-        self.valid.entries.push(ProduceEntry {
-            id,
-            batch,
-            header,
-            condition: self.condition,
-        });
-        Ok(id)
-    }
-
-    fn reject(&mut self, id: PartitionId, batch: &[u8], error: InvalidBatch) -> Rejection {
-        let header = BatchHeader::parse(batch).ok();
-        let retriable = header.filter(|header| is_retriable(&error, header));
-        self.valid
-            .retriable
-            .extend(retriable.map(|header| (id, header)));
-        let mut rejection = Rejection::invalid(error);
-        rejection.records.truncate(self.record_errors_left);
-        rejection.records.shrink_to_fit();
-        self.record_errors_left -= rejection.records.len();
-        rejection
+        true
     }
 }
 
@@ -168,15 +153,17 @@ fn is_retriable(error: &InvalidBatch, header: &BatchHeader) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, mpsc};
+    use ottla_broker::TopicSettings;
+    use std::sync::mpsc;
 
     use bytes::BytesMut;
 
     use ottla_records::{BatchBuilder, Codec};
-    use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, TopicId};
+    use ottla_types::{PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
+    use ottla_wire::ProduceRequest;
 
-    use super::*;
-    use crate::topic_rules::TopicRules;
+    use super::{super::Entry, *};
+    use crate::handlers::produce::entry::settings_with;
 
     /// Builds an idempotent batch with the given number of keyless records.
     fn batch(base_sequence: i32, records: usize) -> BytesMut {
@@ -188,58 +175,72 @@ mod tests {
         builder.build()
     }
 
+    const NOW: WallClockMs = WallClockMs(1_700_000_000_000);
+
     fn validate(
-        rules: TopicRules,
+        settings: &Arc<TopicSettings>,
         batches: impl IntoIterator<Item = BytesMut>,
-    ) -> ValidatedRequest {
-        begin(rules, batches).finish(|| false)
+    ) -> Vec<Entry> {
+        finish(begin(settings, batches).0)
     }
 
-    fn begin(rules: TopicRules, batches: impl IntoIterator<Item = BytesMut>) -> Validation {
-        let rules = Arc::new(rules);
-        let slots = batches
-            .into_iter()
-            .zip(0..)
-            .map(|(records, index)| PartitionEntry {
+    fn finish(mut produce: Produce) -> Vec<Entry> {
+        assert!(produce.validate(NOW, 9, DecompressionBudget::default(), || false));
+        produce.entries
+    }
+
+    /// Returns the request after inline validation, and whether that was enough.
+    fn begin(
+        settings: &Arc<TopicSettings>,
+        batches: impl IntoIterator<Item = BytesMut>,
+    ) -> (Produce, bool) {
+        let mut produce = Produce::new(ProduceRequest {
+            transactional_id: None,
+            acks: -1,
+            timeout_ms: 1_000,
+            topics: Vec::new(),
+            expected_offset: None,
+        });
+        for (records, index) in batches.into_iter().zip(0..) {
+            let id = PartitionId {
+                topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
+                partition: PartitionIndex(index),
+            };
+            let state = State::Resolved(id, Arc::clone(settings), records);
+            produce.entries.push(Entry {
                 topic: 0,
                 index,
-                target: Ok(Target {
-                    id: PartitionId {
-                        topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
-                        partition: PartitionIndex(index),
-                    },
-                    rules: Arc::clone(&rules),
-                    records,
-                }),
+                state,
             });
-        let plan = ResolvedRequest {
-            version: 9,
-            acks: Some(Acks::All),
-            timeout_ms: 1_000,
-            transactional_id: None,
-            topics: Vec::new(),
-            slots: slots.collect(),
-            expected_offset: None,
-        };
-        Validation::begin(plan, WallClockMs(1_700_000_000_000))
+        }
+        let is_done = produce.try_validate(NOW, 9);
+        (produce, is_done)
+    }
+
+    fn accepted(mut entries: Vec<Entry>) -> Vec<BytesMut> {
+        let accepted = entries.iter_mut().filter_map(Entry::take_for_append);
+        accepted.map(|entry| entry.batch).collect()
     }
 
     #[test]
     fn x5_only_small_compressed_batches_are_validated_inline() {
-        let rules = TopicRules::with_max_bytes(1 << 20);
+        let settings = &settings_with(&[]);
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let zeros = |size| {
                 let mut builder = BatchBuilder::new(1).codec(codec);
                 builder.push(1, None, Some(&vec![0; size]), &[]);
                 builder.build()
             };
-            assert!(begin(rules, vec![zeros(16 << 10); 12]).is_done(), "{codec}");
-            assert!(!begin(rules, vec![zeros(1); 1000]).is_done(), "{codec}");
+            assert!(begin(settings, vec![zeros(16 << 10); 12]).1, "{codec}");
+            assert!(!begin(settings, vec![zeros(1); 1000]).1, "{codec}");
             let batches = [100, 1 << 20, 200].map(zeros);
-            let validation = begin(rules, batches.clone());
-            assert_eq!(validation.pending.len(), 2, "{codec}");
-            let entries = validation.finish(|| false).entries;
-            assert!(entries.iter().map(|entry| &entry.batch).eq(&batches));
+            let (produce, _) = begin(settings, batches.clone());
+            let is_left = |entry: &Entry| matches!(entry.state, State::Resolved(..));
+            assert!(
+                produce.entries.iter().map(is_left).eq([false, true, true]),
+                "{codec}"
+            );
+            assert_eq!(accepted(finish(produce)), batches);
         }
     }
 
@@ -258,19 +259,23 @@ mod tests {
             corrupt,
             batch(0, 1),
         ];
-        let valid = validate(TopicRules::with_max_bytes(400), batches);
-        let remembered = valid.retriable.iter().map(|(id, _)| id.partition.get());
+        let mut entries = validate(&settings_with(&["message.max.bytes=400"]), batches);
+        entries[0].reject(ErrorCode::InvalidTxnState.into(), false); // By a later stage.
+        let remembered = entries.iter().filter_map(|entry| match entry.state {
+            State::Rejected(_, Some((id, _))) => Some(id.partition.get()),
+            _ => None,
+        });
         assert_eq!(remembered.collect::<Vec<_>>(), [0, 3]);
-        assert_eq!(valid.entries.len(), 1);
+        assert_eq!(accepted(entries).len(), 1);
     }
 
     #[test]
     fn x12_record_errors_are_limited_per_response() {
-        let rules = TopicRules::with_max_bytes(1 << 20).compacted();
-        let valid = validate(rules, (0..3).map(|_| batch(0, 6_000)));
-        let reported = valid.slots.iter().map(|(_, _, state)| match state {
-            Ok(id) => panic!("{id} has no keys"),
-            Err(rejection) => rejection.records.len(),
+        let settings = &settings_with(&["log.cleanup.policy=compact"]);
+        let entries = validate(settings, (0..3).map(|_| batch(0, 6_000)));
+        let reported = entries.iter().map(|entry| match &entry.state {
+            State::Rejected(rejection, _) => rejection.records.len(),
+            _ => panic!("partition {} has no keys", entry.index),
         });
         assert_eq!(reported.collect::<Vec<_>>(), [6_000, 4_000, 0]);
     }

@@ -43,9 +43,9 @@ impl SchemaSource for Source {
     }
 }
 
-fn batch(values: &[&str]) -> (Pending, ProduceEntry) {
-    let mut rules = TopicRules::with_max_bytes(1 << 20);
-    rules.value_validation = Some(SchemaValidation {
+fn batch(values: &[&str]) -> (SchemaCheck, ProduceEntry) {
+    let mut settings = Arc::unwrap_or_clone(super::super::entry::settings_with(&[]));
+    settings.config.value_validation = Some(SchemaValidation {
         strategy: SubjectStrategy::Topic,
         payload: true,
     });
@@ -63,12 +63,12 @@ fn batch(values: &[&str]) -> (Pending, ProduceEntry) {
         batch,
         condition: AppendCondition::None,
     };
-    (Pending::new(0, Arc::new(rules)), entry)
+    (SchemaCheck::new(Arc::new(settings)), entry)
 }
 
 /// Runs a turn whose slice is over, and returns whether the batch has passed.
 fn take_turn(
-    (pending, entry): &mut (Pending, ProduceEntry),
+    (pending, entry): &mut (SchemaCheck, ProduceEntry),
     (slots, abandoned): (&Budget, &CancellationToken),
     hook: impl Fn() + Send + Sync + 'static,
 ) -> bool {
