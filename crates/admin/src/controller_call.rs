@@ -3,12 +3,15 @@
 
 use tokio::time::Instant;
 
-use ottla_gateway::{AuditedChange, RequestContext};
+use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, CommandError, Outcome};
 use ottla_translate::{Rejection, error_code, reject};
 use ottla_wire::ErrorCode;
 
-use crate::change_summary;
+use crate::{
+    audit::{AuditedChange, audit},
+    change_summary,
+};
 
 /// A controller command with its item count and deadline.
 pub(crate) struct Call {
@@ -32,7 +35,7 @@ pub(crate) async fn execute<T: Clone>(
     let entries = if call.validate_only {
         Vec::new()
     } else {
-        audit(cx, &call.command)
+        audit_items(cx, &call.command)
     };
     let results = match submit(cx, call.command, call.deadline, call.validate_only, results).await {
         Ok(results) => results.into_iter().map(item_result).collect(),
@@ -52,7 +55,7 @@ pub(crate) async fn execute_one<T>(
     deadline: Instant,
     extract: impl FnOnce(Outcome) -> Result<T, Outcome>,
 ) -> Result<T, Rejection> {
-    let entries = audit(cx, &command);
+    let entries = audit_items(cx, &command);
     let result = submit(cx, command, deadline, false, extract).await;
     for entry in entries {
         entry.finish(result.as_ref().err().map(|(code, _)| *code));
@@ -68,9 +71,12 @@ pub(crate) fn done(outcome: Outcome) -> Result<(), Outcome> {
     }
 }
 
-fn audit(cx: &RequestContext, command: &Command) -> Vec<AuditedChange> {
+fn audit_items(cx: &RequestContext, command: &Command) -> Vec<AuditedChange> {
     let changes = change_summary::describe(command, &cx.image());
-    changes.into_iter().map(|change| cx.audit(change)).collect()
+    changes
+        .into_iter()
+        .map(|change| audit(cx, change))
+        .collect()
 }
 
 async fn submit<T>(

@@ -5,6 +5,7 @@
 //! the data path.
 
 mod acls;
+mod audit;
 mod change_summary;
 mod cluster;
 mod configs;

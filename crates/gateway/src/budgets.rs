@@ -9,7 +9,7 @@ use ottla_budget::{Budget, Tenant, Usage};
 use ottla_config::NetworkConfig;
 use ottla_wire::Api;
 
-use crate::{connection::MemoryBudget, context::Shared};
+use crate::connection::MemoryBudget;
 
 /// The budgets that requests and connections hold for a while.
 pub(crate) struct Budgets {
@@ -63,6 +63,26 @@ impl Budgets {
         }
     }
 
+    pub(crate) fn usage(&self) -> Vec<Usage> {
+        let slots = [
+            &self.network_turns,
+            &self.large_requests,
+            &self.decompressions,
+            &self.schema_checks,
+            &self.patterns,
+            &self.listings,
+            &self.offset_fetches,
+            &self.bulk_requests,
+            &self.controller_calls,
+            &self.offset_lookups,
+            &self.metadata_waits,
+            &self.auto_creations,
+        ];
+        let mut all = Vec::from(slots.map(Budget::usage));
+        all.extend(self.memory.usage());
+        all
+    }
+
     /// Returns the slots of an API whose responses or coordinator calls far exceed its requests.
     pub(crate) fn response_slots(&self, api: Api) -> Option<&Budget> {
         match api {
@@ -111,31 +131,6 @@ fn slots(resource: &'static str, share: usize) -> Budget {
 fn blocking_jobs_max() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / 2).clamp(1, 3)
-}
-
-/// Returns the usage of every resource of the gateway.
-pub(crate) fn usage(shared: &Shared) -> Vec<Usage> {
-    let budgets = &shared.budgets;
-    let slots = [
-        &budgets.network_turns,
-        &budgets.large_requests,
-        &budgets.decompressions,
-        &budgets.schema_checks,
-        &budgets.patterns,
-        &budgets.listings,
-        &budgets.offset_fetches,
-        &budgets.bulk_requests,
-        &budgets.controller_calls,
-        &budgets.offset_lookups,
-        &budgets.metadata_waits,
-        &budgets.auto_creations,
-    ];
-    let mut all = Vec::from(slots.map(Budget::usage));
-    all.extend(budgets.memory.usage());
-    all.extend(shared.connections.usage());
-    all.extend(shared.sessions.usage());
-    all.extend(shared.shares.session_usage());
-    all
 }
 
 #[cfg(test)]

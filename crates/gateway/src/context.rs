@@ -10,27 +10,26 @@ use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
 use ottla_broker::{BrokerHandle, ControllerError};
+use ottla_budget::Usage;
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
 use ottla_fetch_session::FetchSessions;
 use ottla_metadata::Image;
+use ottla_quota::{QuotaManager, Throttle};
 use ottla_wire::{Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
-    audit::AuditedChange,
     budgets::{Budgets, in_slot},
     connection::Response,
     limits::Connections,
-    metrics::GatewayMetrics,
+    metrics::{BudgetOwner, GatewayMetrics},
     outbox::File,
     peer::Peer,
-    quotas::{QuotaManager, Throttle},
     rejection_log::RejectionLog,
     revocations::Revocations,
     share_connection::ShareConnection,
-    topic_rules::TopicRulesCache,
 };
 
 pub(crate) use route::Routes;
@@ -48,7 +47,6 @@ pub(crate) struct Shared {
     pub(crate) config: GatewayConfig,
     pub(crate) metrics: Arc<GatewayMetrics>,
     pub(crate) sessions: FetchSessions,
-    pub(crate) rules: TopicRulesCache,
     pub(crate) routes: Routes,
     pub(crate) admin: Box<dyn Administration>,
     pub(crate) rejections: RejectionLog,
@@ -57,6 +55,16 @@ pub(crate) struct Shared {
     pub(crate) tasks: TaskTracker,
     pub(crate) budgets: Budgets,
     pub(crate) connections: Arc<Connections>,
+}
+
+impl BudgetOwner for Shared {
+    fn usage(&self) -> Vec<Usage> {
+        let mut all = self.budgets.usage();
+        all.extend(self.connections.usage());
+        all.extend(self.sessions.usage());
+        all.extend(self.shares.session_usage());
+        all
+    }
 }
 
 /// The header, client and shared gateway state of one request.
@@ -150,11 +158,6 @@ impl RequestContext {
     ) -> Result<T, ControllerError> {
         let slots = &self.shared.budgets.controller_calls;
         in_slot(slots, &self.peer.tenant, deadline, call).await
-    }
-
-    /// Starts the audit log entry of an administrative change.
-    pub fn audit(&self, change: String) -> AuditedChange {
-        AuditedChange::new(&self.peer, &self.header, change)
     }
 
     /// Mutes the connection if the client is over a quota, and returns `throttle_time_ms`.

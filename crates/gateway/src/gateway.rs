@@ -24,6 +24,7 @@ use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
 use ottla_fetch_session::FetchSessions;
+use ottla_quota::QuotaManager;
 use ottla_security::{
     AuthError, ListenerSecurity, Principal, SecurityProtocol, Stream, audit_login,
 };
@@ -38,7 +39,6 @@ use crate::{
     limits::{ConnectionRate, ConnectionSlot, Connections},
     metrics::GatewayMetrics,
     peer::Peer,
-    quotas::QuotaManager,
     rejection_log::RejectionLog,
     shared_port::{self, OverLimit, Protocol},
 };
@@ -95,7 +95,7 @@ impl Gateway {
         let metrics = Arc::new(GatewayMetrics::new(names.collect(), apis));
         let quotas = Arc::new(QuotaManager::new(
             config.server.quotas,
-            Arc::clone(&metrics),
+            Arc::clone(&metrics.quotas),
         ));
         let revocations = crate::revocations::Revocations::new(broker.clone());
         let shared = Arc::new(Shared {
@@ -119,7 +119,7 @@ impl Gateway {
             connections: Arc::new(Connections::new(open_files_max())),
             budgets,
         });
-        (shared.metrics.gateway).get_or_init(|| Arc::downgrade(&shared));
+        (shared.metrics.gateway).get_or_init(|| Arc::<Shared>::downgrade(&shared));
         let rate = Arc::new(ConnectionRate::default());
         for listener in listeners {
             let accept = Acceptor {

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use ottla_access::{Operation, Resource, ResourceType};
 use ottla_budget::{Budget, Tenant};
+use ottla_quota::{ConnectionThrottle, Throttle};
 use ottla_security::ListenerSecurity;
 use ottla_wire::{Api, HeaderError, HeaderSummary, decoded_bytes_of_frame, take_header};
 
@@ -27,7 +28,7 @@ use crate::{
     offload::Offload,
     outbox::File,
     peer::Peer,
-    quotas::{ConnectionThrottle, Throttle, timed_call},
+    request_time::timed_call,
     routes,
     share_connection::ShareConnection,
 };

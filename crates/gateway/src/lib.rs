@@ -27,22 +27,20 @@ mod offload;
 mod outbox;
 mod pattern;
 mod peer;
-mod quotas;
 mod rejection_log;
+mod request_time;
 mod revocations;
 mod schema_source;
 mod share_connection;
 mod shared_port;
-mod topic_rules;
 
-pub use audit::AuditedChange;
 pub use config::GatewayConfig;
 pub use context::{Administration, RequestContext, Route};
 pub use gateway::{Gateway, GatewayListener};
 pub use handlers::api_versions::supported_levels;
 pub use metrics::{
     ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, LatencyBuckets,
-    LoginCounts, QuotaClient, QuotaUsage, Stage, ThrottleSnapshot,
+    LoginCounts, Stage,
 };
 pub use pattern::matching;
 pub use schema_source::{BatchScope, RecordCheck, RecordPart, SchemaSource};

@@ -2,33 +2,30 @@
 //!
 //! The values are plain atomics. The server's exporter assigns the metric names and labels.
 
-mod clients;
 mod logins;
 mod requests;
 
 use std::{
     collections::BTreeMap,
     sync::{
-        OnceLock, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
-    time::Duration,
 };
 
-use tokio::time::Instant;
-
-use ottla_access::QuotaKind;
 use ottla_budget::Usage;
+use ottla_quota::{QuotaClient, QuotaMetrics, QuotaUsage, ThrottleSnapshot};
 use ottla_wire::Api;
 
-use crate::{budgets, context::Shared};
-
-use clients::ClientMetrics;
-pub use clients::{QuotaClient, QuotaUsage};
 pub use logins::LoginCounts;
 use logins::LoginMetrics;
 use requests::ApiMetrics;
 pub use requests::{ApiSnapshot, LATENCY_BUCKETS_SECONDS, LatencyBuckets, Stage};
+
+pub(crate) trait BudgetOwner: Send + Sync {
+    /// Returns the usage of every limited resource.
+    fn usage(&self) -> Vec<Usage>;
+}
 
 /// The gateway's live request and connection counters.
 #[derive(Debug)]
@@ -43,13 +40,10 @@ pub struct GatewayMetrics {
     pub(crate) requests_refused: AtomicU64,
     pub(crate) idle_closed: AtomicU64,
     pub(crate) denials: AtomicU64,
-    /// The number of throttles and their total microseconds, by kind of quota.
-    throttles: [(AtomicU64, AtomicU64); QuotaKind::ALL.len()],
-    pub(crate) clients: ClientMetrics,
+    pub(crate) quotas: Arc<QuotaMetrics>,
     pub(crate) bytes_read: AtomicU64,
     pub(crate) bytes_written: AtomicU64,
-    /// The owner of the budgets.
-    pub(crate) gateway: OnceLock<Weak<Shared>>,
+    pub(crate) gateway: OnceLock<Weak<dyn BudgetOwner>>,
 }
 
 impl GatewayMetrics {
@@ -74,8 +68,7 @@ impl GatewayMetrics {
             requests_refused: AtomicU64::new(0),
             idle_closed: AtomicU64::new(0),
             denials: AtomicU64::new(0),
-            throttles: Default::default(),
-            clients: ClientMetrics::default(),
+            quotas: Arc::default(),
             bytes_read: AtomicU64::new(0),
             bytes_written: AtomicU64::new(0),
             gateway: OnceLock::new(),
@@ -90,7 +83,7 @@ impl GatewayMetrics {
     #[must_use]
     pub fn budgets(&self) -> Vec<Usage> {
         let shared = self.gateway.get().and_then(Weak::upgrade);
-        shared.as_deref().map(budgets::usage).unwrap_or_default()
+        shared.map(|shared| shared.usage()).unwrap_or_default()
     }
 
     /// Returns whether all listeners are accepting connections.
@@ -98,17 +91,6 @@ impl GatewayMetrics {
     pub fn is_open(&self) -> bool {
         self.listeners_pending.load(Relaxed) == 0
     }
-}
-
-/// A snapshot of the throttling that one kind of quota has caused.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ThrottleSnapshot {
-    /// The quota's config key, such as `producer_byte_rate`.
-    pub quota: &'static str,
-    /// Number of throttled requests or connections.
-    pub count: u64,
-    /// Sum of the throttle times in milliseconds.
-    pub total_ms: u64,
 }
 
 /// A snapshot of all gateway metrics.
@@ -151,15 +133,6 @@ impl GatewayMetrics {
         }
     }
 
-    pub(crate) fn record_throttle(&self, kind: QuotaKind, delay: Duration) {
-        let (count, micros) = &self.throttles[kind as usize];
-        count.fetch_add(1, Relaxed);
-        micros.fetch_add(
-            u64::try_from(delay.as_micros()).unwrap_or(u64::MAX),
-            Relaxed,
-        );
-    }
-
     pub(crate) fn connection_closed(&self, listener: &str) {
         if let Some(open) = self.connections.get(listener) {
             open.fetch_sub(1, Relaxed);
@@ -169,14 +142,6 @@ impl GatewayMetrics {
     #[must_use]
     pub fn snapshot(&self) -> GatewaySnapshot {
         let api = |(api, metrics): &(Api, ApiMetrics)| metrics.snapshot(*api);
-        let throttle = |kind: QuotaKind| {
-            let (count, micros) = &self.throttles[kind as usize];
-            ThrottleSnapshot {
-                quota: kind.name(),
-                count: count.load(Relaxed),
-                total_ms: micros.load(Relaxed) / 1000,
-            }
-        };
         GatewaySnapshot {
             apis: self.apis.iter().map(api).collect(),
             connections: self
@@ -190,8 +155,8 @@ impl GatewayMetrics {
             requests_refused: self.requests_refused.load(Relaxed),
             idle_closed: self.idle_closed.load(Relaxed),
             denials: self.denials.load(Relaxed),
-            throttles: QuotaKind::ALL.map(throttle).into(),
-            clients: self.clients.snapshot(Instant::now()),
+            throttles: self.quotas.throttles(),
+            clients: self.quotas.clients(),
             bytes_read: self.bytes_read.load(Relaxed),
             bytes_written: self.bytes_written.load(Relaxed),
         }

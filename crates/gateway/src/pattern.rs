@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use regex::{Regex, RegexBuilder};
 use tokio::time::Instant;
 
+use ottla_translate::pattern::compile;
 use ottla_wire::ErrorCode;
 
 use crate::context::RequestContext;
 
-/// Maximum length of a pattern, which bounds the memory for parsing it.
-const PATTERN_BYTES_MAX: usize = 4_096;
-const COMPILED_BYTES_MAX: usize = 4 << 20;
 const MATCH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the items whose whole name matches an RE2 pattern, or INVALID_REGULAR_EXPRESSION if the
@@ -38,38 +35,4 @@ pub async fn matching<T: Send + 'static>(
         .await
         .map_err(|_| ErrorCode::UnknownServerError)?
         .ok_or(ErrorCode::InvalidRegularExpression)
-}
-
-fn compile(pattern: &str) -> Option<Regex> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return None;
-    }
-    let pattern = expand_quotes(pattern);
-    let build = |text: &str| {
-        RegexBuilder::new(text)
-            .size_limit(COMPILED_BYTES_MAX)
-            .build()
-            .ok()
-    };
-    // Check the pattern alone first, because the added group could balance stray parentheses.
-    build(&pattern)?;
-    build(&format!("^(?:{pattern})$"))
-}
-
-/// Rewrites `\Q…\E`, which Java's `Pattern.quote` produces and the `regex` crate lacks.
-fn expand_quotes(pattern: &str) -> String {
-    let (mut expanded, mut chars) = (String::new(), pattern.chars());
-    loop {
-        if let Some(quoted) = chars.as_str().strip_prefix(r"\Q") {
-            let (literal, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-            expanded.push_str(&regex::escape(literal));
-            chars = rest.chars();
-            continue;
-        }
-        match chars.next() {
-            None => return expanded,
-            Some('\\') => expanded.extend(['\\'].into_iter().chain(chars.next())),
-            Some(other) => expanded.push(other),
-        }
-    }
 }

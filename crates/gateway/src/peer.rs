@@ -36,7 +36,7 @@ impl Peer {
     }
 
     /// Describes the forwarding node for the audit log, as `principal@address`.
-    pub(crate) fn forwarder(&self) -> Option<String> {
+    pub fn forwarder(&self) -> Option<String> {
         let node = self.forwarded_by.as_ref()?;
         Some(format!("{:.256}@{}", node.principal.as_str(), node.address))
     }

@@ -9,6 +9,7 @@ pub mod endpoints;
 pub mod error_code;
 pub mod leader_hint;
 pub mod lookup;
+pub mod pattern;
 mod rejection;
 pub mod share_config;
 pub mod testing;

@@ -14,6 +14,7 @@ use ottla_wire::{
 
 use super::parse_filter;
 use crate::{
+    audit::audit,
     controller_call::{Call, execute, merge_results},
     denied::Deny,
 };
@@ -38,7 +39,7 @@ pub(crate) async fn handle(cx: &RequestContext, request: DeleteAclsRequest) -> D
     })
     .await;
     for acl in deleted.iter().flatten().flatten() {
-        cx.audit(format!("delete ACL {acl}")).finish(None);
+        audit(cx, format!("delete ACL {acl}")).finish(None);
     }
     let rows = merge_results(checked, deleted).map(|result| match result {
         Ok((_, acls)) => DeleteAclsFilterResult::default()

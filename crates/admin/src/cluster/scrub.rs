@@ -7,11 +7,13 @@ use ottla_wire::messages::{
     describe_scrub_response::DamagedReplica,
 };
 
+use crate::audit::audit;
+
 pub(crate) async fn start(
     cx: &RequestContext,
     _: StartScrubRequest,
 ) -> Result<StartScrubResponse, Rejection> {
-    cx.audit("start a scrub".to_owned()).finish(None);
+    audit(cx, "start a scrub".to_owned()).finish(None);
     cx.broker().scrub();
     Ok(StartScrubResponse::default())
 }

@@ -14,9 +14,7 @@ use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, GROUP_CONFIG_OWNER, Outcome,
 };
 use ottla_translate::{
-    Rejection,
-    config_layers::topic_config,
-    denial, error_code, find_duplicates, reject,
+    Rejection, denial, error_code, find_duplicates, reject,
     share_config::{DEAD_LETTER_TOPICS, dead_letter_routes, record_owners},
 };
 use ottla_types::BrokerId;
@@ -128,13 +126,13 @@ pub(super) fn check(
 /// each source topic and WRITE on each target. Both must exist: a misspelled source would lose the
 /// dead letters, and a misspelled target would stop the group.
 fn check_dead_letter_topics(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
-    let (image, broker_id) = (cx.image(), cx.broker().broker_id());
+    let image = cx.image();
     for route in dead_letter_routes(value) {
         let (source, target) = route.map_err(|reason| (ErrorCode::InvalidConfig, reason))?;
         cx.authorize(Operation::Read, Resource::topic(source))
             .and_then(|()| cx.authorize(Operation::Write, Resource::topic(target)))
             .map_err(denial)?;
-        let config = topic_config(&image, broker_id, &cx.config().server, target);
+        let config = &cx.broker().topic_settings(&image, target).config;
         let problem = match [source, target]
             .into_iter()
             .find(|name| image.topic(name).is_none())

@@ -10,6 +10,7 @@ use super::{
     config_changes::{check_local_broker, value},
 };
 use crate::{
+    audit::audit,
     loggers::{LogLevel, Loggers, ROOT_LOGGER},
     state::Admin,
 };
@@ -26,7 +27,7 @@ pub(super) fn alter(
     if validate_only || changes.is_empty() {
         return Ok(());
     }
-    let audit = cx.audit(format!("change log levels: {changes:?}"));
+    let audit = audit(cx, format!("change log levels: {changes:?}"));
     let changed = loggers.change(&changes);
     audit.finish(changed.is_err().then_some(ErrorCode::InvalidConfig));
     changed.map_err(|reason| (ErrorCode::InvalidConfig, reason))

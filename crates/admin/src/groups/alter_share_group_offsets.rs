@@ -17,6 +17,8 @@ use ottla_wire::{
     },
 };
 
+use crate::audit::audit;
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
@@ -39,10 +41,10 @@ pub(crate) async fn handle(
         );
     }
     let group_id = request.group_id.to_string();
-    let audit = cx.audit(format!(
-        "alter {} offsets of share group {group_id}",
-        offsets.len()
-    ));
+    let audit = audit(
+        cx,
+        format!("alter {} offsets of share group {group_id}", offsets.len()),
+    );
     let result = cx
         .groups()
         .call_as(&cx.peer.tenant, AlterShareOffsets { group_id, offsets })

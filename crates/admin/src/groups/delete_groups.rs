@@ -11,6 +11,8 @@ use ottla_wire::{
     },
 };
 
+use crate::audit::audit;
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     mut request: DeleteGroupsRequest,
@@ -20,7 +22,7 @@ pub(crate) async fn handle(
         request
             .groups_names
             .iter()
-            .map(|id| cx.audit(format!("delete group {}", id.0))),
+            .map(|id| audit(cx, format!("delete group {}", id.0))),
     );
     let names = request
         .groups_names

@@ -11,6 +11,8 @@ use ottla_wire::{
     },
 };
 
+use crate::audit::audit;
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
@@ -22,9 +24,10 @@ pub(crate) async fn handle(
         .map(|topic| cx.topic_by_name(&image, &topic.topic_name))
         .collect();
     let names: Vec<_> = found.iter().flatten().map(|topic| &topic.name).collect();
-    let audit = cx.audit(format!(
-        "delete offsets of share group {group_id}: {names:?}"
-    ));
+    let audit = audit(
+        cx,
+        format!("delete offsets of share group {group_id}: {names:?}"),
+    );
     let topics = found.iter().flatten().map(|topic| topic.topic_id).collect();
     let result = cx
         .groups()

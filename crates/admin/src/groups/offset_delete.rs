@@ -15,6 +15,8 @@ use ottla_wire::{
     },
 };
 
+use crate::audit::audit;
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     mut request: OffsetDeleteRequest,
@@ -26,10 +28,13 @@ pub(crate) async fn handle(
         (topic.name.to_string(), indexes.collect())
     });
     let requested: Vec<(String, Vec<PartitionIndex>)> = requested.collect();
-    let audit = cx.audit(format!(
-        "delete offsets of group {}: {requested:?}",
-        request.group_id.0
-    ));
+    let audit = audit(
+        cx,
+        format!(
+            "delete offsets of group {}: {requested:?}",
+            request.group_id.0
+        ),
+    );
     let deleted = match cx
         .groups()
         .call(DeleteOffsets {

@@ -15,7 +15,7 @@ use ottla_translate::topic_names;
 use ottla_types::TopicId;
 use ottla_wire::ErrorCode;
 
-use crate::state::Admin;
+use crate::{audit::audit, state::Admin};
 
 /// Returns the work that creates a topic, unless its creation is already in progress or the client
 /// has exhausted its mutation quota. It will ask again.
@@ -34,7 +34,7 @@ pub(crate) fn start(cx: &RequestContext, name: &str) -> Option<BoxFuture<'static
     if let Some(throttle) = &cx.throttle {
         throttle.record(kind, cx.config().server.topics.num_partitions.into());
     }
-    let audit = cx.audit(format!("create topic {name} automatically"));
+    let audit = audit(cx, format!("create topic {name} automatically"));
     let (cx, name) = (cx.clone(), name.to_owned());
     Some(Box::pin(async move {
         create(&cx, &name).await;

@@ -18,6 +18,8 @@ use ottla_wire::{
     },
 };
 
+use crate::audit::audit;
+
 /// The sentinel offset that deletes all records below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
@@ -89,10 +91,13 @@ async fn delete(
         offset => Some(Offset::new(offset).ok_or(ErrorCode::OffsetOutOfRange)?),
     };
     let (name, offset) = (&topic.name, requested.offset);
-    let audit = cx.audit(format!(
-        "delete records of {name}-{} before offset {offset}",
-        id.partition
-    ));
+    let audit = audit(
+        cx,
+        format!(
+            "delete records of {name}-{} before offset {offset}",
+            id.partition
+        ),
+    );
     let deleted = cx.broker().delete_records(id, before, deadline).await;
     let deleted = deleted.map_err(|error| error_code::delete_records(&error));
     audit.finish(deleted.err());

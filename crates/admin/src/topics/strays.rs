@@ -20,7 +20,10 @@ use ottla_wire::{
 };
 
 use super::{create_partitions::added_partitions, create_topics::check_all, mutation_quota};
-use crate::controller_call::{Call, execute, missing_result};
+use crate::{
+    audit::audit,
+    controller_call::{Call, execute, missing_result},
+};
 
 pub(crate) async fn list(
     cx: &RequestContext,
@@ -55,7 +58,7 @@ pub(crate) async fn purge(
             "delete.topic.enable is false",
         );
     }
-    let audit = cx.audit(format!("purge stray partitions {:?}", request.ids));
+    let audit = audit(cx, format!("purge stray partitions {:?}", request.ids));
     let purged = cx.broker().purge_strays(request.ids).await;
     audit.finish(purged.as_ref().err().map(error_code::stray));
     purged.map_err(|error| (error_code::stray(&error), error.to_string()))?;

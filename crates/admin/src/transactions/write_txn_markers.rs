@@ -21,6 +21,8 @@ use ottla_wire::{
     },
 };
 
+use crate::audit::audit;
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     request: WriteTxnMarkersRequest,
@@ -76,10 +78,13 @@ async fn abort(
         cx.broker().time().timestamp,
         AppendCondition::None,
     );
-    let audit = cx.audit(format!(
-        "abort the transaction of producer {} on {topic}-{partition}",
-        producer.id
-    ));
+    let audit = audit(
+        cx,
+        format!(
+            "abort the transaction of producer {} on {topic}-{partition}",
+            producer.id
+        ),
+    );
     let results = cx
         .broker()
         .produce(vec![entry], Acks::All, cx.default_deadline())

@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use ottla_gateway::{
-    ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, Stage, ThrottleSnapshot,
-};
 use prometheus_client::{
     encoding::{DescriptorEncoder, NoLabelSet},
     metrics::MetricType,
 };
+
+use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, Stage};
+use ottla_quota::ThrottleSnapshot;
 
 use super::encode::{counter_family, gauge_family, metrics};
 

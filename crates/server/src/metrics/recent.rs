@@ -5,14 +5,14 @@
 
 use std::{collections::BTreeMap, fmt, mem, time::Duration};
 
-use ottla_access::QuotaKind;
-use ottla_controller::{ControllerMetrics, RaftTraffic};
-use ottla_gateway::{
-    ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, QuotaClient, QuotaUsage, Stage,
-};
 use parking_lot::Mutex;
 use prometheus_client::encoding::DescriptorEncoder;
 use tokio::{runtime::Handle, time::Instant};
+
+use ottla_access::QuotaKind;
+use ottla_controller::{ControllerMetrics, RaftTraffic};
+use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, Stage};
+use ottla_quota::{QuotaClient, QuotaUsage};
 
 use super::{
     encode::{gauge_family, metrics},

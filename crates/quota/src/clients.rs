@@ -85,7 +85,7 @@ impl ClientMetrics {
     }
 
     /// Drops the idle quotas and returns the others. Those with equal names are added up.
-    pub(super) fn snapshot(&self, now: Instant) -> BTreeMap<QuotaClient, QuotaUsage> {
+    pub(crate) fn snapshot(&self, now: Instant) -> BTreeMap<QuotaClient, QuotaUsage> {
         let mut entries = self.0.lock();
         entries.retain(|_, entry| now - entry.used_at < IDLE_MAX);
         let mut sums = BTreeMap::<_, QuotaUsage>::new();

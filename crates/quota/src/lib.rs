@@ -3,8 +3,9 @@
 //!
 //! A request to which no quota applies has no [`Throttle`] and takes no lock.
 
+mod clients;
 mod meters;
-mod request_time;
+mod metrics;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -14,26 +15,25 @@ use tokio::time::Instant;
 use ottla_access::{QuotaKind, Quotas};
 use ottla_config::QuotaConfig;
 
-use crate::metrics::{GatewayMetrics, QuotaUsage};
-
 use meters::{Limit, Meters};
 
-pub(crate) use request_time::timed_call;
+pub use clients::{QuotaClient, QuotaUsage};
+pub use metrics::{QuotaMetrics, ThrottleSnapshot};
 
 /// The longest delay of a connection over its address's quota before it is closed (KIP-612).
 const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The quota usage of all clients of this broker.
-pub(crate) struct QuotaManager {
+pub struct QuotaManager {
     config: QuotaConfig,
     meters: Meters,
-    metrics: Arc<GatewayMetrics>,
+    metrics: Arc<QuotaMetrics>,
 }
 
 #[derive(Default)]
-pub(crate) struct ConnectionThrottle {
+pub struct ConnectionThrottle {
     /// A mute that the connection has not applied yet.
-    pub(crate) mute_until: Option<Instant>,
+    pub mute_until: Option<Instant>,
     /// The end of the throttle time of a fetch whose records were withheld.
     fetch_due: Option<Instant>,
 }
@@ -47,7 +47,7 @@ pub struct Throttle {
 }
 
 impl QuotaManager {
-    pub(crate) fn new(config: QuotaConfig, metrics: Arc<GatewayMetrics>) -> QuotaManager {
+    pub fn new(config: QuotaConfig, metrics: Arc<QuotaMetrics>) -> QuotaManager {
         QuotaManager {
             config,
             meters: Meters::new(),
@@ -56,7 +56,7 @@ impl QuotaManager {
     }
 
     /// Returns the throttle for a request, or `None` if the client has no quota.
-    pub(crate) fn throttle(
+    pub fn throttle(
         self: &Arc<Self>,
         quotas: &Quotas,
         user: &str,
@@ -92,7 +92,7 @@ impl QuotaManager {
     }
 
     /// Delays a new connection as its address's quota requires. Returns `false` to close it.
-    pub(crate) async fn admit_connection(&self, quotas: &Quotas, address: IpAddr) -> bool {
+    pub async fn admit_connection(&self, quotas: &Quotas, address: IpAddr) -> bool {
         let (kind, address) = (QuotaKind::ConnectionCreation, address.to_canonical());
         let Some(value) = quotas.for_address(address) else {
             return true;
@@ -138,13 +138,25 @@ impl Throttle {
         self.manager.record(*limit, amount)
     }
 
+    pub fn has_quota(&self, kind: QuotaKind) -> bool {
+        self.limits[kind as usize].is_some()
+    }
+
+    /// Runs `work` and records its duration, in percent of a second.
+    pub fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
+        let started = Instant::now();
+        let output = work();
+        self.record(QuotaKind::Request, started.elapsed().as_secs_f64() * 100.0);
+        output
+    }
+
     /// Returns the size limit of a Fetch response: one sample of the client's quota.
     #[allow(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "the cast saturates"
     )]
-    pub(crate) fn fetch_bytes_max(&self) -> usize {
+    pub fn fetch_bytes_max(&self) -> usize {
         let sample = self.manager.config.client.sustained.as_secs_f64();
         self.limits[QuotaKind::Fetch as usize]
             .as_ref()
@@ -155,7 +167,7 @@ impl Throttle {
 
     /// Charges fetched records, or returns `false` if the response must omit them. A client that
     /// has waited out its throttle time gets them, so a batch above the burst size is delivered too.
-    pub(crate) fn admit_fetch(&self, bytes: usize) -> bool {
+    pub fn admit_fetch(&self, bytes: usize) -> bool {
         if bytes == 0 {
             return true;
         }
@@ -171,7 +183,7 @@ impl Throttle {
     }
 
     /// Applies the request time quota and returns the response's `throttle_time_ms`.
-    pub(crate) fn finish(&self) -> i32 {
+    pub fn finish(&self) -> i32 {
         let sample = self.manager.config.client.sustained;
         self.impose(
             QuotaKind::Request,

@@ -19,15 +19,15 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One quota of one group of clients.
 #[derive(Clone, Copy)]
-pub(super) struct Limit {
-    pub(super) kind: QuotaKind,
-    pub(super) value: QuotaValue,
-    pub(super) meter: u64,
+pub(crate) struct Limit {
+    pub(crate) kind: QuotaKind,
+    pub(crate) value: QuotaValue,
+    pub(crate) meter: u64,
     /// The meter to use while the table is full.
     shared_meter: u64,
 }
 
-pub(super) struct Meters {
+pub(crate) struct Meters {
     origin: Instant,
     hasher: RandomState,
     table: Mutex<Table>,
@@ -40,7 +40,7 @@ struct Table {
 }
 
 impl Meters {
-    pub(super) fn new() -> Meters {
+    pub(crate) fn new() -> Meters {
         Meters {
             origin: Instant::now(),
             hasher: RandomState::new(),
@@ -49,7 +49,7 @@ impl Meters {
     }
 
     /// Returns the limit that all clients with an equal `group` share.
-    pub(super) fn limit(
+    pub(crate) fn limit(
         &self,
         kind: QuotaKind,
         value: QuotaValue,
@@ -65,7 +65,7 @@ impl Meters {
     }
 
     /// Records usage and returns the updated meter.
-    pub(super) fn record(&self, limit: Limit, amount: f64) -> RateMeter {
+    pub(crate) fn record(&self, limit: Limit, amount: f64) -> RateMeter {
         let now = self.origin.elapsed();
         let mut table = self.table.lock();
         if now >= table.next_sweep {

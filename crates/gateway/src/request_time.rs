@@ -5,11 +5,10 @@
 use std::{future::poll_fn, sync::Arc};
 
 use futures::future::BoxFuture;
-use tokio::time::Instant;
 
 use ottla_access::QuotaKind;
+use ottla_quota::Throttle;
 
-use super::Throttle;
 use crate::connection::{Admitted, Call};
 
 /// Runs `admit`, and charges it and the futures that it returns to the request time quota.
@@ -17,9 +16,7 @@ pub(crate) fn timed_call<F: 'static>(
     throttle: Option<Arc<Throttle>>,
     admit: impl FnOnce() -> Call<F>,
 ) -> Call<F> {
-    let Some(throttle) =
-        throttle.filter(|throttle| throttle.limits[QuotaKind::Request as usize].is_some())
-    else {
+    let Some(throttle) = throttle.filter(|throttle| throttle.has_quota(QuotaKind::Request)) else {
         return admit();
     };
     match throttle.timed(admit) {
@@ -45,14 +42,4 @@ fn timed_future<T: 'static>(
     Box::pin(poll_fn(move |cx| {
         throttle.timed(|| future.as_mut().poll(cx))
     }))
-}
-
-impl Throttle {
-    /// Runs `work` and records its duration, in percent of a second.
-    pub(crate) fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
-        let started = Instant::now();
-        let output = work();
-        self.record(QuotaKind::Request, started.elapsed().as_secs_f64() * 100.0);
-        output
-    }
 }

@@ -1,0 +1,83 @@
+//! The audit log of administrative changes, under the log target `audit`.
+//!
+//! Text from clients is logged as string fields, which are quoted and escaped. Names are
+//! truncated, but a change is described in full.
+
+use ottla_gateway::RequestContext;
+use ottla_security::{admit_audit_failure, audit_parts};
+use ottla_wire::ErrorCode;
+
+const NAME_BYTES_MAX: usize = 256;
+/// Errors after which a change may still take effect, so that it is never rate-limited.
+const MAY_BE_APPLIED: [ErrorCode; 8] = [
+    ErrorCode::RequestTimedOut,
+    ErrorCode::CoordinatorNotAvailable,
+    ErrorCode::NotCoordinator,
+    ErrorCode::NotController,
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::NotEnoughReplicasAfterAppend,
+    ErrorCode::KafkaStorageError,
+    ErrorCode::UnknownServerError,
+];
+
+/// Starts the entry of a change. The description must not contain secrets.
+pub(crate) fn audit(cx: &RequestContext, change: String) -> AuditedChange {
+    AuditedChange {
+        cx: cx.clone(),
+        change,
+        result: None,
+    }
+}
+
+/// An administrative change in progress. It is logged when dropped, so a client cannot avoid the
+/// entry by disconnecting before the result is known.
+pub(crate) struct AuditedChange {
+    cx: RequestContext,
+    change: String,
+    /// The result, or `None` while it is unknown.
+    result: Option<ErrorCode>,
+}
+
+impl AuditedChange {
+    /// Logs the change with its error, or as successful if there is none.
+    pub(crate) fn finish(mut self, error: Option<ErrorCode>) {
+        self.result = Some(error.unwrap_or(ErrorCode::None));
+    }
+}
+
+impl Drop for AuditedChange {
+    fn drop(&mut self) {
+        let (peer, header) = (&self.cx.peer, &self.cx.header);
+        let had_no_effect = |code| code != ErrorCode::None && !MAY_BE_APPLIED.contains(&code);
+        if self.result.is_some_and(had_no_effect)
+            && !admit_audit_failure(&peer.tenant, Some(&self.change))
+        {
+            return;
+        }
+        let result = match self.result {
+            None => "UNKNOWN",
+            Some(ErrorCode::None) => "OK",
+            Some(code) => code.name(),
+        };
+        for (part, change) in audit_parts(&self.change) {
+            tracing::info!(
+                target: "audit",
+                principal = truncate(peer.principal.as_str()),
+                address = %peer.address,
+                listener = peer.listener,
+                client_id = truncate(header.client_id.as_deref().unwrap_or_default()),
+                api = header.api.name(),
+                change,
+                part,
+                result,
+                forwarded_by = peer.forwarder(),
+                "administrative change"
+            );
+        }
+    }
+}
+
+fn truncate(name: &str) -> &str {
+    let mut ends = (0..=name.len().min(NAME_BYTES_MAX)).rev();
+    ends.find_map(|end| name.get(..end)).unwrap_or_default()
+}

@@ -1,0 +1,42 @@
+//! Compiles a client's regular expression, which has RE2/J's syntax, in bounded memory.
+
+use regex::{Regex, RegexBuilder};
+
+/// Maximum length of a pattern, which bounds the memory for parsing it.
+const PATTERN_BYTES_MAX: usize = 4_096;
+const COMPILED_BYTES_MAX: usize = 4 << 20;
+
+/// Returns a regex that matches whole names, or `None` if the pattern is malformed or too large.
+pub fn compile(pattern: &str) -> Option<Regex> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return None;
+    }
+    let pattern = expand_quotes(pattern);
+    let build = |text: &str| {
+        RegexBuilder::new(text)
+            .size_limit(COMPILED_BYTES_MAX)
+            .build()
+            .ok()
+    };
+    // Check the pattern alone first, because the added group could balance stray parentheses.
+    build(&pattern)?;
+    build(&format!("^(?:{pattern})$"))
+}
+
+/// Rewrites `\Q…\E`, which Java's `Pattern.quote` produces and the `regex` crate lacks.
+fn expand_quotes(pattern: &str) -> String {
+    let (mut expanded, mut chars) = (String::new(), pattern.chars());
+    loop {
+        if let Some(quoted) = chars.as_str().strip_prefix(r"\Q") {
+            let (literal, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
+            expanded.push_str(&regex::escape(literal));
+            chars = rest.chars();
+            continue;
+        }
+        match chars.next() {
+            None => return expanded,
+            Some('\\') => expanded.extend(['\\'].into_iter().chain(chars.next())),
+            Some(other) => expanded.push(other),
+        }
+    }
+}
