@@ -1,6 +1,8 @@
 """docs/operations/procedures.md: replacing a disk, replacing a node, growing a cluster."""
 
+import json
 import shutil
+from collections import Counter
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -94,6 +96,29 @@ def test_adding_a_broker(binary: Path, start_cluster: Callable[..., OttlaProcess
 
     until("the moved logs are deleted", 20, lambda: len(list(cluster.data_dir(1).glob("orders*"))) == 2)
     assert operator.read("orders") == written
+
+
+def test_adding_a_rack(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start_cluster(brokers=1)
+    operator = Operator(binary, cluster)
+    racks = {1: "a", 2: "a", 3: "b", 4: "b"}
+    configure(cluster, add=[2, 3, 4], roles=("broker",))
+    cluster.stop(1)
+    for node, rack in racks.items():
+        with (cluster.directory / f"node-{node}.properties").open("a") as file:
+            file.write(f"\nbroker.rack={rack}\n")
+        cluster.restart(node)
+    operator.run("topic create orders" + " --replicas 1,2" * 8)
+
+    plan = json.loads(operator.run("topic reassign plan orders"))
+    targets = [partition["replicas"] for partition in plan["partitions"]]
+    assert [sorted(racks[node] for node in nodes) for nodes in targets] == [["a", "b"]] * 8
+    assert Counter(node for nodes in targets for node in nodes) == dict.fromkeys(racks, 4)
+    assert Counter(nodes[0] for nodes in targets) == dict.fromkeys(racks, 2)
+
+    spread(operator, "")
+    again = "topic reassign plan orders"
+    until("a second plan to move nothing", 10, lambda: json.loads(operator.run(again)) == plan)
 
 
 @pytest.mark.full
