@@ -29,7 +29,7 @@ macro_rules! operations {
                     Err((code, message)) => (Default::default(), code, Some(message.into())),
                 };
                 let response = response.with_error_code(code.code()).with_error_message(message);
-                cx.respond(&response.with_throttle_time_ms(cx.apply_throttle()))
+                cx.respond(response.with_throttle_time_ms(cx.apply_throttle()))
             })))
         })),*]
     };

@@ -17,7 +17,8 @@ use ottla_coordinator_runtime::{
 use ottla_fetch_session::FetchSessions;
 use ottla_metadata::Image;
 use ottla_quota::{QuotaManager, Throttle};
-use ottla_wire::{Message, RequestHeader, encode_response};
+use ottla_translate::error_code;
+use ottla_wire::{ErrorCode, Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
@@ -165,16 +166,23 @@ impl RequestContext {
         self.throttle.as_deref().map_or(0, Throttle::finish)
     }
 
-    /// Encodes a response and records the request in the metrics.
-    pub fn respond<R: Message>(&self, response: &R) -> Response<File> {
+    /// Adapts the error codes to the version, records the request in the metrics and encodes.
+    pub fn respond<R: Message>(&self, mut response: R) -> Response<File> {
         let RequestHeader {
             api,
             version,
             correlation_id,
             ..
         } = *self.header;
-        self.record_metrics(response.count_errors());
-        match encode_response(api, version, correlation_id, response) {
+        let mut errors = 0;
+        response.visit_errors(&mut |number| {
+            errors += 1;
+            if let Some(code) = ErrorCode::from_code(*number) {
+                *number = error_code::for_api(api, version, code).code();
+            }
+        });
+        self.record_metrics(errors);
+        match encode_response(api, version, correlation_id, &response) {
             Ok(bytes) => Response::Bytes(bytes),
             Err(error) => {
                 // An encoding failure is a handler bug: it set a field that this API version lacks.

@@ -230,7 +230,7 @@ impl LoginGate {
                 exchange,
                 raw: cx.version() == 0,
             };
-            cx.respond(&response)
+            cx.respond(response)
         } else {
             self.state = State::Failed;
             self.context.report(
@@ -239,7 +239,7 @@ impl LoginGate {
                     "the mechanism is not offered on this connection",
                 )),
             );
-            last(cx.respond(&response.with_error_code(ErrorCode::UnsupportedSaslMechanism.code())))
+            last(cx.respond(response.with_error_code(ErrorCode::UnsupportedSaslMechanism.code())))
         };
         Call::Admitted(Box::pin(std::future::ready(response)))
     }
@@ -338,14 +338,14 @@ fn success(
         .with_error_message(None)
         .with_auth_bytes(bytes.into())
         .with_session_lifetime_ms(i64::try_from(lifetime_ms).unwrap_or(i64::MAX));
-    cx.respond(&response)
+    cx.respond(response)
 }
 
 fn failure(request: Option<&RequestContext>, mechanism: Mechanism) -> Response<File> {
     let response = SaslAuthenticateResponse::default()
         .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
         .with_error_message(Some(mechanism.failure_message().into()));
-    request.map_or(Response::Close, |cx| last(cx.respond(&response)))
+    request.map_or(Response::Close, |cx| last(cx.respond(response)))
 }
 
 /// Marks a response as the connection's last.

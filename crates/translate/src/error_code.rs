@@ -2,6 +2,8 @@
 //!
 //! The matches are exhaustive, so a new error variant does not compile until it has a code. A write
 //! that may still succeed must never get a code that means definite failure (P-6, P-7).
+//!
+//! Handlers ignore which codes an API version lacks: every response passes through [`for_api`].
 
 use ottla_access::ResourceType;
 use ottla_broker::{
@@ -11,9 +13,34 @@ use ottla_broker::{
 use ottla_config::AlterBrokerError;
 use ottla_coordinator_runtime::{groups::GroupError, share::ShareError, transactions::TxnError};
 use ottla_fetch_session::SessionError;
-use ottla_metadata::CommandError;
+use ottla_metadata::{CommandError, Image};
 use ottla_records::InvalidBatch;
-use ottla_wire::ErrorCode;
+use ottla_types::PartitionId;
+use ottla_wire::{Api, ErrorCode};
+
+/// Replaces a code that the clients of this API version do not know, or would mishandle.
+#[rustfmt::skip]
+pub fn for_api(api: Api, version: i16, code: ErrorCode) -> ErrorCode {
+    use {Api::*, ErrorCode::*};
+    match (api, version, code) {
+        (Fetch, ..=5, KafkaStorageError) => NotLeaderOrFollower,
+        (ListOffsets, ..=4, OffsetNotAvailable) => LeaderNotAvailable,
+        (Metadata, ..=5, ListenerNotFound) => LeaderNotAvailable,
+        (OffsetCommit, ..=8, GroupIdNotFound) => IllegalGeneration,
+        // Consumers treat most errors of these two as fatal. These make them retry, or rejoin.
+        (OffsetFetch, _, CoordinatorNotAvailable) => NotCoordinator,
+        (SyncGroup, _, CoordinatorLoadInProgress) => RebalanceInProgress,
+        (DeleteTopics, ..=2, TopicDeletionDisabled) => InvalidRequest,
+        (Produce | TxnOffsetCommit, _, ProducerFenced) => InvalidProducerEpoch,
+        (InitProducerId, ..=3, ProducerFenced) => InvalidProducerEpoch,
+        (AddPartitionsToTxn | AddOffsetsToTxn | EndTxn, ..=1, ProducerFenced) => InvalidProducerEpoch,
+        (Produce, ..=10, TransactionAbortable) => InvalidTxnState,
+        (TxnOffsetCommit, ..=3, TransactionAbortable) => InvalidTxnState,
+        (TxnOffsetCommit, _, GroupIdNotFound) => IllegalGeneration,
+        (TxnOffsetCommit, ..=1, CoordinatorLoadInProgress) => CoordinatorNotAvailable,
+        _ => code,
+    }
+}
 
 /// Returns the Kafka error code for a failed produce.
 pub fn produce(error: &ProduceError) -> ErrorCode {
@@ -38,6 +65,16 @@ pub fn produce(error: &ProduceError) -> ErrorCode {
         ProduceError::UnexpectedOffset => ErrorCode::OffsetOutOfRange,
         ProduceError::BatchTooLargeForSegment => ErrorCode::RecordListTooLarge,
         ProduceError::Corrupt => ErrorCode::CorruptMessage,
+    }
+}
+
+/// Like [`produce`], but a partition that exists without a replica on this broker has another leader.
+pub fn produce_in(image: &Image, id: PartitionId, error: &ProduceError) -> ErrorCode {
+    match error {
+        ProduceError::NotServed(NotServed::UnknownPartition) if image.partition(id).is_some() => {
+            ErrorCode::NotLeaderOrFollower
+        }
+        error => produce(error),
     }
 }
 
@@ -73,13 +110,12 @@ pub fn invalid_batch(error: &InvalidBatch) -> ErrorCode {
     }
 }
 
-/// Returns the Kafka error code for a failed fetch. KAFKA_STORAGE_ERROR requires version 6+.
-pub fn fetch(error: &FetchError, version: i16) -> ErrorCode {
+/// Returns the Kafka error code for a failed fetch.
+pub fn fetch(error: &FetchError) -> ErrorCode {
     match error {
         FetchError::NotServed(error) => not_served(*error),
         FetchError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
         FetchError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        FetchError::Storage if version <= 5 => ErrorCode::NotLeaderOrFollower,
         FetchError::Storage => ErrorCode::KafkaStorageError,
         FetchError::Lost => ErrorCode::CorruptMessage,
     }
@@ -93,12 +129,10 @@ pub fn fetch_hint(error: &FetchError) -> LeaderHint {
     error.leader()
 }
 
-/// Returns the Kafka error code for a failed offset lookup. OFFSET_NOT_AVAILABLE requires version
-/// 5+.
-pub fn list_offsets(error: &ListOffsetsError, version: i16) -> ErrorCode {
+/// Returns the Kafka error code for a failed offset lookup.
+pub fn list_offsets(error: &ListOffsetsError) -> ErrorCode {
     match error {
         ListOffsetsError::NotServed(error) => not_served(*error),
-        ListOffsetsError::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
         ListOffsetsError::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,
         ListOffsetsError::Storage => ErrorCode::KafkaStorageError,
     }
@@ -253,16 +287,6 @@ pub fn group(error: &GroupError) -> ErrorCode {
     }
 }
 
-/// Returns the Kafka error code for a failed SyncGroup. Clients treat COORDINATOR_LOAD_IN_PROGRESS
-/// as fatal in SyncGroup, so it becomes REBALANCE_IN_PROGRESS, as in Kafka.
-pub fn sync_group(error: &GroupError) -> ErrorCode {
-    if *error == GroupError::CoordinatorLoadInProgress {
-        ErrorCode::RebalanceInProgress
-    } else {
-        group(error)
-    }
-}
-
 /// Returns the Kafka error code for a transaction coordinator error.
 pub fn transaction(error: TxnError) -> ErrorCode {
     match error {
@@ -284,11 +308,18 @@ pub fn transaction(error: TxnError) -> ErrorCode {
 /// Returns the Produce error code for a batch that failed its transaction verification (KIP-890).
 pub fn verification(error: TxnError, version: i16) -> ErrorCode {
     match error {
-        TxnError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        TxnError::Abortable if version < 11 => ErrorCode::InvalidTxnState,
         TxnError::Concurrent if version >= 12 => ErrorCode::ConcurrentTransactions,
         // Producers do not expect coordinator errors. They retry this code on the same broker.
         error if error.is_retriable() => ErrorCode::NotEnoughReplicas,
+        error => transaction(error),
+    }
+}
+
+/// Returns the TxnOffsetCommit error code for a failed transaction verification.
+pub fn offsets_verification(error: TxnError) -> ErrorCode {
+    match error {
+        // Clients retry this code without looking for another group coordinator.
+        error if error.is_retriable() => ErrorCode::CoordinatorLoadInProgress,
         error => transaction(error),
     }
 }
@@ -316,11 +347,30 @@ mod tests {
     }
 
     #[test]
-    fn sync_group_during_coordinator_load_triggers_a_rejoin() {
-        let loading = GroupError::CoordinatorLoadInProgress;
-        assert_eq!(sync_group(&loading), ErrorCode::RebalanceInProgress);
-        assert_eq!(group(&loading), ErrorCode::CoordinatorLoadInProgress);
-        let moved = GroupError::NotCoordinator;
-        assert_eq!(sync_group(&moved), ErrorCode::NotCoordinator);
+    fn a_code_is_replaced_only_for_its_api_and_versions() {
+        use {Api::*, ErrorCode::*};
+        for (api, version, code, expected) in [
+            (SyncGroup, 5, CoordinatorLoadInProgress, RebalanceInProgress),
+            (SyncGroup, 5, NotCoordinator, NotCoordinator),
+            (
+                JoinGroup,
+                5,
+                CoordinatorLoadInProgress,
+                CoordinatorLoadInProgress,
+            ),
+            (OffsetFetch, 9, CoordinatorNotAvailable, NotCoordinator),
+            (
+                OffsetFetch,
+                9,
+                CoordinatorLoadInProgress,
+                CoordinatorLoadInProgress,
+            ),
+            (Metadata, 5, ListenerNotFound, LeaderNotAvailable),
+            (Metadata, 6, ListenerNotFound, ListenerNotFound),
+            (EndTxn, 1, ProducerFenced, InvalidProducerEpoch),
+            (EndTxn, 2, ProducerFenced, ProducerFenced),
+        ] {
+            assert_eq!(for_api(api, version, code), expected, "{api:?} {version}");
+        }
     }
 }

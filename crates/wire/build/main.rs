@@ -40,7 +40,7 @@ fn module(structs: &[Struct]) -> String {
     let (name, module, (min, max)) = (head.name, head.name.to_snake_case(), head.versions());
     let flexible = head.option("flexible").expect("a first flexible version");
     let definitions: String = structs.iter().map(definition).collect();
-    let errors = error_count("self", &structs[0], structs).unwrap_or_else(|| "0".to_owned());
+    let errors = visit_errors("self", &structs[0], structs);
     format!(
         "pub use {module}::{name};
         pub mod {module} {{
@@ -51,26 +51,26 @@ fn module(structs: &[Struct]) -> String {
                     first_flexible: {flexible},
                     schema: {name}::SCHEMA,
                 }};
-                fn count_errors(&self) -> usize {{ {errors} }}
+                fn visit_errors(&mut self, _visit: &mut dyn FnMut(&mut i16)) {{ {errors} }}
             }}
             {definitions}
         }}\n"
     )
 }
 
-/// Returns an expression that counts the error codes in `value`, or `None` if it can have none.
-fn error_count(value: &str, of: &Struct, structs: &[Struct]) -> Option<String> {
-    let terms = of.fields.iter().filter_map(|field| {
+/// Returns the statements that visit the error codes in `value`, which is of type `of`.
+fn visit_errors(value: &str, of: &Struct, structs: &[Struct]) -> String {
+    let statements = of.fields.iter().filter_map(|field| {
         let path = format!("{value}.{}", field.name.to_snake_case());
         if matches!(field.name, "ErrorCode" | "PartitionErrorCode") {
-            return Some(format!("usize::from({path} != 0)"));
+            return Some(format!("if {path} != 0 {{ _visit(&mut {path}); }}"));
         }
         let element = field.kind.strip_prefix("[]")?;
         let row = structs.iter().find(|row| row.head.name == element)?;
-        let count = error_count("row", row, structs)?;
-        Some(format!("{path}.iter().map(|row| {count}).sum::<usize>()"))
+        let body = visit_errors("row", row, structs);
+        (!body.is_empty()).then(|| format!("for row in &mut {path} {{ {body} }}"))
     });
-    terms.reduce(|sum, term| format!("{sum} + {term}"))
+    statements.collect()
 }
 
 fn definition(Struct { head, fields }: &Struct) -> String {

@@ -21,8 +21,8 @@ pub trait Message: Value + Default + Debug {
         Self::SPEC.encode(self, buf, version)
     }
 
-    /// Returns the number of non-zero error codes at all levels of the message.
-    fn count_errors(&self) -> usize;
+    /// Calls `visit` with each non-zero error code, at all levels of the message.
+    fn visit_errors(&mut self, visit: &mut dyn FnMut(&mut i16));
 }
 
 /// The reason a message cannot be encoded.

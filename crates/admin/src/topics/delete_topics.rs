@@ -100,12 +100,10 @@ fn check(
     duplicates: &BTreeSet<TopicId>,
 ) -> Result<TopicRef, Rejection> {
     if !cx.config().server.topics.delete_topic_enable {
-        let code = if cx.version() < 3 {
-            ErrorCode::InvalidRequest
-        } else {
-            ErrorCode::TopicDeletionDisabled
-        };
-        return reject(code, "delete.topic.enable is false");
+        return reject(
+            ErrorCode::TopicDeletionDisabled,
+            "delete.topic.enable is false",
+        );
     }
     let image = cx.image();
     let (topic_ref, id) = match (&topic.name, TopicId::new(topic.topic_id)) {

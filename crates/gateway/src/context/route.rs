@@ -134,7 +134,7 @@ macro_rules! routes {
             let request = Route::decode_for($module::handle, cx.version(), body)?;
             Ok(Route::admitted(Box::pin(async move {
                 let response = routes!(@handle cx request $module $($rule)+);
-                cx.respond(&routes!(@throttle cx response $($flag)?))
+                cx.respond(routes!(@throttle cx response $($flag)?))
             })))
         }
     };

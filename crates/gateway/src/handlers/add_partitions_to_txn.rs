@@ -2,7 +2,7 @@
 //!
 //! Versions 4 and later are for calls between Kafka brokers. Ottla's brokers use gRPC for those.
 
-use ottla_coordinator_runtime::transactions::{AddPartitions, TxnError};
+use ottla_coordinator_runtime::transactions::AddPartitions;
 use ottla_translate::{error_code, lookup};
 use ottla_types::PartitionId;
 use ottla_wire::{
@@ -99,7 +99,6 @@ pub(super) async fn add(
     };
     match added.await {
         Ok(_) => ErrorCode::None,
-        Err(TxnError::ProducerFenced) if cx.version() < 2 => ErrorCode::InvalidProducerEpoch,
         Err(error) => error_code::transaction(error),
     }
 }

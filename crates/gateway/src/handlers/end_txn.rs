@@ -1,12 +1,9 @@
 //! EndTxn: commits or aborts a transaction. Responds once the decision is durable; the markers
 //! follow.
 
-use ottla_coordinator_runtime::transactions::{EndTxn, TxnError};
+use ottla_coordinator_runtime::transactions::EndTxn;
 use ottla_translate::{error_code, lookup};
-use ottla_wire::{
-    ErrorCode,
-    messages::{EndTxnRequest, EndTxnResponse, ProducerId},
-};
+use ottla_wire::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 use crate::context::RequestContext;
 
@@ -27,9 +24,6 @@ pub(super) async fn handle(cx: &RequestContext, request: EndTxnRequest) -> EndTx
             .with_producer_id(ProducerId(next.id.get()))
             .with_producer_epoch(next.epoch.get()),
         Ok(_) => response,
-        Err(TxnError::ProducerFenced) if cx.version() < 2 => {
-            response.with_error_code(ErrorCode::InvalidProducerEpoch.code())
-        }
         Err(error) => response.with_error_code(error_code::transaction(error).code()),
     }
 }

@@ -20,8 +20,8 @@ use ottla_translate::{
 };
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use ottla_wire::{
-    DecodeError, EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse, FetchTopicResponse,
-    Records, TopicKey, decode_request,
+    Api, DecodeError, EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse,
+    FetchTopicResponse, Records, TopicKey, decode_request,
     messages::{FetchRequest, TopicName},
 };
 
@@ -325,7 +325,8 @@ fn row(image: &Image, version: i16, index: i32, outcome: FetchResult, committed_
     match outcome.result {
         Ok(fetched) => fetched_row(index, fetched, committed_only),
         Err(error) => {
-            let code = error_code::fetch(&error, version);
+            // This response has its own encoder, which replaces no codes.
+            let code = error_code::for_api(Api::Fetch, version, error_code::fetch(&error));
             let mut row = error_row(index, code);
             if matches!(
                 code,

@@ -2,7 +2,7 @@
 //! transactional id (KIP-98, KIP-360).
 
 use ottla_access::{Operation, Resource, ResourceType};
-use ottla_coordinator_runtime::transactions::{InitProducer, Producer, TxnError};
+use ottla_coordinator_runtime::transactions::{InitProducer, Producer};
 use ottla_translate::error_code;
 use ottla_types::ProducerEpoch;
 use ottla_wire::{
@@ -51,13 +51,7 @@ async fn init(cx: &RequestContext, request: InitProducerIdRequest) -> Result<Pro
         timeout_ms: request.transaction_timeout_ms,
         current: Producer::new(request.producer_id.0, request.producer_epoch),
     };
-    match cx
-        .transactions()
-        .coordinator()
-        .call_as(&cx.peer.tenant, call)
-        .await
-    {
-        Err(TxnError::ProducerFenced) if cx.version() < 4 => Err(ErrorCode::InvalidProducerEpoch),
-        result => result.map_err(error_code::transaction),
-    }
+    let coordinator = cx.transactions().coordinator();
+    let producer = coordinator.call_as(&cx.peer.tenant, call).await;
+    producer.map_err(error_code::transaction)
 }

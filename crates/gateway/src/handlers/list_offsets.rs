@@ -145,11 +145,7 @@ impl Lookups<'_> {
                     row
                 }
             }
-            Err(error) => error_row(
-                version,
-                requested,
-                error_code::list_offsets(&error, version),
-            ),
+            Err(error) => error_row(version, requested, error_code::list_offsets(&error)),
         }
     }
 }

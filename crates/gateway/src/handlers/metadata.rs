@@ -329,7 +329,6 @@ fn partition(
         ErrorCode::None if version == 0 && !state.replicas.iter().all(reachable) => {
             ErrorCode::ReplicaNotAvailable
         }
-        ErrorCode::ListenerNotFound if version < 6 => ErrorCode::LeaderNotAvailable,
         error => error,
     };
     MetadataResponsePartition::default()
@@ -440,7 +439,6 @@ mod tests {
             (None, 13, "CLIENTS", ErrorCode::LeaderNotAvailable),
             (Some(2), 13, "CLIENTS", ErrorCode::LeaderNotAvailable),
             (Some(1), 13, "OTHER", ErrorCode::ListenerNotFound),
-            (Some(1), 5, "OTHER", ErrorCode::LeaderNotAvailable),
             (Some(1), 0, "CLIENTS", ErrorCode::ReplicaNotAvailable),
         ] {
             let row = row(leader, version, listener);

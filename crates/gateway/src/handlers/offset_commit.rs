@@ -2,7 +2,7 @@
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{
-    CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId, GroupError,
+    CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId,
 };
 use ottla_translate::{error_code, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
@@ -66,7 +66,7 @@ async fn commit_authorized(
     let topics = match cx.groups().call_as(&cx.peer.tenant, commit).await {
         Ok(committed) => committed.into_iter().map(committed_topic).collect(),
         Err(error) => {
-            let code = group_code(&error, cx.version());
+            let code = error_code::group(&error);
             request
                 .topics
                 .iter()
@@ -75,14 +75,6 @@ async fn commit_authorized(
         }
     };
     OffsetCommitResponse::default().with_topics(topics)
-}
-
-/// Maps a group error to a code. Before version 9, GROUP_ID_NOT_FOUND becomes ILLEGAL_GENERATION.
-fn group_code(error: &GroupError, version: i16) -> ErrorCode {
-    match error_code::group(error) {
-        ErrorCode::GroupIdNotFound if version < 9 => ErrorCode::IllegalGeneration,
-        code => code,
-    }
 }
 
 fn commit_topic(topic: &OffsetCommitRequestTopic) -> CommitTopic {

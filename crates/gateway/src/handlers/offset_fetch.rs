@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_access::Resource;
-use ottla_coordinator_runtime::groups::{
-    FetchOffsetsRequest, FetchedOffset, FetchedTopic, GroupError,
-};
+use ottla_coordinator_runtime::groups::{FetchOffsetsRequest, FetchedOffset, FetchedTopic};
 use ottla_metadata::Image;
 use ottla_translate::{error_code, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
@@ -82,7 +80,7 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
                             .chain(unknown)
                             .collect(),
                     ),
-                    Err(error) => row.with_error_code(group_code(&error).code()),
+                    Err(error) => row.with_error_code(error_code::group(&error).code()),
                 }
             });
     let denied = denied.into_iter().map(|group| {
@@ -130,7 +128,7 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
             .groups()
             .call(requested)
             .await
-            .map_err(|error| group_code(&error)),
+            .map_err(|error| error_code::group(&error)),
         Err(code) => Err(code),
     };
     let response = OffsetFetchResponse::default();
@@ -153,15 +151,6 @@ async fn one_group(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFe
                     .collect(),
             )
         }
-    }
-}
-
-/// Maps a group error to a code. Consumers treat most OffsetFetch errors as fatal, so
-/// COORDINATOR_NOT_AVAILABLE becomes NOT_COORDINATOR, which makes them rediscover and retry.
-fn group_code(error: &GroupError) -> ErrorCode {
-    match error_code::group(error) {
-        ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
-        code => code,
     }
 }
 
@@ -272,17 +261,4 @@ fn failed_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -> OffsetFetc
     OffsetFetchResponseTopic::default()
         .with_name(topic.name.clone())
         .with_partitions(rows.collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unavailable_coordinator_triggers_rediscovery() {
-        let code = group_code(&GroupError::CoordinatorNotAvailable);
-        assert_eq!(code, ErrorCode::NotCoordinator);
-        let loading = group_code(&GroupError::CoordinatorLoadInProgress);
-        assert_eq!(loading, ErrorCode::CoordinatorLoadInProgress);
-    }
 }

@@ -67,6 +67,6 @@ async fn epoch_end_offset(
         Ok(Some((epoch, end))) => row
             .with_leader_epoch(epoch.get())
             .with_end_offset(end.get()),
-        Err(error) => row.with_error_code(error_code::list_offsets(&error, i16::MAX).code()),
+        Err(error) => row.with_error_code(error_code::list_offsets(&error).code()),
     }
 }

@@ -40,6 +40,6 @@ pub(super) async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> Sy
                 response
             }
         }
-        Err(error) => response.with_error_code(error_code::sync_group(&error).code()),
+        Err(error) => response.with_error_code(error_code::group(&error).code()),
     }
 }

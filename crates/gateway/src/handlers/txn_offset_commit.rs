@@ -47,14 +47,11 @@ async fn commit_authorized(
 ) -> TxnOffsetCommitResponse {
     let topics = match commit(cx, &request).await {
         Ok(committed) => committed.into_iter().map(committed_topic).collect(),
-        Err(code) => {
-            let code = code_for_version(code, cx.version());
-            request
-                .topics
-                .iter()
-                .map(|topic| failed_topic(topic, code))
-                .collect()
-        }
+        Err(code) => request
+            .topics
+            .iter()
+            .map(|topic| failed_topic(topic, code))
+            .collect(),
     };
     TxnOffsetCommitResponse::default().with_topics(topics)
 }
@@ -118,20 +115,8 @@ async fn verify(
             producer_epoch: producer.epoch,
             check,
         }),
-        Some(Err(error)) if !error.is_retriable() => Err(error_code::transaction(error)),
-        // Clients retry this code without looking for another group coordinator.
-        _ => Err(ErrorCode::CoordinatorLoadInProgress),
-    }
-}
-
-/// Replaces the error codes that clients do not expect from this version of the API.
-fn code_for_version(code: ErrorCode, version: i16) -> ErrorCode {
-    match code {
-        ErrorCode::GroupIdNotFound => ErrorCode::IllegalGeneration,
-        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if version < 4 => ErrorCode::InvalidTxnState,
-        ErrorCode::CoordinatorLoadInProgress if version < 2 => ErrorCode::CoordinatorNotAvailable,
-        code => code,
+        Some(Err(error)) => Err(error_code::offsets_verification(error)),
+        None => Err(ErrorCode::CoordinatorLoadInProgress),
     }
 }
 

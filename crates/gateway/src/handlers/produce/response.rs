@@ -1,6 +1,6 @@
 //! Builds the response to a Produce request.
 
-use ottla_broker::{NotServed, ProduceError, Produced};
+use ottla_broker::{ProduceError, Produced};
 use ottla_metadata::Image;
 use ottla_translate::{
     error_code,
@@ -74,10 +74,11 @@ impl Produce {
         }
         response.throttle_time_ms = cx.apply_throttle();
         if self.request.acks != 0 {
-            return cx.respond(&response);
+            return cx.respond(response);
         }
         // With acks=0, closing the connection is the only way to report an error.
-        let errors = response.count_errors();
+        let mut errors = 0;
+        response.visit_errors(&mut |_| errors += 1);
         cx.record_metrics(errors);
         if errors > 0 {
             Response::Close
@@ -118,12 +119,7 @@ fn failed(
     id: PartitionId,
     error: &ProduceError,
 ) -> PartitionProduceResponse {
-    let mut code = error_code::produce(error);
-    if *error == ProduceError::NotServed(NotServed::UnknownPartition)
-        && image.partition(id).is_some()
-    {
-        code = ErrorCode::NotLeaderOrFollower; // The partition has no replica on this broker.
-    }
+    let code = error_code::produce_in(image, id, error);
     let mut row = rejected(index, Rejection::new(code, error.to_string()));
     if version >= 10
         && code == ErrorCode::NotLeaderOrFollower

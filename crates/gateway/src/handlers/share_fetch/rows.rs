@@ -79,7 +79,7 @@ fn acquired(acquired: &Acquired) -> AcquiredRecords {
 fn rejection(error: &PartitionError) -> Rejection {
     match error {
         // Share consumers know the error codes of every Fetch version.
-        PartitionError::Log(error) => (error_code::fetch(error, i16::MAX), error.to_string()),
+        PartitionError::Log(error) => (error_code::fetch(error), error.to_string()),
         PartitionError::Share(error) => (error_code::share(*error), error.to_string()),
     }
 }
