@@ -4,7 +4,8 @@ use ottla_invariants::Violation;
 use ottla_types::FlushMode;
 
 use crate::{
-    node::{Entry, Loss, Node},
+    cluster::Loss,
+    node::{Entry, Node},
     world::{State, World},
 };
 

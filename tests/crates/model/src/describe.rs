@@ -2,8 +2,9 @@
 
 use crate::{
     checks::format_log,
+    cluster::BROKERS,
     node::Node,
-    world::{BROKERS, State, World},
+    world::{State, World},
 };
 
 impl World {

@@ -2,7 +2,11 @@
 
 use ottla_types::{BrokerId, LeaderEpoch, PartitionEpoch};
 
-use crate::{controller::Controller, node::Node, node::index, world::BROKERS};
+use crate::{
+    cluster::BROKERS,
+    controller::Controller,
+    node::{Node, index},
+};
 
 /// A set of brokers, one bit for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

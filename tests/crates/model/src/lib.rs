@@ -12,6 +12,7 @@
 //! `docs/internals/model.md` for what is covered.
 
 mod checks;
+mod cluster;
 mod controller;
 mod describe;
 mod facts;

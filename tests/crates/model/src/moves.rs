@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{node::Loss, world::BROKERS};
+use crate::cluster::{BROKERS, Loss};
 
 /// A state transition. Brokers are identified by their index in the replica assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

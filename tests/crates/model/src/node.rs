@@ -13,7 +13,10 @@ use ottla_replication::{
 };
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, MonotonicMs, Offset};
 
-use crate::rules::{Guard, Rules};
+use crate::{
+    cluster::{BROKERS, Loss},
+    rules::{Guard, Rules},
+};
 
 mod sends;
 
@@ -24,17 +27,6 @@ const FAR_AHEAD: MonotonicMs = MonotonicMs(1_000_000);
 
 /// A record, represented by its writer's leader epoch and broker epoch. Unique per offset.
 pub(crate) type Entry = (LeaderEpoch, BrokerEpoch);
-
-/// The data that a broker loses in a crash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Loss {
-    /// The process is killed and loses no data.
-    Nothing,
-    /// Power fails, and only `kept` of the unflushed records survive.
-    Unflushed { kept: usize },
-    /// The disk is replaced with an empty one.
-    Disk,
-}
 
 /// An input to a model broker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -379,7 +371,7 @@ impl Node {
         // Use new subscription ids, so that frames for an earlier incarnation are ignored.
         let first_subscription = incarnation.get().unsigned_abs() << 32;
         let mut replica = Replica::new(self.id, settings, marks, known, first_subscription);
-        for other in crate::world::BROKERS {
+        for other in BROKERS {
             if other != self.id {
                 replica.on_link_up(other, &mut Vec::new());
             }

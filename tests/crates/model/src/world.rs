@@ -12,20 +12,18 @@ use std::{
 
 use ottla_invariants::Violation;
 use ottla_replication::{Assignment, IsrResponse};
-use ottla_types::{BrokerEpoch, BrokerId};
+use ottla_types::BrokerEpoch;
 
 use crate::{
+    cluster::{BROKERS, Loss},
     controller::{Controller, Event},
     facts::{NodeFacts, RecordFacts},
     interner::{FastHasher, Interner, SummaryInterner},
-    node::{Entry, Input, Loss, Node},
+    node::{Entry, Input, Node},
     rules::Rules,
 };
 
 mod successors;
-
-/// Brokers in the order of the partition's assignment.
-pub(crate) const BROKERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
 /// Maximum number of delayed messages in flight at the same time.
 const LATE_MAX: usize = 2;

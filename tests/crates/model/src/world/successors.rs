@@ -11,7 +11,7 @@ use ottla_invariants::Violation;
 use ottla_types::FlushMode;
 
 use super::{BROKERS, ControllerAction, LATE_MAX, Late, State, Step, World};
-use crate::{moves::Move, node::Loss};
+use crate::{cluster::Loss, moves::Move};
 
 /// The transitions out of one state, each with its successor state.
 pub(crate) type Moves = Vec<(Move, State)>;
