@@ -7,7 +7,7 @@ use ottla_invariants::{Violation, check_marks, check_pair, check_replica};
 use ottla_metadata::Image;
 use ottla_types::PartitionId;
 
-use crate::{compaction::Stored, world::World};
+use crate::{originals::Stored, world::World};
 
 pub(crate) use seen::{ReplicaState, ReplicaStates};
 use seen::{facts_of, is_unchanged, refreshed};

@@ -5,77 +5,18 @@
 //! separate random number generators, so the other seeds are unaffected.
 
 mod keys;
-mod originals;
 
 use std::collections::BTreeMap;
 
-use ottla_broker::LogConfig;
-use ottla_config::CleanerConfig;
 use ottla_records::{BatchBuilder, Codec};
-use ottla_storage::CompactionConfig;
 
 use crate::{
     nemesis::End,
-    params::{Fault, FaultKind, MS, Micros, Params, SECOND},
+    originals::Originals,
+    params::{CompactionParams, Fault, FaultKind, MS, Micros, Params, SECOND},
     rng::Rng,
     world::World,
 };
-
-pub(crate) use originals::{Originals, Stored};
-
-/// A `delete.retention.ms` longer than any simulation run.
-const NEVER_MS: u64 = 3_600_000;
-
-/// The compaction settings of one run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct CompactionParams {
-    config: CompactionConfig,
-    pub(crate) cleaner: CleanerConfig,
-    segment_bytes: u64,
-    /// If set, the clients' topic uses `cleanup.policy=compact,delete` with this size limit.
-    pub(crate) retention_bytes: Option<u64>,
-    /// Number of distinct keys in use at any time.
-    keys: u64,
-    /// Tombstones per thousand records.
-    tombstones: u64,
-    /// Power failures per thousand segment swaps.
-    swap_crashes: u64,
-}
-
-impl CompactionParams {
-    pub(crate) fn of(seed: u64) -> Option<CompactionParams> {
-        let mut rng = Rng::new(seed ^ 0x636c_6561_004b);
-        rng.chance(250).then(|| CompactionParams {
-            config: CompactionConfig {
-                min_dirty_ratio: [0.0, 0.1, 0.5][rng.index(3)],
-                min_lag_ms: rng.below(2) * rng.below(500),
-                max_lag_ms: rng.chance(800).then(|| rng.between(500, 3_000)),
-                delete_retention_ms: [0, 100, 400, 1_500, NEVER_MS][rng.index(5)],
-            },
-            cleaner: CleanerConfig {
-                threads: rng.index(2) + 1,
-                backoff_ms: rng.between(50, 600),
-                dedupe_buffer_bytes: 512 << rng.below(6),
-                io_buffer_bytes: 256 << rng.below(7),
-                io_bytes_per_second_max: rng.chance(200).then(|| rng.between(1, 4) << 20),
-            },
-            segment_bytes: 2_048 << rng.below(3),
-            retention_bytes: rng.chance(300).then(|| 8_192 << rng.below(6)),
-            keys: 2 << rng.below(6),
-            tombstones: rng.between(20, 500),
-            swap_crashes: rng.below(2) * rng.below(40),
-        })
-    }
-
-    /// Enables compaction in a log config. The `delete` policy stays only in runs with a size
-    /// limit.
-    pub(crate) fn apply(&self, log: &mut LogConfig) {
-        log.compaction = Some(self.config);
-        log.segment_bytes = self.segment_bytes;
-        log.cleanup_delete &= self.retention_bytes.is_some();
-        log.retention_bytes = self.retention_bytes;
-    }
-}
 
 /// The state of a run with compaction.
 pub(crate) struct Compaction {

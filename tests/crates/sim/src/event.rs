@@ -1,14 +1,23 @@
 //! Simulation events and the time-ordered event queue.
 
+mod client;
+mod group;
+
 use std::collections::BTreeMap;
 
 use ottla_link::SessionState;
 use ottla_metadata::{Command, Outcome, sessions::Beat};
 use ottla_types::BrokerEpoch;
 
-use crate::{
-    clients::ClientMessage, groups::GroupMessage, net::Place, params::Micros, tasks::Action,
+use crate::{net::Place, params::Micros, world::World};
+
+pub(crate) use self::{
+    client::{ClientMessage, Fetched},
+    group::{GroupMessage, GroupRequest, Reply},
 };
+
+/// A deferred change of the simulation state.
+pub(crate) type Action = Box<dyn FnOnce(&mut World)>;
 
 /// An event for one incarnation of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -27,6 +27,7 @@ mod mistakes;
 mod nemesis;
 mod net;
 mod node;
+mod originals;
 mod params;
 mod promises;
 mod restore;

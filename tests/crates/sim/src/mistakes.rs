@@ -7,38 +7,11 @@ use ottla_broker::driven::ReplicaSnapshot;
 use ottla_storage::{Files as _, testing::MemFiles};
 
 use crate::{
-    corruption::recovery_point,
-    nemesis::End,
-    node::Node,
-    params::{Fault, FaultKind, MS, Micros, Params, SECOND},
-    rng::Rng,
-    topics::TOPIC,
+    corruption::recovery_point, nemesis::End, node::Node, params::Micros, rng::Rng, topics::TOPIC,
     world::World,
 };
 
 const MONTH_MS: i64 = 30 * 86_400_000;
-
-/// Adds each kind of mistake to a tenth of the plans, except those that restore a disk.
-pub(crate) fn add_to_plan(params: &Params, plan: &mut Vec<Fault>) {
-    let mut rng = Rng::new(params.seed ^ 0x6d69_7374_616b);
-    let copies_disk = |fault: &Fault| matches!(fault.kind, FaultKind::Backup | FaultKind::Snapshot);
-    if plan.iter().any(copies_disk) {
-        return;
-    }
-    for kind in [FaultKind::RemoveFiles, FaultKind::WrongClockAtStart] {
-        if !rng.chance(100) || !params.allows(kind) {
-            continue;
-        }
-        for at in (3 * SECOND..params.faults_until).step_by(4_000_000) {
-            plan.push(Fault {
-                at,
-                kind,
-                lasts: rng.between(100, 2_000) * MS,
-                choice: rng.draw(),
-            });
-        }
-    }
-}
 
 impl World {
     /// Kills a broker and removes records below the recovery point of one of its partitions.

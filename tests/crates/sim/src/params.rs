@@ -1,7 +1,16 @@
 //! The cluster parameters and the fault plan, both derived from the seed.
 
-use crate::{
-    compaction::CompactionParams, groups::GroupParams, rng::Rng, transactions::TransactionParams,
+mod compaction;
+mod groups;
+mod operators;
+mod transactions;
+
+use crate::rng::Rng;
+
+pub(crate) use self::{
+    compaction::{CompactionParams, NEVER_MS},
+    groups::GroupParams,
+    transactions::TransactionParams,
 };
 
 /// Virtual time, in microseconds since the start of the run.
@@ -274,9 +283,9 @@ impl Params {
             at += rng.between(1, 2 * mean);
             if at >= self.faults_until {
                 self.add_power_cuts_after_truncations(&mut plan);
-                crate::restore::add_to_plan(self, &mut plan);
-                crate::mistakes::add_to_plan(self, &mut plan);
-                crate::identity::add_to_plan(self, &mut plan);
+                operators::add_restore(self, &mut plan);
+                operators::add_mistakes(self, &mut plan);
+                operators::add_identity_fault(self, &mut plan);
                 plan.sort_by_key(|fault| fault.at);
                 return plan;
             }

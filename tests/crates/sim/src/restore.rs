@@ -10,7 +10,7 @@ use ottla_types::{BrokerEpoch, PartitionId};
 use crate::{
     event::Event,
     nemesis::End,
-    params::{Fault, FaultKind, MS, Micros, Params, SECOND},
+    params::{FaultKind, MS, Micros},
     rng::Rng,
     world::World,
 };
@@ -22,34 +22,6 @@ pub(crate) struct Backup {
     /// Broker epoch at the time of the copy.
     epoch: BrokerEpoch,
     log_ends: BTreeMap<PartitionId, i64>,
-}
-
-/// Adds a backup and its restore to some fault plans. A separate random number generator leaves the
-/// other plans unchanged.
-pub(crate) fn add_to_plan(params: &Params, plan: &mut Vec<Fault>) {
-    let mut rng = Rng::new(params.seed ^ 0x7265_7374_020d);
-    let percent = rng.below(100);
-    if percent >= 20 || !params.allows(FaultKind::RestoreBackup) {
-        return;
-    }
-    let kinds = if percent < 10 && params.groups.is_none() {
-        // R-23 needs followers that know their high watermark, which other faults may prevent.
-        plan.clear();
-        [FaultKind::Snapshot, FaultKind::RestoreSnapshot]
-    } else {
-        [FaultKind::Backup, FaultKind::RestoreBackup]
-    };
-    let copied = rng.between(SECOND, params.faults_until / 2);
-    let restored = rng.between(copied + SECOND, params.faults_until - SECOND);
-    for (kind, at) in kinds.into_iter().zip([copied, restored]) {
-        let (lasts, choice) = (rng.between(500, 3_000) * MS, rng.draw());
-        plan.push(Fault {
-            at,
-            kind,
-            lasts,
-            choice,
-        });
-    }
 }
 
 impl World {

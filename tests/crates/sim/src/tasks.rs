@@ -8,16 +8,13 @@ use std::{cell::Cell, collections::BTreeMap, future::poll_fn, rc::Rc, task::Poll
 use futures::{FutureExt as _, future::LocalBoxFuture};
 
 use crate::{
-    event::Event,
+    event::{Action, Event},
     net::Place,
     params::{MS, Micros},
     world::World,
 };
 
 const REQUEST_TIMEOUT: Micros = 1_500 * MS;
-
-/// A deferred change of the simulation state.
-pub(crate) type Action = Box<dyn FnOnce(&mut World)>;
 
 /// All running tasks, by the place where they run and their id.
 pub(crate) type Tasks = BTreeMap<(Place, u64), (Sim, LocalBoxFuture<'static, ()>)>;

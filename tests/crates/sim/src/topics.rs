@@ -8,8 +8,8 @@ use ottla_metadata::{
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use crate::{
-    clients::{ClientMessage, Producer},
-    event::Event,
+    clients::Producer,
+    event::{ClientMessage, Event},
     params::{MS, Micros},
     rng::Rng,
     world::World,

@@ -10,11 +10,11 @@ use ottla_types::PartitionId;
 
 use crate::{
     check::ReplicaStates,
-    clients::{ClientMessage, Clients},
+    clients::Clients,
     compaction::Compaction,
     controller::Controllers,
-    event::{Event, NodeEvent, Queue},
-    groups::{GroupMessage, Groups},
+    event::{ClientMessage, Event, GroupMessage, NodeEvent, Queue},
+    groups::Groups,
     late::Late,
     loss::Losses,
     nemesis::End,

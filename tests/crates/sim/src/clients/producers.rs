@@ -8,8 +8,8 @@ use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, ProducerEpoch, ProducerId};
 
 use crate::{
-    clients::{BROKER_TIMEOUT, ClientMessage, PendingRequest, journal::Operation},
-    event::Event,
+    clients::{BROKER_TIMEOUT, PendingRequest, journal::Operation},
+    event::{ClientMessage, Event},
     params::{MS, Micros, SECOND},
     world::World,
 };

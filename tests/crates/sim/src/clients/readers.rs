@@ -6,8 +6,8 @@ use ottla_records::check_crc;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::{
-    clients::{ClientMessage, Fetched, PendingRequest, journal::Operation},
-    event::Event,
+    clients::{PendingRequest, journal::Operation},
+    event::{ClientMessage, Event, Fetched},
     params::{MS, Micros},
     world::World,
 };

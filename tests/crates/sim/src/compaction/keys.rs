@@ -6,10 +6,11 @@ use ottla_invariants::{BatchFacts, Violation, batch_facts};
 use ottla_records::BatchError;
 use ottla_types::PartitionId;
 
-use super::{Compaction, NEVER_MS, Originals};
+use super::Compaction;
 use crate::{
     check::ReplicaState,
-    params::{MS, Micros},
+    originals::Originals,
+    params::{MS, Micros, NEVER_MS},
     world::World,
 };
 

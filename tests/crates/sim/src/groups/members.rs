@@ -10,11 +10,11 @@ use ottla_coordinator_runtime::groups::{
 use ottla_types::PartitionIndex;
 
 use crate::{
-    event::Event,
+    event::{Event, GroupMessage, GroupRequest},
     group_promises::GroupPosition,
-    groups::{GroupMessage, GroupParams, requests::GroupRequest, zombies::Zombie},
+    groups::zombies::Zombie,
     net::Place,
-    params::{MS, Micros, SECOND},
+    params::{GroupParams, MS, Micros, SECOND},
     topics::TOPIC,
     world::World,
 };

@@ -3,14 +3,13 @@
 use ottla_coordinator::Coordinator;
 use ottla_coordinator_runtime::PendingResponse;
 use ottla_coordinator_runtime::groups::{
-    CommitRequest, CommittedTopic, FetchOffsetsRequest, FetchedTopic, GroupError, HeartbeatRequest,
-    JoinGroup, JoinRequest, Joined, LeaveRequest, SyncRequest, Synced,
+    CommittedTopic, FetchedTopic, GroupError, JoinGroup, Joined, Synced,
 };
 use ottla_types::PartitionId;
 
 use crate::{
     coordinator::DrivenCoordinator,
-    event::Event,
+    event::{Event, GroupMessage, GroupRequest, Reply},
     net::Place,
     params::{MS, Micros, SECOND},
     world::World,
@@ -19,27 +18,6 @@ use crate::{
 /// Maximum wait time counted between two polls of a node. A longer gap means that the node was
 /// paused.
 const POLL_GAP_MAX: Micros = 300 * MS;
-
-pub(crate) enum GroupRequest {
-    Join(JoinRequest),
-    Sync(SyncRequest),
-    Heartbeat(HeartbeatRequest),
-    Commit(CommitRequest),
-    Fetch(FetchOffsetsRequest),
-    Leave(LeaveRequest),
-}
-
-/// A coordinator's response to a group member.
-pub(crate) enum Reply {
-    Join(Result<Joined, GroupError>),
-    Sync(Result<Synced, GroupError>),
-    /// The heartbeat result, and whether the coordinator had finished loading when the request
-    /// arrived.
-    Heartbeat(Result<(), GroupError>, bool),
-    Commit(Result<Vec<CommittedTopic>, GroupError>),
-    Fetch(Result<Vec<FetchedTopic>, GroupError>),
-    Leave,
-}
 
 /// Coordinator state when a heartbeat arrived, used to check the response.
 struct HeartbeatContext {
@@ -72,26 +50,6 @@ pub(super) struct PendingCall {
     /// When the request was last polled. `waited` sums the wait, excluding broker pauses.
     polled_at: Micros,
     waited: Micros,
-}
-
-/// A group member's timer, or a message between a member and a coordinator.
-pub(crate) enum GroupMessage {
-    /// A group member's timer fires.
-    Wake { member: usize },
-    /// A request arrives at a coordinator.
-    Request {
-        node: usize,
-        member: usize,
-        token: u64,
-        request: Box<GroupRequest>,
-    },
-    /// A response arrives at a group member.
-    Response {
-        node: usize,
-        member: usize,
-        token: u64,
-        reply: Box<Reply>,
-    },
 }
 
 impl Pending {

@@ -4,14 +4,13 @@ use ottla_coordinator_runtime::groups::{CommittedTopic, FetchedTopic, GroupError
 use ottla_invariants::Violation;
 
 use crate::{
+    event::Reply,
     group_promises::Assignment,
     groups::{
-        GroupParams,
         internal_topic::name_of,
         members::{InFlight, Stage},
-        requests::Reply,
     },
-    params::{MS, Micros},
+    params::{GroupParams, MS, Micros},
     world::World,
 };
 

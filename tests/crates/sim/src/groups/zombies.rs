@@ -5,11 +5,8 @@ use ottla_coordinator_runtime::groups::{GenerationId, GroupError, HeartbeatReque
 use ottla_invariants::Violation;
 
 use crate::{
-    groups::{
-        GroupMessage,
-        members::Stage,
-        requests::{GroupRequest, Reply},
-    },
+    event::{GroupMessage, GroupRequest, Reply},
+    groups::members::Stage,
     params::{Micros, SECOND},
     world::World,
 };

@@ -19,13 +19,13 @@ use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, PartitionIndex, WallClockMs};
 
 use super::{
-    OUTPUT_TOPIC, TransactionParams,
+    OUTPUT_TOPIC,
     handlers::{Failure, Handler},
     ledger::{Ledger, Transaction},
 };
 use crate::{
     net::Place,
-    params::MS,
+    params::{MS, TransactionParams},
     rng::Rng,
     tasks::{Delivery, Sim},
     world::World,

@@ -12,12 +12,12 @@ use ottla_types::PartitionId;
 
 use crate::params::Micros;
 
-pub(super) struct Original {
+pub(crate) struct Original {
     facts: BatchFacts,
-    pub(super) records: Vec<RecordFacts>,
-    pub(super) appended: Micros,
+    pub(crate) records: Vec<RecordFacts>,
+    pub(crate) appended: Micros,
     /// Whether an abort marker for the batch is committed.
-    pub(super) is_aborted: bool,
+    pub(crate) is_aborted: bool,
 }
 
 /// The records that a compacted log actually stores.
@@ -33,13 +33,13 @@ pub(crate) struct Stored {
 
 /// The highest offsets observed on any replica of a partition.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Highest {
-    pub(super) high_watermark: i64,
-    pub(super) purged: i64,
-    pub(super) touched: i64,
+pub(crate) struct Highest {
+    pub(crate) high_watermark: i64,
+    pub(crate) purged: i64,
+    pub(crate) touched: i64,
     /// Whether a power failure in flush mode `page` lost records after compaction had removed their
     /// predecessors (P-13).
-    pub(super) lost_replacements: bool,
+    pub(crate) lost_replacements: bool,
 }
 
 /// The batches of all partitions as first appended, before any compaction.
@@ -47,11 +47,11 @@ pub(super) struct Highest {
 pub(crate) struct Originals {
     /// Batches keyed by leader epoch and base offset, which together are unique.
     batches: BTreeMap<PartitionId, BTreeMap<(i32, i64), Original>>,
-    pub(super) highest: BTreeMap<PartitionId, Highest>,
+    pub(crate) highest: BTreeMap<PartitionId, Highest>,
     /// Append time to assign to batches seen for the first time.
-    pub(super) now: Micros,
+    pub(crate) now: Micros,
     /// Violations found while reconstructing logs.
-    pub(super) found: Vec<Violation>,
+    pub(crate) found: Vec<Violation>,
 }
 
 impl Originals {
@@ -123,7 +123,7 @@ impl Originals {
     }
 
     /// Returns the original batches of a reconstructed log, newest first.
-    pub(super) fn newest_first(
+    pub(crate) fn newest_first(
         &self,
         id: PartitionId,
         restored: &[BatchFacts],

@@ -1,0 +1,60 @@
+//! The parameters of the transactional workload.
+
+use ottla_coordinator_runtime::transactions::{TransactionsConfig, TxnRules};
+
+use crate::rng::Rng;
+
+/// The transaction settings of one run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TransactionParams {
+    /// Number of copy jobs. Each has its own transactional id and group.
+    pub(crate) jobs: usize,
+    pub(crate) state_partitions: i32,
+    pub(crate) output_partitions: i32,
+    pub(crate) timeout_ms: u64,
+    pub(crate) id_expiration_ms: u64,
+    pub(crate) checkpoint_ms: u64,
+    /// Longest pause between two transactions of a producer.
+    pub(crate) pause_ms: u64,
+    /// Aborts per thousand transactions.
+    pub(crate) aborts: u64,
+    /// Probability, per thousand steps, that a producer crashes, stalls or gets a rival.
+    pub(crate) fault_chance: u64,
+    /// Requests per thousand that arrive after their sender has retried them.
+    pub(crate) late_requests: u64,
+    /// Whether a share group consumes the output.
+    pub(crate) has_share_group: bool,
+}
+
+impl TransactionParams {
+    /// Derives the settings with a separate random number generator, so other runs are unaffected.
+    pub(crate) fn of(seed: u64) -> Option<TransactionParams> {
+        let mut rng = Rng::new(seed ^ 0x74_786e_001b);
+        rng.chance(400).then(|| TransactionParams {
+            jobs: rng.index(2) + 2,
+            state_partitions: [1, 2][rng.index(2)],
+            output_partitions: [1, 2, 3][rng.index(3)],
+            timeout_ms: rng.between(500, 4_000),
+            id_expiration_ms: [1_000, 604_800_000, 604_800_000][rng.index(3)],
+            checkpoint_ms: rng.between(200, 5_000),
+            pause_ms: rng.between(100, 500),
+            aborts: rng.between(100, 500),
+            fault_chance: rng.between(5, 50),
+            late_requests: rng.between(10, 150),
+            has_share_group: rng.chance(500),
+        })
+    }
+
+    pub(crate) fn config(&self) -> TransactionsConfig {
+        TransactionsConfig {
+            rules: TxnRules {
+                id_expiration_ms: self.id_expiration_ms,
+                ..TxnRules::default()
+            },
+            expiry_interval_ms: 500,
+            checkpoint_interval_ms: self.checkpoint_ms,
+            checkpoint_records_min: 10,
+            ..TransactionsConfig::default()
+        }
+    }
+}
