@@ -95,6 +95,7 @@ async fn p52_late_batches_and_markers_do_not_touch_the_next_transaction() {
         (entry(id, "plain", Some((7, 0, 1))), Err(InvalidTxnState)),
         (abort(id, 0, 3, 1), Ok(1)),
         (data(id, 0, 1, verified), Err(InvalidTxnState)),
+        (data(id, 0, 0, verified), Ok(0)), // A duplicate needs no open transaction.
     ];
     expect(&leader, first).await;
     let second = vec![

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use crate::{
-    Assigned, GenerationId, GroupError, GroupType, MemberHeartbeat, MemberSettings, Membership,
-    Pattern, Reply, ReplyToken, Subscription, TopicHeartbeat, Units,
+    Assigned, GenerationId, GroupError, GroupType, LEAVE_EPOCH, LeaveRequest, LeavingMember,
+    MemberHeartbeat, MemberSettings, Membership, Pattern, Reply, ReplyToken, Subscription,
+    TopicHeartbeat, Units,
 };
 
 use super::world::{
-    AppendOutcome, GROUP, REBALANCE_MS, SESSION_MS, World, commit_request, sync_request,
+    AppendOutcome, GROUP, REBALANCE_MS, SESSION_MS, World, commit_request, join_request,
+    sync_request,
 };
 
 /// Returns a heartbeat with all fields.
@@ -262,4 +264,39 @@ fn a_delayed_join_does_not_ask_for_another_report() {
     let mut request = beat("a", a.0, &a.1, &["t"]);
     request.member.owned = None;
     assert_eq!(world.exchange(&request).unwrap().units.unwrap().len(), 5);
+}
+
+#[test]
+fn g4_generations_continue_after_the_id_was_a_consumer_group() {
+    let mut world = World::new();
+    let first = world.stable(&["a"]).remove(0);
+    let leave = LeaveRequest {
+        group_id: GROUP.to_owned(),
+        members: vec![LeavingMember {
+            member_id: Some(first.member_id),
+            group_instance_id: None,
+        }],
+    };
+    world.coordinator.leave(world.now, &leave).unwrap();
+    world.beat("b", &NEW);
+    world.beat("b", &(LEAVE_EPOCH, Units::new()));
+    assert!(world.stable(&["c"])[0].generation.get() > first.generation.get());
+}
+
+#[test]
+fn a_consumer_group_admits_no_member_while_it_is_being_deleted() {
+    let mut world = World::new();
+    world.beat("a", &NEW);
+    world.beat("a", &(LEAVE_EPOCH, Units::new()));
+    world.auto_commit = false;
+    let token = world.token();
+    world.coordinator.delete_group(world.now, GROUP, token);
+    let unavailable = Some(GroupError::CoordinatorNotAvailable);
+    let join = beat("b", 0, &Units::new(), &["t"]);
+    assert_eq!(world.exchange(&join).err(), unavailable);
+    let token = world.join(&join_request("c"));
+    assert_eq!(world.joined(token).err(), unavailable);
+    world.finish_append(AppendOutcome::Rejected);
+    world.auto_commit = true;
+    assert!(world.exchange(&join).is_ok());
 }
