@@ -88,8 +88,7 @@ def _flip(segment: Path) -> None:
 
 
 def _scrub(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
-    nodes = ",".join("{}:{}".format(*node.http) for node in cluster.nodes.values())
-    result = _ottla(world, "scrub", "--http", nodes, "-o", "json")
+    result = _ottla(world, "scrub", "-b", cluster.bootstrap, "-o", "json")
     found = [damaged for row in json.loads(result.stdout or "[]") for damaged in row["found"]]
     world.check(result.returncode == 1 and len(found) == PARTITIONS, "P-28", f"{result}")
     world.check(not any(damaged["lost"] for damaged in found), "P-28", f"falsely reported as lost: {found}")
@@ -104,7 +103,7 @@ def _read(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
     # Consumers read only from leaders, so a scrub must find the corruption in follower replicas.
     http_found = http.metric(cluster.nodes[_VICTIM].http, _FOUND)
     world.measure("found by readers", f"{http_found:.0f} of {PARTITIONS}")
-    _ottla(world, "scrub", "--http", "{}:{}".format(*cluster.nodes[_VICTIM].http))
+    _ottla(world, "scrub", "-b", cluster.bootstrap, "--broker", str(_VICTIM))
 
 
 def _check(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:

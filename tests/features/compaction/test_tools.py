@@ -42,7 +42,7 @@ def test_tools_accept_compacted_logs_and_find_a_lost_value(
 
     check = ("cluster", "debug-check", "-b", cluster.bootstrap, "--topic", topic.name)
     ottla(*check, "--patience", "20s")
-    ottla("scrub", "--http", ":".join(map(str, cluster.nodes[1].http)))
+    ottla("scrub", "-b", cluster.bootstrap, "--broker", "1")
     topic.configure("cleanup.policy", "delete")
     check += ("--once-compacted", topic.name)
     ottla(*check, "--patience", "20s")

@@ -3,12 +3,11 @@
 from collections.abc import Callable
 
 import pytest
-import requests
 from confluent_kafka.admin import NewTopic
 
 from features.console.messages import send
 from features.monitoring.scraping import FAST, commit, expect, lines, produce, values
-from harness import http, topics
+from harness import http, raw, topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -67,7 +66,7 @@ def test_a_topic_that_is_deleted_during_a_scrub_loses_its_series(start_cluster: 
     client = topics.admin(cluster.bootstrap)
     client.create_topics([NewTopic("scrubbed", 1, 1)])["scrubbed"].result(30)
     send(cluster, "scrubbed", [dict(value=bytes(500_000))])
-    requests.post("http://{}:{}/scrub".format(*cluster.nodes[1].http), timeout=10).raise_for_status()
+    assert raw.call((cluster.nodes[1].host, cluster.nodes[1].kafka_port), "StartScrub", 0)["ErrorCode"] == 0
     until("a scrub", 30, lambda: values(cluster, "ottla_broker_scrubbed_bytes_total")[0] > 0)
     client.delete_topics(["scrubbed"])["scrubbed"].result(30)
     expect(cluster, "kafka_server_brokertopicmetrics_bytesin_total", [], topic="scrubbed")

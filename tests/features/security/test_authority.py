@@ -129,7 +129,7 @@ def test_http_admits_no_anonymous_client_that_kafka_would_not(credentials: Crede
         "listener.security.protocol.map": "PLAINTEXT:SASL_SSL,CONTROLLER:SASL_SSL,WEB:PLAINTEXT",
         "ottla.http.security.listener.name": "WEB",
     }, brokers=1)
-    for path in ("topics", "scrub", "metrics/cluster"):
+    for path in ("topics", "metrics/cluster"):
         assert requests.get(_url(cluster, path), timeout=20).status_code == 403, path
 
 

@@ -94,21 +94,21 @@ def test_wrong_client_settings_are_explained(admin: Cli, tmp_path: Path) -> None
 
 
 def test_http_has_the_same_users_and_acls(admin: Cli) -> None:
-    get, scrub = f"healthcheck --timeout-ms 20000 --url https://{_http(admin)}", f"scrub --http {_http(admin)}"
+    get = f"healthcheck --timeout-ms 20000 --url https://{_http(admin)}"
     anonymous, monitor = admin.using({"security.protocol": "SSL"}), admin.login("monitor")
     for path in ("healthz", "readyz"):
         anonymous.run(f"{get}/{path}")
-    for path in ("metrics", "metrics/cluster", "scrub", "healthz/../scrub"):
+    for path in ("metrics", "metrics/cluster", "healthz/../metrics"):
         assert " 401: " in anonymous.run(f"{get}/{path}", code=1)
         # Dot segments are not resolved, so the last path is an unknown page of the console.
         assert (" 404: " if ".." in path else " 403: ") in monitor.run(f"{get}/{path}", code=1)
-    assert " 401: " in admin.login("admin", "wrong").run(scrub, code=1)
+    assert " 401: " in admin.login("admin", "wrong").run(f"{get}/metrics", code=1)
     admin.run(f"healthcheck --url http://{_http(admin)}/readyz", code=1)
     admin.run("acl add monitor describe --cluster")
     monitor.run(f"{get}/metrics")
-    monitor.run(f"{scrub} --status")
-    assert "needs ALTER" in monitor.run(scrub, code=1)
-    admin.run(scrub)
+    monitor.run("scrub --status")
+    assert "CLUSTER_AUTHORIZATION_FAILED" in monitor.run("scrub", code=1)
+    admin.run("scrub")
 
 
 def test_generated_files_are_private(admin: Cli) -> None:

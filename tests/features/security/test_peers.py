@@ -123,8 +123,9 @@ def test_nodes_the_cli_and_http_log_in_with_oauth(
         admin = Cli(binary, cluster.bootstrap, credentials.admin).using(client | endpoint)
         admin.run("topic create t -p 1 --replication-factor 3 --config min.insync.replicas=3")
         admin.run("produce t", "x\n")
-        admin.run(f"scrub --status --http http://127.0.0.1:{cluster.nodes[1].http[1]}")
-        assert http.get(cluster.nodes[1].http, "/scrub", 10)[0] == 401
+        url = f"http://127.0.0.1:{cluster.nodes[1].http[1]}/metrics/cluster"
+        admin.run(f"healthcheck --timeout-ms 20000 --url {url}")
+        assert http.get(cluster.nodes[1].http, "/metrics/cluster", 10)[0] == 401
 
 
 @pytest.mark.full
@@ -202,7 +203,7 @@ def test_the_implicit_controller_of_a_single_node_is_private(binary: Path, crede
         controller = int(re.search(r"starting controller.*127\.0\.0\.1:(\d+)", log.read_text())[1])
         assert not grpc.admits(controller)
         assert not grpc.admits(controller, user="node")
-        statuses = [http.get(("127.0.0.1", port + 1), path, 10)[0] for path in ("/metrics", "/scrub")]
+        statuses = [http.get(("127.0.0.1", port + 1), path, 10)[0] for path in ("/metrics", "/metrics/cluster")]
         assert statuses == [200, 403], "unconfigured HTTP serves only the public endpoints"
 
 

@@ -1,6 +1,5 @@
 """Tests ACL administration, the information that denied clients get, and the audit log."""
 
-import json
 from collections.abc import Callable
 
 import pytest
@@ -14,7 +13,7 @@ from harness.waiting import until
 
 also_on_kafka = pytest.mark.targets("kafka")
 TOPIC_DENIED, CLUSTER_DENIED = {DENIED[Kind.TOPIC]}, {DENIED[Kind.CLUSTER]}
-SECURITY_DISABLED, STRAYS_TAG, UNDELETE_TAG = 54, 20_308, 20_309
+SECURITY_DISABLED = 54
 
 
 @also_on_kafka
@@ -117,31 +116,39 @@ def test_a_revoked_acl_applies_to_an_open_fetch_session(node: AuthorizedNode) ->
 def test_topic_permissions_grant_neither_replication_nor_stray_partitions(node: AuthorizedNode) -> None:
     node.ensure_topic("present")
     node.set_acls(acl("alice", Op.ALL, Kind.TOPIC, "*"))
-    alice, tags = node.connect("alice"), {STRAYS_TAG: b"[]"}
+    alice = node.connect("alice")
     assert errors(alice.call("Fetch", 12, **requests.fetch("present") | dict(ReplicaId=1))) == CLUSTER_DENIED
-    assert errors(alice.call("CreateTopics", 7, **requests.create_topic("imported"), tags=tags)) == CLUSTER_DENIED
-    assert b"ALTER on the cluster" in alice.call("DeleteTopics", 6, tags=tags)["tags"][STRAYS_TAG]
-    assert "tags" not in alice.call("DescribeLogDirs", 4, tags={STRAYS_TAG: b"null"})
+    for api in ("ListStrays", "PurgeStrays", "ImportStrays", "StartScrub", "DescribeScrub"):
+        assert errors(alice.call(api, 0)) == CLUSTER_DENIED, api
+    node.set_acls(acl("alice", Op.ALTER, Kind.CLUSTER, CLUSTER))
+    for topic, is_new in ("imported", True), ("present", False):
+        assert errors(alice.call("ImportStrays", 0, Topic=topic, IsNew=is_new, PartitionCount=9)) == TOPIC_DENIED
+
+
+def test_only_our_client_is_told_the_keys_of_the_admin_service(node: AuthorizedNode) -> None:
+    for name, expected in ("ottla-client", True), ("librdkafka", False):
+        response = node.connect("alice").call("ApiVersions", 3, ClientSoftwareName=name, ClientSoftwareVersion="1")
+        assert any(row["ApiKey"] >= 20_300 for row in response["ApiKeys"]) == expected
 
 
 @pytest.mark.full
 def test_an_undelete_needs_create_and_a_purge_needs_delete(node: AuthorizedNode) -> None:
-    def call(request: object) -> dict:
-        tags = {UNDELETE_TAG: json.dumps(request).encode()}
-        return json.loads(alice.call("CreateTopics", 7, timeoutMs=5000, tags=tags)["tags"][UNDELETE_TAG])
-
     node.ensure_topic("undone")
     node.set_acls(acl("alice", Op.DELETE, Kind.TOPIC, "undone"))
     alice = node.connect("alice")
     alice.succeed("DeleteTopics", 5, TopicNames=["undone"], TimeoutMs=5000)
-    (deletion,) = [topic["id"] for topic in call("List")["Ok"]]
-    assert {call(request)["Err"][0] for request in ({"Check": deletion}, {"Undelete": [deletion, []]})} == TOPIC_DENIED
+    (topic,) = alice.call("ListDeletedTopics", 0)["Topics"]
+    deletion = dict(TimeoutMs=5000, TopicId=topic["TopicId"], Index=topic["Index"])
+    for api in ("CheckDeletedTopic", "UndeleteTopic"):
+        assert errors(alice.call(api, 0, **deletion)) == TOPIC_DENIED
     node.set_acls(acl("alice", Op.CREATE, Kind.CLUSTER, CLUSTER))
-    assert call("List") == {"Ok": []}
-    assert {call({"Check": deletion})["Err"][0]} == TOPIC_DENIED
+    assert alice.call("ListDeletedTopics", 0)["Topics"] == []
+    assert errors(alice.call("CheckDeletedTopic", 0, **deletion)) == TOPIC_DENIED
     node.set_acls(acl("alice", Op.CREATE, Kind.TOPIC, "undone"))
-    assert {call({"Purge": deletion})["Err"][0]} == TOPIC_DENIED
-    assert call({"Undelete": [deletion, [call({"Check": deletion})["Ok"]]]}) == {"Ok": None}
+    assert errors(alice.call("PurgeTopic", 0, **deletion)) == TOPIC_DENIED
+    checked = alice.call("CheckDeletedTopic", 0, **deletion)
+    logs = dict(Broker=1, BrokerEpoch=checked["BrokerEpoch"], Partitions=checked["Partitions"])
+    assert alice.call("UndeleteTopic", 0, **deletion, Logs=[logs])["ErrorCode"] == 0
 
 
 def test_acls_apply_to_the_first_request_after_a_crash(node: AuthorizedNode) -> None:
