@@ -295,6 +295,8 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-controller",
             "ottla-client",
             "ottla-gateway",
+            "ottla-admin",
+            "ottla-translate",
             "ottla-server",
         ],
     ),
