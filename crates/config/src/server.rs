@@ -222,8 +222,6 @@ pub struct TransactionConfig {
 pub struct StorageConfig {
     /// `log.retention.check.interval.ms`.
     pub log_retention_check_interval_ms: u64,
-    /// `log.flush.offset.checkpoint.interval.ms`.
-    pub log_flush_offset_checkpoint_interval_ms: u64,
     /// `ottla.produce.free.bytes.min`.
     pub produce_free_bytes_min: u64,
     /// `ottla.replication.free.bytes.min`.

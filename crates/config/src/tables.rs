@@ -233,7 +233,7 @@ mod tests {
     fn kafka_4_3_has_340_broker_keys_and_33_topic_keys() {
         assert_eq!(
             broker_keys().iter().filter(|key| !key.is_ours()).count(),
-            340 + 2 // Kafka's authorizer defines two keys outside the broker's table.
+            340 + 2 + 1 // Kafka's authorizer defines two more keys, and one is internal.
         );
         assert_eq!(topic_keys().iter().filter(|key| !key.is_ours()).count(), 33);
     }

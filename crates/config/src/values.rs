@@ -67,8 +67,6 @@ impl ServerConfig {
             transactions: values.transactions(),
             storage: StorageConfig {
                 log_retention_check_interval_ms: values.number("log.retention.check.interval.ms"),
-                log_flush_offset_checkpoint_interval_ms: values
-                    .number("log.flush.offset.checkpoint.interval.ms"),
                 produce_free_bytes_min: values.number("ottla.produce.free.bytes.min"),
                 replication_free_bytes_min: values.number("ottla.replication.free.bytes.min"),
                 scrub_period_ms: values.number("ottla.scrub.period.ms"),
