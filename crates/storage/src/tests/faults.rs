@@ -269,6 +269,25 @@ fn s7_truncation_on_a_full_disk_is_atomic() {
 }
 
 #[test]
+fn r3_a_truncation_that_fails_half_way_lowers_the_flushed_offset() {
+    for calls in 0.. {
+        let mut rig = TestLog::new(config());
+        fill(&mut rig, 60);
+        rig.flush();
+        rig.files.set_faults(Faults {
+            calls_left: Some(calls),
+            ..Faults::default()
+        });
+        let truncated = rig.log.truncate_to(offset(20));
+        let (flushed, end) = (rig.log.flushed_offset(), rig.log.log_end_offset());
+        assert!(flushed <= end, "after {calls} calls: {flushed} > {end}");
+        if truncated.is_ok() {
+            break;
+        }
+    }
+}
+
+#[test]
 fn failed_full_truncation_rejects_appends_until_retried() {
     let mut rig = TestLog::new(config());
     rig.append("a", 2);
