@@ -124,16 +124,17 @@ fn golden_log_yields_the_same_records() {
 fn rare_commands() -> World {
     let mut world = World::with_brokers(2);
     internal::declare(&mut world, 1, None);
+    world.create_on(1, &[1, 2]);
     world.start(3);
-    let id = world.create_on(1, &[1, 2, 3]);
+    let id = world.create_on(3, &[1, 2, 3]);
     strays::import(&mut world, strays::topic(2), 0, 2, 7);
-    let deletions = [1, 2].map(|number| undelete::delete(&mut world, number));
+    let deletions = [3, 2].map(|number| undelete::delete(&mut world, number));
     let marker = MissedMarker {
         producer_id: ProducerId(1),
         producer_epoch: ProducerEpoch::ZERO,
         commit: true,
         coordinator_epoch: LeaderEpoch::ZERO,
-        leader_epoch: world.folded.retained_topics[&topic_id(1)].partitions[&id.partition]
+        leader_epoch: world.folded.retained_topics[&topic_id(3)].partitions[&id.partition]
             .leader_epoch,
     };
     world.apply(Command::RecordMissedMarkers(vec![(id, marker)]));
