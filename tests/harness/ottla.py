@@ -15,10 +15,11 @@ from harness.properties import PORTS_PER_NODE, Node, render
 
 @dataclass(frozen=True)
 class Launch:
-    """Launch options for a node: a command prefix and additional environment variables."""
+    """Launch options for a node: a command prefix, additional environment variables, and another binary."""
 
     prefix: tuple[str, ...] = ()
     env: Mapping[str, str] = field(default_factory=dict)
+    binary: Path | None = None
 
 
 class OttlaProcesses(LocalCluster):
@@ -64,7 +65,7 @@ class OttlaProcesses(LocalCluster):
 
     def start_node(self, node: int) -> None:
         launch = self.launch.get(node, Launch())
-        command = [*launch.prefix, str(self._binary), "server", "--config", str(self._config(node))]
+        command = [*launch.prefix, str(launch.binary or self._binary), "server", "--config", str(self._config(node))]
         self._processes[node] = Process.spawn(command, self.log_path(node), {**os.environ, **launch.env})
 
     def reconfigure(self, node: int, changes: Mapping[str, str]) -> None:
@@ -83,7 +84,7 @@ class OttlaProcesses(LocalCluster):
         config, log = self.directory / f"wrong-{node}.properties", self.directory / f"wrong-{node}.log"
         config.write_text("\n".join([*lines, *(f"{key}={value}" for key, value in changes.items())]) + "\n")
         log.unlink(missing_ok=True)
-        command = [*launch.prefix, str(self._binary), "server", "--config", str(config)]
+        command = [*launch.prefix, str(launch.binary or self._binary), "server", "--config", str(config)]
         return Process.spawn(command, log, {**os.environ, **launch.env}), log
 
     def registry_url(self, node: int) -> str:

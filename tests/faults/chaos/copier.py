@@ -1,7 +1,8 @@
 """One instance of the exactly-once copy job, using confluent-kafka (transaction protocol version 1).
 
-Usage: `python -m faults.chaos.copier BOOTSTRAP INPUT OUTPUT INSTANCE HISTORY`. The process exits on any error that
-an abort cannot resolve, and `transactions.py` restarts it. `java/Copier.java` is the same job with the Java client.
+Usage: `python -m faults.chaos.copier BOOTSTRAP INPUT OUTPUT INSTANCE HISTORY [strict]`. The process exits on any error
+that an abort cannot resolve (if strict, on any error), and `transactions.py` restarts it. `java/Copier.java` is the same
+job with the Java client.
 """
 
 import itertools
@@ -47,7 +48,7 @@ class Copier:
         self._batch: list[Message] = []
         self._membership: object = None
 
-    def run(self) -> None:
+    def run(self, errors_max: int) -> None:
         """Copies until the process is killed or an error is raised."""
         self._consumer.subscribe([self._source], on_assign=self._on_rebalance, on_revoke=self._on_rebalance)
         while True:
@@ -59,7 +60,7 @@ class Copier:
                     self._transact()
                 except KafkaException as error:
                     errors += 1
-                    if not error.args[0].txn_requires_abort() or errors == _ERRORS_MAX:
+                    if not error.args[0].txn_requires_abort() or errors == errors_max:
                         raise
                     self._producer.abort_transaction(10)
                 # In protocol version 1 a delayed request can affect the next transaction (P-52). A new epoch fences it.
@@ -67,7 +68,11 @@ class Copier:
                     self._producer = self._new_producer()
 
     def _new_producer(self) -> Producer:
-        producer = Producer({"transactional.id": self._instance, "transaction.timeout.ms": 10_000, **self._client})
+        producer = Producer({
+            "transactional.id": self._instance, "transaction.timeout.ms": 10_000, **self._client,
+            # Ends a hang inside librdkafka: see "Known client bugs" in docs/reference/reliability.md.
+            "connections.max.idle.ms": 3000,
+        })
         producer.init_transactions(30)
         producer.list_topics(self._output, timeout=10)
         return producer
@@ -131,7 +136,7 @@ class Copier:
 
 if __name__ == "__main__":
     try:
-        Copier(*sys.argv[1:5], Path(sys.argv[5])).run()
+        Copier(*sys.argv[1:5], Path(sys.argv[5])).run(1 if sys.argv[6:] == ["strict"] else _ERRORS_MAX)
     except Exception:
         traceback.print_exc()
         os._exit(1)  # Closing the clients can block while the cluster is unreachable.

@@ -62,7 +62,9 @@ class _OutputPolls(Polls):
         return value
 
 
-class _OutputRead(FinalRead):
+class OutputRead(FinalRead):
+    """Records the final read of a copy job's output."""
+
     def identify(self, message: Message) -> str:
         return message.value().decode()
 
@@ -119,7 +121,7 @@ class CopyJob:
 
     def final_read(self) -> None:
         """Reads the whole output into the history. No transaction may be open."""
-        read_to_eof(self._rig.cluster.bootstrap, self.output, PARTITIONS, _OutputRead(self._history, self.output, int))
+        read_to_eof(self._rig.cluster.bootstrap, self.output, PARTITIONS, OutputRead(self._history, self.output, int))
 
     def history_lines(self) -> bytes:
         """Returns the history of all job processes, without any last line that SIGKILL truncated."""

@@ -1,138 +1,136 @@
-"""The section "Upgrading" of docs/operations/procedures.md."""
+"""The section "Upgrading" of docs/operations/procedures.md. A node with unstable levels stands for a newer binary."""
 
-import socket
-import socketserver
-import struct
-import tarfile
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
-from confluent_kafka.admin import ConfigResource, ResourceType
 
-from faults.operations.previous_version import (
-    CONFIG,
-    CONFIG_VALUE,
-    GROUP,
-    LIMIT_S,
-    OFFSET,
-    SETTINGS,
-    TOPIC,
-    VALUES,
-    produce,
-)
-from harness import http, topics
-from harness.logread import LogReader
+from faults.operations.steps import Operator
+from faults.operations.test_refused_start import assert_refused
+from harness import http, kafka, raw, topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
-MISMATCH = "does not speak version 5 of the inter-node protocol"
-_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-_DATA, _HEADERS, _SETTINGS = 0, 1, 4
-_END_STREAM, _END_HEADERS = 1, 4
+Start = Callable[..., OttlaProcesses]
+NEW, OLD = ({"unstable.feature.versions.enable": value} for value in ("true", "false"))
+FINALIZED, SUPPORTED = "ottla_feature_level_finalized", "ottla_feature_level_supported_max"
 
 
-def test_data_directories_of_protocol_version_1_open(binary: Path) -> None:
-    cluster = OttlaProcesses(binary, extra=SETTINGS)
-    with tarfile.open(Path(__file__).with_name("data-36b187a.tar.xz")) as archive:
-        archive.extractall(cluster.directory)
-    with cluster:
-        topics.wait_in_sync(cluster, TOPIC)
-        admin, resource = topics.admin(cluster.bootstrap), ConfigResource(ResourceType.TOPIC, TOPIC)
-        assert admin.describe_configs([resource])[resource].result(LIMIT_S)[CONFIG].value == str(CONFIG_VALUE)
-        consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": GROUP})
-        assert consumer.committed([TopicPartition(TOPIC, 0)], LIMIT_S)[0].offset == OFFSET
-        consumer.close()
-        assert "deleted" not in topics.describe_all(admin)
-        topics.create(cluster.bootstrap, "created-later", 1)
-
-        # The rolling procedure, on stores that now hold entries of both versions.
-        for node in cluster.node_ids:
-            cluster.stop(node)
-            cluster.restart(node)
-            topics.wait_in_sync(cluster, TOPIC)
-            assert http.metric(cluster.nodes[node].http, "ottla_controller_stale_store") == 0
-        produce(cluster.bootstrap, [b"new"])
-        assert [record.value for record in LogReader(cluster.bootstrap, TOPIC)] == [*VALUES, b"new"]
+def gauge(cluster: OttlaProcesses, node: int, name: str) -> int:
+    return int(until(name, 30, lambda: http.metric(cluster.nodes[node].http, name)))
 
 
-def _frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    return len(payload).to_bytes(3) + struct.pack(">BBI", kind, flags, stream) + payload
+def replace(cluster: OttlaProcesses, node: int, version: dict[str, str]) -> None:
+    if cluster.is_running(node):
+        cluster.stop(node)
+    cluster.reconfigure(node, version)
+    cluster.start_node(node)
+    cluster.wait_ready(node)
 
 
-def _headers(stream: int, flags: int, fields: dict[str, str]) -> bytes:
-    block = "".join(f"\0{len(name):c}{name}{len(value):c}{value}" for name, value in fields.items())
-    return _frame(_HEADERS, flags | _END_HEADERS, stream, block.encode())
+def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: Start, binary: Path) -> None:
+    cluster = start_cluster(NEW, controllers=3, only={2: OLD, 103: OLD})
+    operator, level = Operator(binary, cluster), gauge(cluster, 103, SUPPORTED)
+    assert gauge(cluster, 101, FINALIZED) == level, "one founding controller is old"
+    topics.create(cluster.bootstrap, "t", 2)
+    written = operator.write("t", "before")
+
+    refusal = operator.run("cluster upgrade --dry-run", code=1)
+    assert "controller 103 supports" in refusal and "broker 2 supports" in refusal
+    assert "controller 101" not in refusal and "broker 1 " not in refusal
+    replace(cluster, 103, NEW)
+    cluster.stop(2)
+    assert "it is fenced" in operator.run("cluster upgrade", code=1)
+    replace(cluster, 2, NEW)
+    cluster.stop(102)
+    until("a new leader", 30, cluster.active_controller)
+    assert "controller 102 does not respond" in operator.run("cluster upgrade", code=1)
+    replace(cluster, 102, NEW)
+    assert f"every node supports level {level + 1}" in operator.run("cluster upgrade --dry-run")
+    assert gauge(cluster, 1, FINALIZED) == level
+
+    assert f"to {level + 1}" in operator.run("cluster upgrade")
+    assert "already" in operator.run("cluster upgrade")
+    assert "cannot be lowered" in operator.run(f"cluster features --downgrade ottla.version={level} --lossy", code=1)
+    assert any(f"finalize ottla.version={level + 1}" in cluster.log_path(node).read_text() for node in cluster.broker_ids)
+    reason = f"ottla.version {level + 1} is finalized"
+    for node in (2, 103):
+        until("the level file", 30, lambda node=node: list(cluster.data_dir(node).rglob("ottla-level")))
+        cluster.kill(node)
+        assert_refused(cluster, node, "ottla-level shows that " + reason, OLD)
+        replace(cluster, node, NEW)
+
+    # Without a record of their own, the nodes learn the level from the quorum.
+    cluster.stop(2)
+    (cluster.data_dir(2) / "ottla-level").unlink()
+    assert_refused(cluster, 2, reason, OLD)
+    cluster.stop(103)
+    shutil.rmtree(cluster.data_dir(103))
+    cluster.reconfigure(103, OLD)
+    cluster.start_node(103)
+    assert cluster.wait_for_exit(103, 30) and reason in cluster.log_path(103).read_text()
+    replace(cluster, 2, NEW)
+    assert operator.read("t") == written
 
 
-@pytest.fixture
-def old_controller() -> Iterator[Callable[[int, int], None]]:
-    """Fakes a version 1 controller that responds to every call with one gRPC status, and an empty message if OK."""
-
-    def serve(port: int, status: int) -> None:
-        def response(stream: int) -> bytes:
-            head, tail = {":status": "200", "content-type": "application/grpc"}, {"grpc-status": str(status)}
-            if status:
-                return _headers(stream, _END_STREAM, head | tail)
-            return _headers(stream, 0, head) + _frame(_DATA, 0, stream, bytes(5)) + _headers(stream, _END_STREAM, tail)
-
-        class Handler(socketserver.StreamRequestHandler):
-            def handle(self) -> None:
-                with suppress(ConnectionError):
-                    self.rfile.read(len(_PREFACE))
-                    self.wfile.write(_frame(_SETTINGS, 0, 0))
-                    while head := self.rfile.read(9):
-                        self.rfile.read(int.from_bytes(head[:3]))
-                        if head[3] == _HEADERS:
-                            self.wfile.write(response(int.from_bytes(head[5:])))
-
-        class Server(socketserver.ThreadingTCPServer):
-            allow_reuse_address = daemon_threads = True
-
-        server = stack.enter_context(Server(("127.0.0.1", port), Handler))
-        threading.Thread(target=server.serve_forever, args=[0.02]).start()
-        stack.callback(server.shutdown)
-
-    with ExitStack() as stack:
-        yield serve
-
-
-# A version 1 controller reports no version to its peers, and returns UNIMPLEMENTED (12) to new brokers.
-@pytest.mark.parametrize(("node", "status"), [(102, 0), (1, 12)], ids=["controller", "broker"])
-def test_a_new_node_exits_beside_an_old_controller(
-    binary: Path, old_controller: Callable[[int, int], None], node: int, status: int
-) -> None:
-    cluster = OttlaProcesses(binary, brokers=1, controllers=3)
-    old_controller(cluster.nodes[101].controller_port, status)
-    try:
-        cluster.start_node(node)
-        assert cluster.wait_for_exit(node, LIMIT_S) > 0
-        assert MISMATCH in cluster.log_path(node).read_text()
-    finally:
-        cluster.close(failed=False)
-
-
-def test_a_broker_refused_by_an_old_controller_writes_nothing(
-    binary: Path, old_controller: Callable[[int, int], None]
-) -> None:
-    cluster = OttlaProcesses(binary, brokers=1, controllers=1, extra={"cluster.id": "upgraded"})
-    old_controller(cluster.nodes[101].controller_port, 12)
-    try:
-        cluster.start_node(1)
-        assert cluster.wait_for_exit(1, LIMIT_S) > 0
-        assert MISMATCH in cluster.log_path(1).read_text()
-        assert not cluster.data_dir(1).exists()
-    finally:
-        cluster.close(failed=False)
-
-
-def test_a_running_controller_rejects_an_old_broker(start_cluster: Callable[..., OttlaProcesses]) -> None:
+@pytest.mark.full
+@pytest.mark.kafka_home
+def test_kafka_features_sh_finalizes(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=1)
-    call = {":method": "POST", ":scheme": "http", ":authority": "a", ":path": "/ottla.controller.v1.Controller/Execute"}
-    with socket.create_connection(("127.0.0.1", cluster.nodes[1].controller_port)) as connection:
-        connection.sendall(_PREFACE + _frame(_SETTINGS, 0, 0) + _headers(1, _END_STREAM, call))
-        until("the error", LIMIT_S, lambda: f"a broker {MISMATCH}" in cluster.log_path(1).read_text())
-    assert cluster.is_serving(1)
+    level = gauge(cluster, 1, FINALIZED) + 1
+    replace(cluster, 1, NEW)
+    command = (kafka.kafka_home(), "kafka-features.sh", "--bootstrap-server", cluster.bootstrap)
+    kafka.tool(*command, "upgrade", "--feature", f"ottla.version={level}")
+    (row,) = (line for line in kafka.tool(*command, "describe").splitlines() if "ottla.version" in line)
+    assert f"FinalizedVersionLevel: {level}" in row
+
+
+def test_a_new_cluster_starts_at_the_level_of_its_controllers(start_cluster: Start) -> None:
+    cluster = start_cluster(NEW, brokers=1, controllers=1)
+    level = gauge(cluster, 101, FINALIZED)
+    assert level == gauge(cluster, 101, SUPPORTED)
+    cluster.stop(1)
+    shutil.rmtree(cluster.data_dir(1))
+    cluster.reconfigure(1, OLD)
+    cluster.start_node(1)
+    assert cluster.wait_for_exit(1, 30) and f"ottla.version {level} is finalized" in cluster.log_path(1).read_text()
+
+
+@pytest.mark.parametrize("file", ["ottla-boot", "__cluster_metadata/ottla-sequence"])
+def test_a_directory_from_before_the_first_release_is_refused(start_cluster: Start, file: str) -> None:
+    cluster = start_cluster(brokers=1)
+    cluster.stop(1)
+    (cluster.data_dir(1) / file).write_text(f"{Path(file).name}-1 7 0badc0de\n")
+    assert_refused(cluster, 1, "from before 0.2.0")
+
+
+def test_kafkas_features(start_cluster: Start) -> None:
+    node = start_cluster(brokers=1).nodes[1]
+    address = (node.host, node.kafka_port)
+
+    def update(version: int, feature: str, level: int, **direction: int) -> tuple[int, int]:
+        updates = [dict(Feature=feature, MaxVersionLevel=level, **direction)]
+        response = raw.call(address, "UpdateFeatures", version, timeoutMs=10_000, FeatureUpdates=updates)
+        return response["ErrorCode"], len(response.get("Results", []))
+
+    # Clients of version 0 look only at the error of the whole response.
+    assert (update(0, "no.such.feature", 1), update(0, "group.version", 1)) == ((95, 0), (0, 1))
+    assert update(2, "transaction.version", 1, UpgradeType=2) == (0, 0)
+    assert update(2, "transaction.version", 2, UpgradeType=2) == (95, 0), "the level is now 1"
+    assert update(2, "transaction.version", 2, UpgradeType=1) == (0, 0)
+
+
+@pytest.mark.parametrize("has_replicas", [False, True])
+def test_a_stopped_broker_is_not_listed_when_its_process_ends(start_cluster: Start, has_replicas: bool) -> None:
+    # With this grace period, only the broker's own request can have it fenced in time.
+    cluster = start_cluster({"ottla.broker.fencing.grace.ms": "1500"}, controllers=1)
+    if has_replicas:
+        topics.create(cluster.bootstrap, "t", 2)
+    other = cluster.nodes[1]
+    for _ in range(3):
+        cluster.stop(2)
+        listed = raw.call((other.host, other.kafka_port), "Metadata", 1, Topics=[])["Brokers"]
+        assert {broker["NodeId"] for broker in listed} == {1, 3}
+        cluster.start_node(2)
+        cluster.wait_ready(2)

@@ -94,7 +94,7 @@ def test_a_single_node_restarts_until_its_cluster_has_grown(server: Start, setti
     first = server("n1", settings.combined(1, [1])).ready()
     server("n2", settings.broker(2, [1])).ready()
     record = first.data / "__cluster_metadata/ottla-members"
-    until("the second broker is recorded", 10, lambda: "alone=false" in record.read_text())
+    until("the second broker is recorded", 10, lambda: b"alone=false" in record.read_bytes())
     first.stop(signal.SIGKILL)
     assert_refused_without_changes(server, first.data, settings.single(1))
 

@@ -1,0 +1,100 @@
+"""Rolls a cluster from the first release to this build, back, and forward again, and then finalizes the upgrade.
+
+Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (S-27). This build runs
+with its unreleased level, so that there is always a level to finalize.
+"""
+
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, TopicPartition
+
+from faults.chaos.transactions import OutputRead
+from faults.operations.steps import Operator
+from faults.operations.test_refused_start import assert_refused
+from faults.operations.test_upgrading import FINALIZED, NEW, OLD, SUPPORTED, gauge
+from faults.rolling.release import release_binary
+from faults.rolling.test_rolling import FAULT, TOPIC, restart_node
+from harness import recorded, topics
+from harness.console import Console
+from harness.history import History, require_verifier
+from harness.load import SteadyLoad, number_in
+from harness.logread import read_to_eof
+from harness.ottla import Launch, OttlaProcesses
+from harness.process import Process
+from harness.waiting import until
+
+# The first run compiles the release.
+pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.timeout(3 * 3600)]
+
+OUTPUT = "copied"
+PARTITIONS = 6
+
+
+def test_upgrade_roll_back_upgrade_and_finalize(binary: Path, console: Console, workspace: Path) -> None:
+    require_verifier()
+    old = release_binary(binary)
+    history, job_history = History(workspace / "versions.jsonl"), workspace / "job.jsonl"
+    history.begin("versions", [FAULT], recorded.OUTAGE_EVENTS, {OUTPUT: {"transactional": True}}, copies={OUTPUT: TOPIC})
+    with OttlaProcesses(old) as cluster, history, ExitStack() as stack:
+        for topic in (TOPIC, OUTPUT):
+            topics.create(cluster.bootstrap, topic, PARTITIONS)
+        load = stack.enter_context(SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, 40, history=history))
+        command = [sys.executable, "-m", "faults.chaos.copier", cluster.bootstrap, TOPIC, OUTPUT, "job", job_history]
+        job = Process.spawn([*command, "strict"], workspace / "job.log")
+        stack.callback(lambda: job.alive and job.signal(signal.SIGKILL))
+        copied = _committed_count(stack, cluster)
+
+        def catch_up() -> None:
+            produced = load.acks.acked
+            until("the job catches up", 60, lambda: not job.alive or copied() >= max(produced, 1), poll_s=0.2)
+            assert job.alive, (workspace / "job.log").read_text()
+            assert not load.acks.errors
+
+        def roll(name: str, program: Path, settings: dict[str, str]) -> None:
+            for node in cluster.node_ids:
+                catch_up()
+                cluster.launch[node] = Launch(binary=program)
+                cluster.reconfigure(node, settings)
+                restart_node(cluster, node, history)
+                console.step(f"node {node} runs {name}")
+
+        operator, first_level = Operator(binary, cluster), gauge(cluster, 1, FINALIZED)
+        roll("this build", binary, NEW)
+        roll("the release", old, OLD)
+        level = gauge(cluster, 1, FINALIZED)
+        assert level == first_level
+        assert "cannot be raised" in operator.run(f"cluster upgrade --to {level + 1}", code=1)
+        roll("this build", binary, NEW)
+        console.step(operator.run("cluster upgrade").strip())
+        level = gauge(cluster, 1, SUPPORTED)
+        until("the new level", 30, lambda: all(gauge(cluster, node, FINALIZED) == level for node in cluster.node_ids))
+        roll("this build at the new level", binary, NEW)
+
+        load.finish()
+        catch_up()
+        assert load.acks.acked == len(load.acks)
+        job.signal(signal.SIGKILL)
+        job.wait(30)
+        read_to_eof(cluster.bootstrap, TOPIC, PARTITIONS, recorded.FinalRead(history, TOPIC, number_in))
+        read_to_eof(cluster.bootstrap, OUTPUT, PARTITIONS, OutputRead(history, OUTPUT, int))
+        cluster.stop(1)
+        cluster.launch[1] = Launch(binary=old)
+        assert_refused(cluster, 1, f"ottla.version {level} is finalized", OLD)
+    lines = job_history.read_bytes()
+    with history.path.open("ab") as whole:
+        whole.write(lines[: lines.rfind(b"\n") + 1])
+    console.step(f"{len(load.acks):,} records, {lines.count(b'begin-transaction'):,} transactions")
+    assert not recorded.violations(history)
+
+
+def _committed_count(stack: ExitStack, cluster: OttlaProcesses) -> Callable[[], int]:
+    """Returns a function that tells how many input records the job has committed."""
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": OUTPUT, "log_level": 2, **topics.CLIENT}
+    consumer = stack.enter_context(closing(Consumer(settings)))
+    partitions = [TopicPartition(TOPIC, number) for number in range(PARTITIONS)]
+    return lambda: sum(max(each.offset, 0) for each in consumer.committed(partitions, 30))
