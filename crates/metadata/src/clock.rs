@@ -38,6 +38,7 @@ impl Running {
         Running(time.0.saturating_sub_unsigned(now.0))
     }
 
+    #[inline]
     fn at(self, now: MonotonicMs) -> WallClockMs {
         WallClockMs(self.0.saturating_add_unsigned(now.0))
     }
@@ -90,6 +91,7 @@ impl NodeClock {
     }
 
     /// Returns the node's vote.
+    #[inline]
     #[must_use]
     pub fn reading(&self, now: MonotonicMs, wall: WallClockMs) -> ClockReading {
         let steady = wall.min(self.ceiling.at(now));
@@ -116,6 +118,7 @@ impl NodeClock {
     }
 
     /// Returns the time, given the node's own clocks.
+    #[inline]
     #[must_use]
     pub fn time(&self, now: MonotonicMs, wall: WallClockMs) -> ClusterTime {
         let steady = self.reading(now, wall).steady;

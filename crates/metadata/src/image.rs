@@ -210,12 +210,14 @@ impl Image {
     }
 
     /// Looks up a topic by name.
+    #[inline]
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topics.get(self.topic_ids.get(name)?)
     }
 
     /// Returns the state of a partition, if it exists.
+    #[inline]
     #[must_use]
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
         self.topics.get(&id.topic_id)?.partitions.get(&id.partition)

@@ -41,6 +41,7 @@ impl Image {
     }
 
     /// Returns whether a topic is internal and [`INTERNAL_TOPIC_PROTECTION`] is not turned off.
+    #[inline]
     #[must_use]
     pub fn is_protected(&self, topic: &str) -> bool {
         self.internal_topics.contains_key(topic)

@@ -123,12 +123,14 @@ impl Image {
     }
 
     /// Looks up a topic's name by its id.
+    #[inline]
     #[must_use]
     pub fn topic_name(&self, topic_id: TopicId) -> Option<&str> {
         self.topics.get(&topic_id).map(|topic| topic.name.as_str())
     }
 
     /// Looks up a broker's registration.
+    #[inline]
     #[must_use]
     pub fn broker(&self, broker_id: BrokerId) -> Option<&BrokerRecord> {
         self.brokers.get(&broker_id).map(AsRef::as_ref)

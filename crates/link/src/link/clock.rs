@@ -9,6 +9,7 @@ use super::Link;
 
 impl Link {
     /// Returns the time for timestamps and for deleting data. It takes no lock.
+    #[inline]
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         let clock = self.inner.clock.load();
