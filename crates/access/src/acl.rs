@@ -20,19 +20,16 @@ macro_rules! coded_enum {
             pub const ALL: &[$name] = &[$($name::$variant),*];
 
             /// Returns the code used in the Kafka protocol.
-            #[must_use]
             pub const fn code(self) -> i8 {
                 match self { $($name::$variant => $code,)* }
             }
 
             /// Returns the value with this wire code. `ANY` and `UNKNOWN` are not values.
-            #[must_use]
             pub const fn from_code(code: i8) -> Option<$name> {
                 match code { $($code => Some($name::$variant),)* _ => None }
             }
 
             /// Returns Kafka's upper-case name.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $($name::$variant => $text,)* }
             }
@@ -107,7 +104,6 @@ coded_enum! {
 
 impl ResourceType {
     /// Returns the operations that an authorized-operations field can report (KIP-430).
-    #[must_use]
     pub const fn operations(self) -> &'static [Operation] {
         use Operation::*;
         match self {
@@ -155,21 +151,18 @@ impl<'a> Resource<'a> {
     };
 
     /// Returns the resource of a topic.
-    #[must_use]
     pub const fn topic(name: &'a str) -> Resource<'a> {
         let kind = ResourceType::Topic;
         Resource { kind, name }
     }
 
     /// Returns the resource of a group.
-    #[must_use]
     pub const fn group(name: &'a str) -> Resource<'a> {
         let kind = ResourceType::Group;
         Resource { kind, name }
     }
 
     /// Returns the resource of a transactional id.
-    #[must_use]
     pub const fn transactional_id(name: &'a str) -> Resource<'a> {
         let kind = ResourceType::TransactionalId;
         Resource { kind, name }

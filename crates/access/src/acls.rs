@@ -29,13 +29,11 @@ pub struct Acls {
 
 impl Acls {
     /// Returns the number of ACLs.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
     /// Returns whether there are no ACLs.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

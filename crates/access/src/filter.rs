@@ -36,7 +36,6 @@ pub enum PatternFilter {
 
 impl AclFilter {
     /// Returns whether the filter selects an ACL.
-    #[must_use]
     pub fn matches(&self, acl: &Acl) -> bool {
         fn accepts<T: PartialEq>(wanted: &Option<T>, actual: &T) -> bool {
             wanted.as_ref().is_none_or(|wanted| wanted == actual)

@@ -47,7 +47,6 @@ impl RateMeter {
     }
 
     /// Returns the throttle time as of the last [`RateMeter::record`].
-    #[must_use]
     pub fn delay(&self, burst: Burst) -> Duration {
         let elapsed = self.updated.saturating_sub(self.in_debt_since);
         let allowance = burst.initial.saturating_sub(elapsed).max(burst.sustained);
@@ -55,7 +54,6 @@ impl RateMeter {
     }
 
     /// Returns whether all usage has drained, so that the meter is equivalent to a new one.
-    #[must_use]
     pub fn is_idle(&self, now: Duration) -> bool {
         now >= self.idle_at
     }

@@ -30,7 +30,6 @@ impl QuotaKind {
     ];
 
     /// Returns Kafka's config key for the quota.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             QuotaKind::Produce => "producer_byte_rate",
@@ -82,7 +81,6 @@ pub struct QuotaValue(u64);
 
 impl QuotaValue {
     /// Returns the limit in the unit of its [`QuotaKind`].
-    #[must_use]
     pub const fn get(self) -> f64 {
         f64::from_bits(self.0)
     }
@@ -116,7 +114,6 @@ pub enum QuotaEntity {
 
 impl QuotaEntity {
     /// Returns the entity types and names as in the Kafka protocol. `None` is the default entity.
-    #[must_use]
     pub fn components(&self) -> Vec<(&'static str, Option<String>)> {
         let component = |(kind, name): (&'static str, &EntityName)| match name {
             EntityName::Absent => None,
@@ -159,7 +156,6 @@ pub struct Quotas(Arc<BTreeMap<QuotaEntity, BTreeMap<QuotaKind, QuotaValue>>>);
 
 impl Quotas {
     /// Returns whether no quota is set.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -183,7 +179,6 @@ impl Quotas {
     }
 
     /// Returns a client's most specific quota of each kind, in the order of [`QuotaKind::ALL`].
-    #[must_use]
     pub fn for_client(
         &self,
         user: &str,
@@ -217,7 +212,6 @@ impl Quotas {
     }
 
     /// Returns the connection creation rate that applies to an address.
-    #[must_use]
     pub fn for_address(&self, address: IpAddr) -> Option<QuotaValue> {
         let get = |address| self.0.get(&QuotaEntity::Ip(address));
         let values = get(Some(address)).or_else(|| get(None))?;

@@ -25,7 +25,6 @@ pub struct Admin {
 }
 
 impl Admin {
-    #[must_use]
     pub fn new(loggers: Arc<dyn Loggers>) -> Admin {
         Admin {
             loggers,

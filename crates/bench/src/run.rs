@@ -48,13 +48,11 @@ impl Run {
     }
 
     /// Returns the time since the run started.
-    #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
     /// Returns the number of records sent or consumed so far, including the warm-up.
-    #[must_use]
     pub fn records(&self) -> u64 {
         self.records.load(Ordering::Relaxed)
     }

@@ -55,7 +55,6 @@ pub struct ProduceEntry {
 
 impl ProduceEntry {
     /// Builds the marker that ends a producer's transaction in partition `id`.
-    #[must_use]
     pub fn marker(
         id: PartitionId,
         producer_id: ProducerId,
@@ -123,7 +122,6 @@ impl NotServed {
     }
 
     /// Returns the leader that the client should try next, if known (KIP-951).
-    #[must_use]
     pub fn leader(self) -> LeaderHint {
         match self {
             NotServed::NotLeader(leader) | NotServed::FencedLeaderEpoch(leader) => leader,
@@ -266,7 +264,6 @@ pub enum FetchedRecords {
 
 impl FetchedRecords {
     /// Returns the size of the records in bytes.
-    #[must_use]
     pub fn len(&self) -> usize {
         match self {
             FetchedRecords::Empty => 0,
@@ -276,7 +273,6 @@ impl FetchedRecords {
     }
 
     /// Returns whether no records were read.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -135,19 +135,16 @@ impl DrivenClock {
     }
 
     /// Returns the virtual monotonic time.
-    #[must_use]
     pub fn now(&self) -> MonotonicMs {
         MonotonicMs(self.monotonic_ms.load(Ordering::Relaxed))
     }
 
     /// Returns the virtual wall clock time.
-    #[must_use]
     pub fn wall(&self) -> WallClockMs {
         WallClockMs(self.wall_ms.load(Ordering::Relaxed))
     }
 
     /// Converts a virtual monotonic time into a deadline for a broker request.
-    #[must_use]
     pub fn instant_at(&self, time: MonotonicMs) -> Instant {
         self.origin + Duration::from_millis(time.0)
     }

@@ -13,7 +13,6 @@ const REPORT_AFTER_MS: u64 = 5_000;
 
 impl BrokerHandle {
     /// Returns the time for timestamps and for deleting data (P-35).
-    #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.shared.link.time()
     }

@@ -59,7 +59,6 @@ pub struct BrokerConfig {
 
 impl BrokerConfig {
     /// Creates a configuration without any addresses.
-    #[must_use]
     pub fn new(server: ServerConfig) -> BrokerConfig {
         // The gateway stops reading sockets at `queued.max.request.bytes`. One shard must be able to
         // queue that much, or it would reject the produce requests of all tenants before
@@ -95,7 +94,6 @@ impl BrokerConfig {
     ///
     /// # Panics
     /// An override is invalid.
-    #[must_use]
     pub fn for_tests(node_id: BrokerId, log_dir: PathBuf, overrides: &[&str]) -> BrokerConfig {
         let sources = Sources {
             overrides: overrides.iter().map(ToString::to_string).collect(),
@@ -113,7 +111,6 @@ impl BrokerConfig {
     }
 
     /// Returns the number of shards, which own the partitions.
-    #[must_use]
     pub fn shard_count(&self) -> usize {
         match self.server.threads.shards {
             0 => default_threads(),
@@ -136,7 +133,6 @@ fn deletion_defaults(server: &ServerConfig) -> BTreeMap<String, String> {
 
 /// Returns the default number of shard threads, and of network threads: half the cores, from 1 to
 /// 4. More than one thread per core makes small requests about 20% more expensive.
-#[must_use]
 pub fn default_threads() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / 2).clamp(1, 4)

@@ -91,13 +91,11 @@ impl DrivenBroker {
     }
 
     /// Returns a request handle. Its futures need no runtime and use the virtual clock.
-    #[must_use]
     pub fn handle(&self) -> BrokerHandle {
         self.parts.handle()
     }
 
     /// Returns the controller link, whose messages the caller must deliver.
-    #[must_use]
     pub fn link(&self) -> &Link {
         &self.parts.shared.link
     }
@@ -131,13 +129,11 @@ impl DrivenBroker {
             .retain_mut(|(_, task)| task.now_or_never().is_none());
     }
 
-    #[must_use]
     pub fn shard_count(&self) -> usize {
         self.shards.len()
     }
 
     /// Returns when a shard needs its next step: now if it has input, otherwise at its next timer.
-    #[must_use]
     pub fn next_step(&self, shard: usize) -> MonotonicMs {
         if self.parts.shared.router.mailbox(shard).is_empty() {
             self.shards[shard].next_tick()

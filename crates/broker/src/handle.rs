@@ -91,24 +91,20 @@ pub struct BrokerHandle {
 
 impl BrokerHandle {
     /// Returns this broker's `node.id`.
-    #[must_use]
     pub fn broker_id(&self) -> BrokerId {
         self.shared.config.broker_id
     }
 
     /// Returns the broker epoch, or `None` while the broker is not registered.
-    #[must_use]
     pub fn broker_epoch(&self) -> Option<BrokerEpoch> {
         self.shared.link.broker_epoch()
     }
 
-    #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.shared.image.load_full()
     }
 
     /// Returns a topic's settings as of `image`. This is a lookup if `image` is the current one.
-    #[must_use]
     pub fn topic_settings(&self, image: &Image, topic: &str) -> Arc<TopicSettings> {
         let settings = self.shared.settings.load();
         if std::ptr::eq(&*settings.image, image) {
@@ -118,13 +114,11 @@ impl BrokerHandle {
     }
 
     /// Returns the connector for gRPC calls to `broker.replication_address`.
-    #[must_use]
     pub fn connector(&self, broker: &ottla_metadata::BrokerRecord) -> &ottla_rpc::Connector {
         self.shared.link.connectors().for_broker(broker)
     }
 
     /// Subscribes to the metadata image's index, which changes with every update.
-    #[must_use]
     pub fn image_changes(&self) -> watch::Receiver<u64> {
         self.shared.image.changes()
     }
@@ -139,7 +133,6 @@ impl BrokerHandle {
     }
 
     /// Returns the broker's lifecycle state.
-    #[must_use]
     pub fn state(&self) -> BrokerState {
         match self.shared.state.load(Ordering::SeqCst) {
             0 => BrokerState::Starting,
@@ -152,7 +145,6 @@ impl BrokerHandle {
 
     /// Returns whether the broker is running, unfenced, in recent contact with the controller, and
     /// has healthy log directories.
-    #[must_use]
     pub fn is_ready(&self) -> bool {
         self.state() == BrokerState::Running
             && self.shared.link.session().borrow().unfenced
@@ -163,14 +155,12 @@ impl BrokerHandle {
     }
 
     /// Returns the reason if the controllers have permanently rejected this broker.
-    #[must_use]
     pub fn refused(&self) -> Option<String> {
         self.shared.link.rejection().borrow().clone()
     }
 
     /// Returns whether the replica stream from `broker` broke recently. That broker may be dead
     /// although the metadata still lists it as a leader.
-    #[must_use]
     pub fn is_suspect(&self, broker: BrokerId) -> bool {
         let fetchers = self.shared.fetchers.upgrade();
         fetchers.is_some_and(|fetchers| fetchers.is_suspect(broker))
@@ -178,7 +168,6 @@ impl BrokerHandle {
 
     /// Returns whether any local replica follows `broker`. If not, [`BrokerHandle::is_suspect`]
     /// cannot detect its failure.
-    #[must_use]
     pub fn follows(&self, broker: BrokerId) -> bool {
         let fetchers = self.shared.fetchers.upgrade();
         fetchers.is_some_and(|fetchers| fetchers.follows(broker))
@@ -216,7 +205,6 @@ impl BrokerHandle {
         Ok(view)
     }
 
-    #[must_use]
     pub fn leads(&self, id: PartitionId) -> bool {
         self.replica_status(id)
             .is_some_and(|status| status.role == crate::ReplicaRole::Leader)
@@ -247,7 +235,6 @@ impl BrokerHandle {
 
     /// Returns the guard to take before verifying a transactional write with the coordinator, or
     /// `None` if the transaction is already open in this partition and needs no verification.
-    #[must_use]
     pub fn verification_guard(
         &self,
         id: PartitionId,
@@ -382,19 +369,16 @@ impl BrokerHandle {
     }
 
     /// Returns the last known active controller.
-    #[must_use]
     pub fn active_controller(&self) -> Option<BrokerId> {
         self.shared.link.active_controller()
     }
 
     /// Returns the role and offsets of the local replica, if there is one.
-    #[must_use]
     pub fn replica_status(&self, id: PartitionId) -> Option<ReplicaStatus> {
         Some(self.shared.registry.get(id)?.view.load().status())
     }
 
     /// Returns the sorted ids of all partitions with a replica on this broker.
-    #[must_use]
     pub fn local_partitions(&self) -> Vec<PartitionId> {
         let mut ids: Vec<PartitionId> = self.shared.registry.all().keys().copied().collect();
         ids.sort_unstable();
@@ -407,7 +391,6 @@ impl BrokerHandle {
     }
 
     /// Returns the progress of the log scrub and the local replicas with known corruption.
-    #[must_use]
     pub fn scrub_status(&self) -> ScrubStatus {
         let all = self.shared.registry.all();
         let damaged = all.values().filter_map(|handle| DamagedReplica::of(handle));
@@ -419,13 +402,11 @@ impl BrokerHandle {
         }
     }
 
-    #[must_use]
     pub fn metrics(&self) -> Arc<BrokerMetrics> {
         Arc::clone(&self.shared.metrics)
     }
 
     /// Returns the current values of all counters and gauges.
-    #[must_use]
     pub fn metrics_snapshot(&self) -> MetricsSnapshot {
         let shared = &self.shared;
         let image = shared.image.load();

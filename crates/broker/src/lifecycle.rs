@@ -100,7 +100,6 @@ impl Broker {
     }
 
     /// Returns a cloneable handle for sending requests to the broker.
-    #[must_use]
     pub fn handle(&self) -> BrokerHandle {
         self.parts.handle()
     }

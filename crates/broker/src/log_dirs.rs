@@ -8,7 +8,6 @@ use crate::{api::LogDirInfo, disk::Disk, handle::BrokerHandle};
 
 impl BrokerHandle {
     /// Returns the path, health and free space of each log directory.
-    #[must_use]
     pub fn log_dirs(&self) -> Vec<LogDirInfo> {
         let describe = |disk: &Arc<Disk>| {
             let space = *disk.space.measured.lock();
@@ -23,14 +22,12 @@ impl BrokerHandle {
     }
 
     /// Returns the position in [`BrokerHandle::log_dirs`] of a local replica's log directory.
-    #[must_use]
     pub fn log_dir_of(&self, id: PartitionId) -> Option<usize> {
         Some(self.shared.registry.get(id)?.disk)
     }
 
     /// Returns the directory of a local replica, or `None` if there is no such replica or its log
     /// directory has failed (S-6).
-    #[must_use]
     pub fn partition_dir(&self, id: PartitionId) -> Option<PathBuf> {
         let handle = self.shared.registry.get(id)?;
         handle.dir(&self.shared.config.log_dirs[handle.disk].path)

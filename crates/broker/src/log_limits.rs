@@ -78,7 +78,6 @@ impl<'a> LogLimits<'a> {
 impl BrokerHandle {
     /// Returns the memory of producer state, whose refusals are evictions, and the segments, whose
     /// refusals count the checks that found a log over its limit.
-    #[must_use]
     pub fn log_usage(&self) -> [Usage; 2] {
         let (image, shared) = (self.image(), &self.shared);
         let usage = |resource, count, unit, capacity, refusals| {

@@ -23,7 +23,6 @@ impl Counter {
     }
 
     /// Returns the counter's current value.
-    #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -45,7 +44,6 @@ macro_rules! counters {
 
         impl $live {
             /// Returns a snapshot of all counters.
-            #[must_use]
             pub fn values(&self) -> $values {
                 $values { $($name: self.$name.get(),)* }
             }

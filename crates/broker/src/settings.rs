@@ -29,7 +29,6 @@ pub struct TopicSettings {
 
 impl TopicSettings {
     /// Resolves a topic's settings without a cache; see [`crate::BrokerHandle::topic_settings`].
-    #[must_use]
     pub fn resolve(broker: &BrokerConfig, image: &Image, topic: &str) -> TopicSettings {
         let (overrides, server) = (image.topic_configs(topic), &broker.server);
         let (own, cluster) = dynamic_defaults(broker, image);
@@ -58,7 +57,6 @@ impl TopicSettings {
 
     /// Returns the checks for a batch that a client produces at `now`.
     #[inline]
-    #[must_use]
     pub fn produce_rules(&self, now: WallClockMs, zstd_allowed: bool) -> ProduceRules {
         // Kafka uses `i64::MAX` to mean that the timestamp difference is unlimited.
         let limit = |ms: u64| (ms < i64::MAX.unsigned_abs()).then_some(ms);
@@ -76,7 +74,6 @@ impl TopicSettings {
 
     /// Returns the codec and level in which batches are stored.
     #[inline]
-    #[must_use]
     pub fn compression(&self) -> Compression {
         let (codec, level) = match self.config.compression_type {
             config::Compression::Producer => return Compression::Producer,

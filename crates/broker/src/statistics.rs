@@ -30,13 +30,11 @@ pub struct ReplicaGauges {
 
 impl BrokerHandle {
     /// Returns the counters of the topics with a local replica, by name.
-    #[must_use]
     pub fn topic_counters(&self) -> BTreeMap<Arc<str>, TopicCounters> {
         self.shared.registry.topic_counters()
     }
 
     /// Returns the gauges of all local replicas, in no particular order.
-    #[must_use]
     pub fn all_replica_gauges(&self) -> Vec<ReplicaGauges> {
         self.shared
             .registry
@@ -47,7 +45,6 @@ impl BrokerHandle {
     }
 
     /// Returns the gauges of the local replica, if there is one.
-    #[must_use]
     pub fn replica_gauges(&self, id: PartitionId) -> Option<ReplicaGauges> {
         self.shared.registry.get(id).map(|handle| gauges(&handle))
     }

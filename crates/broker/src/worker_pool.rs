@@ -28,7 +28,6 @@ thread_local! {
 }
 
 /// Returns whether a panic on this thread would currently be caught and turned into an error.
-#[must_use]
 pub fn panics_are_caught() -> bool {
     CAUGHT.get()
 }

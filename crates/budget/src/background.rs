@@ -16,7 +16,6 @@ static POOL: LazyLock<Runtime> = LazyLock::new(|| {
 
 /// Returns a handle whose blocking threads yield the CPU to the network and shard threads. It runs
 /// no async tasks, and the caller bounds its jobs with a [`crate::Budget`].
-#[must_use]
 pub fn background() -> &'static Handle {
     POOL.handle()
 }

@@ -52,7 +52,6 @@ pub struct Lease {
 
 impl Budget {
     /// See [`Ledger::new`].
-    #[must_use]
     pub fn new(resource: &'static str, capacity: usize) -> Budget {
         Budget(Arc::new(Shared {
             state: Mutex::new(State {
@@ -106,14 +105,12 @@ impl Budget {
 
     /// Returns whether `tenant` should give back what it holds without using it, such as a long
     /// poll or an unread response: it waits itself, or [`Lease::is_claimed`].
-    #[must_use]
     pub fn is_reclaiming(&self, tenant: &Tenant) -> bool {
         let state = self.0.state.lock();
         state.position(tenant).is_some() || state.is_claimed(tenant)
     }
 
     /// Returns whether a tenant waits that holds nothing. Long work on a slot should then yield.
-    #[must_use]
     pub fn is_starving(&self) -> bool {
         let State { ledger, queues, .. } = &*self.0.state.lock();
         queues.iter().any(|(tenant, _)| ledger.held(tenant) == 0)
@@ -131,13 +128,11 @@ impl Budget {
     }
 
     /// See [`Ledger::share_max`].
-    #[must_use]
     pub fn share_max(&self) -> usize {
         self.0.state.lock().ledger.share_max()
     }
 
     /// See [`Ledger::usage`].
-    #[must_use]
     pub fn usage(&self) -> Usage {
         self.0.state.lock().ledger.usage()
     }
@@ -154,32 +149,27 @@ impl Budget {
 
 impl Lease {
     /// In the budget's unit.
-    #[must_use]
     pub fn amount(&self) -> usize {
         self.amount
     }
 
     /// Who is charged.
-    #[must_use]
     pub fn tenant(&self) -> &Tenant {
         &self.tenant
     }
 
     /// See [`Budget::is_reclaiming`].
-    #[must_use]
     pub fn is_reclaiming(&self) -> bool {
         self.budget.is_reclaiming(&self.tenant)
     }
 
     /// Returns whether another tenant waits that would hold no more than this one, with half of
     /// its request.
-    #[must_use]
     pub fn is_claimed(&self) -> bool {
         self.budget.0.state.lock().is_claimed(&self.tenant)
     }
 
     /// Returns `false` if [`Budget::charge`] has taken the tenant beyond its share since the grant.
-    #[must_use]
     pub fn is_within_share(&self) -> bool {
         let state = self.budget.0.state.lock();
         state.ledger.is_within_share(&self.tenant, 0)

@@ -51,7 +51,6 @@ pub struct Usage {
 
 impl Ledger {
     /// `resource` names the row in `docs/reference/limits.md`, such as `request_bytes`.
-    #[must_use]
     pub fn new(resource: &'static str, capacity: usize) -> Ledger {
         Ledger {
             resource,
@@ -63,7 +62,6 @@ impl Ledger {
     }
 
     /// Charges one unit per item, for a table that evicts from the tenant that holds the most.
-    #[must_use]
     pub fn counting<'a>(
         resource: &'static str,
         capacity: usize,
@@ -80,7 +78,6 @@ impl Ledger {
     }
 
     /// The most that one tenant can hold while the others hold nothing.
-    #[must_use]
     pub fn share_max(&self) -> usize {
         (self.capacity - self.capacity.div_ceil(ALPHA + 1)).max(1)
     }
@@ -144,20 +141,17 @@ impl Ledger {
     }
 
     /// Zero for an unknown tenant.
-    #[must_use]
     pub fn held(&self, tenant: &Tenant) -> usize {
         self.held.get(tenant).copied().unwrap_or(0)
     }
 
     /// The tenant that holds the most, which a cache evicts from. Linear in the number of tenants.
-    #[must_use]
     pub fn largest(&self) -> Option<(&Tenant, usize)> {
         let all = self.held.iter().map(|(tenant, held)| (tenant, *held));
         all.max_by_key(|(_, held)| *held)
     }
 
     /// Linear in the number of tenants.
-    #[must_use]
     pub fn usage(&self) -> Usage {
         Usage {
             resource: self.resource,

@@ -14,7 +14,6 @@ pub struct Tenant(Arc<str>);
 
 impl Tenant {
     /// Identifies a client by its principal, or by its address if it is anonymous.
-    #[must_use]
     pub fn of(principal: &str, address: IpAddr) -> Tenant {
         match principal {
             ANONYMOUS => Tenant::address(address),
@@ -24,7 +23,6 @@ impl Tenant {
 
     /// Identifies a client that has not logged in. An IPv6 host can choose any address of its /64
     /// network (RFC 8981), so the network counts as one tenant.
-    #[must_use]
     pub fn address(address: IpAddr) -> Tenant {
         Tenant::named(&match address.to_canonical() {
             IpAddr::V6(host) if !host.is_loopback() => {
@@ -36,13 +34,11 @@ impl Tenant {
     }
 
     /// The inverse of [`Tenant::as_str`], for an owner that was stored or sent by another node.
-    #[must_use]
     pub fn named(name: &str) -> Tenant {
         Tenant(name.into())
     }
 
     /// The form for logs, errors and stored records.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -91,7 +91,6 @@ pub struct RecoverArguments {
 
 impl QuorumArguments {
     /// Returns the arguments of `recover`, if that is the command.
-    #[must_use]
     pub fn recovery(&self) -> Option<&RecoverArguments> {
         match &self.command {
             QuorumCommand::Recover(arguments) => Some(arguments),

@@ -72,7 +72,6 @@ impl ClientConfig {
     }
 
     /// Creates the default configuration for a comma-separated list of bootstrap servers.
-    #[must_use]
     pub fn from_list(bootstrap: &str) -> ClientConfig {
         let entries = bootstrap.split(',').map(str::trim);
         ClientConfig::new(entries.filter(|entry| !entry.is_empty()))

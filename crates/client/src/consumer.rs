@@ -185,7 +185,6 @@ impl Consumer {
     }
 
     /// Returns the currently assigned partitions.
-    #[must_use]
     pub fn assignment(&self) -> BTreeSet<TopicPartition> {
         let held = self
             .partitions

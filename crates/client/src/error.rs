@@ -68,7 +68,6 @@ pub enum RequestError {
 
 impl RequestError {
     /// Returns whether the broker may have processed the request.
-    #[must_use]
     pub const fn may_have_happened(&self) -> bool {
         match self {
             RequestError::Disconnected { .. } | RequestError::TimedOut { .. } => true,
@@ -84,7 +83,6 @@ impl RequestError {
     }
 
     /// Returns whether a retry, possibly on another broker, may succeed.
-    #[must_use]
     pub const fn is_retriable(&self) -> bool {
         match self {
             RequestError::Connect { .. }

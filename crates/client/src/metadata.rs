@@ -64,7 +64,6 @@ pub struct Node {
 
 impl Node {
     /// Returns `host:port`, with brackets around an IPv6 address.
-    #[must_use]
     pub fn address(&self) -> String {
         if self.host.contains(':') {
             return format!("[{}]:{}", self.host, self.port);
@@ -103,7 +102,6 @@ pub struct Partition {
 
 impl Metadata {
     /// Returns the topic's metadata, unless it is unknown or has an error.
-    #[must_use]
     pub fn topic(&self, name: &str) -> Option<&Topic> {
         self.topics
             .get(name)
@@ -111,7 +109,6 @@ impl Metadata {
     }
 
     /// Returns the partition's metadata, if known.
-    #[must_use]
     pub fn partition(&self, partition: &TopicPartition) -> Option<&Partition> {
         self.topic(&partition.topic)?
             .partitions
@@ -119,14 +116,12 @@ impl Metadata {
     }
 
     /// Returns the partition's leader, if it has one with a known address.
-    #[must_use]
     pub fn leader(&self, partition: &TopicPartition) -> Option<BrokerId> {
         let leader = self.partition(partition)?.leader?;
         self.brokers.contains_key(&leader).then_some(leader)
     }
 
     /// Returns the name of the topic with this id.
-    #[must_use]
     pub fn topic_name(&self, id: TopicId) -> Option<&Arc<str>> {
         self.topics
             .iter()

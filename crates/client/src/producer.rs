@@ -155,13 +155,11 @@ impl Producer {
     }
 
     /// Returns the cached cluster metadata.
-    #[must_use]
     pub fn metadata(&self) -> Arc<Metadata> {
         self.handle.cluster.metadata()
     }
 
     /// Returns whether any records are queued or in flight.
-    #[must_use]
     pub fn has_undelivered(&self) -> bool {
         self.handle.shared.accumulator.lock().has_work()
     }

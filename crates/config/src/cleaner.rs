@@ -21,7 +21,6 @@ pub struct CleanerConfig {
 
 impl CleanerConfig {
     /// Resolves each key in order of precedence: dynamic broker, cluster-wide, static, default.
-    #[must_use]
     pub fn resolve(
         dynamic_broker: Option<&BTreeMap<String, String>>,
         cluster_default: Option<&BTreeMap<String, String>>,

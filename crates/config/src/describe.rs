@@ -154,7 +154,6 @@ pub fn describe_broker<'a>(
 }
 
 /// Describes the dynamic cluster-wide broker configs that are set.
-#[must_use]
 pub fn describe_cluster_default(dynamic_default: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let source = ConfigSource::DynamicDefaultBroker;
     dynamic_default

@@ -67,7 +67,6 @@ No format step is needed. A quorum forms once all of its controllers are running
 ";
 
 /// Returns the configuration reference as Markdown.
-#[must_use]
 pub fn configuration_markdown() -> String {
     let mut page = INTRODUCTION.to_owned();
     let broker = |effect: Effect| broker_keys().iter().filter(move |key| key.effect == effect);

@@ -43,7 +43,6 @@ impl ConfigKey {
 
 impl ServerConfig {
     /// Returns how this node treats a dynamic config of its broker.
-    #[must_use]
     pub fn update_of(&self, name: &str) -> Update {
         match name {
             // Controllers hold the elections, so only the cluster-wide default counts.
@@ -53,7 +52,6 @@ impl ServerConfig {
     }
 
     /// Returns how this node treats a dynamic cluster-wide default.
-    #[must_use]
     pub fn update_of_default(&self, name: &str) -> Update {
         let Some(key) = dynamic_key(name) else {
             return Update::Ignored;
@@ -80,7 +78,6 @@ impl ServerConfig {
 
     /// Returns whether a change that would need a restart only repeats the static value. Tools
     /// do that, for example to make Kafka reload a store (KIP-226). Secrets are never compared.
-    #[must_use]
     pub fn repeats_static(&self, name: &str, value: &str) -> bool {
         dynamic_key(name).is_some_and(|key| {
             let is_store = key.name.ends_with("store.location");
@@ -93,7 +90,6 @@ impl ServerConfig {
     }
 
     /// Returns [`ServerConfig::security_properties`], overridden by the broker's dynamic TLS configs.
-    #[must_use]
     pub fn tls_properties(&self, dynamic_broker: &BTreeMap<String, String>) -> Properties {
         let statics = self.statics.iter();
         let dynamic = dynamic_broker

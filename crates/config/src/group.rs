@@ -25,7 +25,6 @@ pub struct GroupSettings<'a> {
 
 impl<'a> GroupSettings<'a> {
     /// Combines the levels of configuration, given in order of precedence.
-    #[must_use]
     pub fn new(
         overrides: Level<'a>,
         dynamic_broker: Level<'a>,
@@ -37,7 +36,6 @@ impl<'a> GroupSettings<'a> {
     }
 
     /// Returns the value of a key, or an empty string if it has none.
-    #[must_use]
     pub fn text(&self, name: &str) -> &'a str {
         let key = group_key(name);
         let inherited = key
@@ -57,7 +55,6 @@ impl<'a> GroupSettings<'a> {
     }
 
     /// Returns a numeric value, clamped to this broker's bounds, which may be newer than the value.
-    #[must_use]
     pub fn number(&self, name: &str) -> u64 {
         let bounds = bounds(self.layers.statics, name);
         let value: u64 = self.text(name).parse().unwrap_or_default();
@@ -65,19 +62,16 @@ impl<'a> GroupSettings<'a> {
     }
 
     /// Returns a boolean value.
-    #[must_use]
     pub fn flag(&self, name: &str) -> bool {
         parse_bool(self.text(name)).unwrap_or_default()
     }
 
     /// Returns `share.auto.offset.reset`.
-    #[must_use]
     pub fn share_offset_reset(&self) -> OffsetReset {
         OffsetReset::parse(self.text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest)
     }
 
     /// Describes all group configs.
-    #[must_use]
     pub fn describe(&self) -> Vec<ConfigEntry> {
         let entries = group_keys().iter().map(|key| {
             let own = self.overrides.and_then(|overrides| overrides.get(key.name));

@@ -31,7 +31,6 @@ pub enum Kind {
 
 impl Kind {
     /// Returns the type name used in Kafka's documentation.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Kind::Boolean => "boolean",
@@ -122,19 +121,16 @@ pub struct ConfigKey {
 
 impl ConfigKey {
     /// Returns whether the key is specific to Ottla.
-    #[must_use]
     pub fn is_ours(&self) -> bool {
         self.kafka_default == Some("none")
     }
 
     /// Returns whether the value is a secret that must never be shown.
-    #[must_use]
     pub fn is_sensitive(&self) -> bool {
         self.kind == Kind::Password
     }
 
     /// Returns the fixed default, or `None` for null, required and automatic defaults.
-    #[must_use]
     pub const fn default_text(&self) -> Option<&'static str> {
         match self.default {
             DefaultValue::Value(text) => Some(text),
@@ -185,7 +181,6 @@ impl ConfigKey {
     }
 
     /// Returns a human-readable description of the accepted values.
-    #[must_use]
     pub fn accepted_text(&self) -> String {
         if self.accepted.is_empty() {
             match self.kind {

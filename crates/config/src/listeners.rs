@@ -364,7 +364,6 @@ pub(crate) fn parse_listener(text: &str) -> Result<Bound, &'static str> {
 }
 
 /// Formats `host:port`, with brackets around an IPv6 address.
-#[must_use]
 pub fn address(host: &str, port: u16) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")

@@ -38,7 +38,6 @@ impl NamePattern {
     }
 
     /// Returns whether the pattern matches all of `name`.
-    #[must_use]
     pub fn matches(&self, name: &str) -> bool {
         self.0.as_ref().is_some_and(|regex| regex.is_match(name))
     }

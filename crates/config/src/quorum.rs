@@ -27,7 +27,6 @@ pub enum QuorumConfig {
 
 impl QuorumConfig {
     /// Returns the voters, or an empty list if their node ids are not known.
-    #[must_use]
     pub fn voters(&self) -> &[Voter] {
         match self {
             QuorumConfig::Voters(voters) => voters,

@@ -20,7 +20,6 @@ const IMAGE_SECRETS: &str = "/etc/kafka/secrets";
 
 impl ServerConfig {
     /// Returns the static settings as input for `ottla-security`.
-    #[must_use]
     pub fn security_properties(&self) -> Properties {
         self.statics
             .iter()

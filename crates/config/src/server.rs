@@ -268,13 +268,11 @@ pub struct ThreadConfig {
 
 impl ServerConfig {
     /// Returns the static configs by key.
-    #[must_use]
     pub fn statics(&self) -> &StaticConfig {
         &self.statics
     }
 
     /// Returns the effective connection limits, taking dynamic configs into account.
-    #[must_use]
     pub fn connection_limits<'a>(
         &'a self,
         dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
@@ -285,7 +283,6 @@ impl ServerConfig {
     }
 
     /// Returns the effective limits of one listener. An unset limit is `usize::MAX`.
-    #[must_use]
     pub fn listener_limits(
         &self,
         listener: &str,
@@ -305,7 +302,6 @@ impl ServerConfig {
     }
 
     /// Returns the effective `producer.id.expiration.ms`, taking dynamic configs into account.
-    #[must_use]
     pub fn producer_id_expiration_ms<'a>(
         &'a self,
         dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,

@@ -58,13 +58,11 @@ pub struct StaticConfig {
 
 impl StaticConfig {
     /// Returns the setting of a key, or `None` if the key was not set.
-    #[must_use]
     pub fn explicit(&self, name: &str) -> Option<&Setting> {
         self.settings.get(name)
     }
 
     /// Returns the configured value of a key, or its default.
-    #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         match self.settings.get(name) {
             Some(setting) => Some(&setting.value),

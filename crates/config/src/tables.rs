@@ -32,38 +32,32 @@ static GROUP: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/group.tsv"), true));
 
 /// Returns all broker keys, sorted by name.
-#[must_use]
 pub fn broker_keys() -> &'static [ConfigKey] {
     &BROKER
 }
 
 /// Returns all topic keys, sorted by name.
-#[must_use]
 pub fn topic_keys() -> &'static [ConfigKey] {
     &TOPIC
 }
 
 /// Returns all group keys, sorted by name.
-#[must_use]
 pub fn group_keys() -> &'static [ConfigKey] {
     &GROUP
 }
 
 /// Looks up a group key by name.
-#[must_use]
 pub fn group_key(name: &str) -> Option<&'static ConfigKey> {
     find(&GROUP, name)
 }
 
 /// Looks up a broker key by name.
-#[must_use]
 pub fn broker_key(name: &str) -> Option<&'static ConfigKey> {
     find(&BROKER, name)
 }
 
 /// Looks up the key behind any name of a broker config: a broker key, a replication throttle, or a
 /// broker key with the prefix of a listener and optionally of a SASL mechanism.
-#[must_use]
 pub fn dynamic_key(name: &str) -> Option<&'static ConfigKey> {
     let Some(mut rest) = name.strip_prefix(LISTENER_PREFIX) else {
         return broker_key(name).or_else(|| find(&THROTTLE, name));
@@ -77,7 +71,6 @@ pub fn dynamic_key(name: &str) -> Option<&'static ConfigKey> {
 }
 
 /// Looks up a topic key by name.
-#[must_use]
 pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     find(&TOPIC, name)
 }

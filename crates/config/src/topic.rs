@@ -55,7 +55,6 @@ pub enum ThrottledReplicas {
 }
 
 impl ThrottledReplicas {
-    #[must_use]
     pub fn contains(&self, partition: PartitionIndex, broker: BrokerId) -> bool {
         match self {
             ThrottledReplicas::All => true,
@@ -199,7 +198,6 @@ impl TopicConfig {
 
     /// Returns how long the logs stay after the topic's deletion, in milliseconds:
     /// `file.delete.delay.ms`, but no longer than the topic may keep an obsolete record.
-    #[must_use]
     pub fn undelete_window_ms(&self) -> u64 {
         let policy = self.cleanup_policy;
         let retention_ms = self.retention_ms.filter(|_| policy.delete);
@@ -208,13 +206,11 @@ impl TopicConfig {
         deadlines.fold(self.file_delete_delay_ms, u64::min)
     }
 
-    #[must_use]
     pub fn validates_schemas(&self) -> bool {
         self.key_validation.is_some() || self.value_validation.is_some()
     }
 
     /// Returns whether replicas acknowledge records after fsync or after writing to the page cache.
-    #[must_use]
     pub fn flush_mode(&self) -> FlushMode {
         FlushMode::of_flush_messages(self.flush_messages)
     }

@@ -111,7 +111,6 @@ impl Default for SnapshotPolicy {
 
 impl ControllerConfig {
     /// Creates a configuration with default values for all optional settings.
-    #[must_use]
     pub fn new(node_id: BrokerId, voters: Vec<Voter>, data_dir: PathBuf) -> ControllerConfig {
         ControllerConfig {
             node_id,

@@ -159,7 +159,6 @@ impl Controller {
     }
 
     /// Returns a handle for querying the controller.
-    #[must_use]
     pub fn handle(&self) -> ControllerHandle {
         self.handle.clone()
     }

@@ -98,24 +98,20 @@ pub struct ControllerMetrics {
 }
 
 impl ControllerHandle {
-    #[must_use]
     pub fn is_active(&self) -> bool {
         self.active.borrow().is_some()
     }
 
     /// Returns the node id of the raft leader, if known.
-    #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
         self.quorum.state().leader.map(|leader| leader.node_id)
     }
 
-    #[must_use]
     pub fn directory_id(&self) -> Uuid {
         self.quorum.me().directory_id
     }
 
     /// Returns the cluster id, once the cluster is bootstrapped.
-    #[must_use]
     pub fn cluster_id(&self) -> Option<String> {
         self.cluster.read(|image, _| image.cluster_id.clone())
     }
@@ -126,7 +122,6 @@ impl ControllerHandle {
     }
 
     /// Returns whether this controller knows a leader and has applied its whole log.
-    #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let state = self.quorum.state();
         state.leader.is_some()
@@ -136,7 +131,6 @@ impl ControllerHandle {
     }
 
     /// Returns why the quorum could not rely on this controller if another one stopped (P-36).
-    #[must_use]
     pub fn not_ready_reason(&self) -> Option<&'static str> {
         let is_voter = self
             .quorum
@@ -191,7 +185,6 @@ impl ControllerHandle {
     }
 
     /// Returns the current gauges and counters.
-    #[must_use]
     pub fn metrics(&self) -> ControllerMetrics {
         let state = self.quorum.state();
         let mut metrics = ControllerMetrics {
@@ -237,7 +230,6 @@ impl ControllerHandle {
 
     /// Returns the applied index and a hash of the state. All nodes have the same hash at the same
     /// index (C-2).
-    #[must_use]
     pub fn state_hash(&self) -> (u64, u64) {
         let (state, index) = self.cluster.state();
         (index, state.state_hash())

@@ -98,33 +98,28 @@ impl Survivor {
     }
 
     /// Returns the metadata that a recovery would keep.
-    #[must_use]
     pub fn image(&self) -> &Image {
         self.salvage.metadata.image()
     }
 
     /// Returns the node ids of the voters according to the store.
-    #[must_use]
     pub fn voters(&self) -> Vec<BrokerId> {
         let voters = self.salvage.raft.all_voters();
         voters.iter().map(|key| key.node_id).collect()
     }
 
     /// Returns the term and index of the last log entry.
-    #[must_use]
     pub fn last_entry(&self) -> (u64, u64) {
         let last = self.salvage.raft.last_log;
         last.map_or((0, 0), |id| (id.leader_id.term, id.index))
     }
 
     /// Returns the last index that this controller knew to be committed.
-    #[must_use]
     pub fn committed_index(&self) -> u64 {
         self.salvage.raft.committed.map_or(0, |id| id.index)
     }
 
     /// Returns whether the store can start without any other controller.
-    #[must_use]
     pub fn is_only_voter(&self) -> bool {
         let Salvage { me, raft, .. } = &self.salvage;
         raft.all_voters() == BTreeSet::from([*me]) && self.salvage.superseded.is_none()

@@ -50,7 +50,6 @@ impl<S: StateMachine> Clone for Handle<S> {
 
 impl<S: StateMachine> Handle<S> {
     /// Returns the coordinator's internal topic.
-    #[must_use]
     pub fn topic(&self) -> &TopicSpec {
         &self.topic.spec
     }
@@ -154,13 +153,11 @@ impl<S: StateMachine> Handle<S> {
     }
 
     /// Returns the memory of stored and of active state, on leaders and standbys.
-    #[must_use]
     pub fn usage(&self) -> [Usage; 2] {
         self.budget.usage()
     }
 
     /// Returns the coordinator's gauges, which are refreshed every two seconds.
-    #[must_use]
     pub fn metrics(&self) -> S::Metrics {
         self.metrics.lock().clone()
     }

@@ -23,7 +23,6 @@ use crate::{
 pub type ServeStatistics = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
 /// Returns the gRPC service that must be served on the inter-broker listener.
-#[must_use]
 pub fn peer_routes(
     groups: GroupsHandle,
     transactions: TransactionsHandle,

@@ -48,7 +48,6 @@ pub struct PeerStreams {
 
 impl PeerStreams {
     /// Creates the set without opening a stream.
-    #[must_use]
     pub fn new(broker: BrokerHandle) -> PeerStreams {
         PeerStreams {
             broker,

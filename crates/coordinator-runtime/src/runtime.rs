@@ -139,25 +139,21 @@ impl<S: StateMachine> Runtime<S> {
     }
 
     /// Returns when the driver must deliver [`Event::Time`] if no other event arrives first.
-    #[must_use]
     pub fn next_wake(&self) -> MonotonicMs {
         self.next_wake
     }
 
     /// Returns the internal topic that this runtime serves.
-    #[must_use]
     pub fn topic(&self) -> &TopicSpec {
         &self.env.config.topic
     }
 
     /// Returns the memory limit that all local partitions share.
-    #[must_use]
     pub fn budget(&self) -> &StateBudget {
         &self.env.budget
     }
 
     /// Returns the state machine for a coordinator key if this broker is its active coordinator.
-    #[must_use]
     pub fn machine(&self, key: &str) -> Option<&S> {
         self.partitions.get(&self.led_partition(key)?)?.active()
     }

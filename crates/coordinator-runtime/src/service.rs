@@ -106,7 +106,6 @@ impl<S: StateMachine> Service<S> {
     }
 
     /// Returns a handle for calling the coordinator.
-    #[must_use]
     pub fn handle(&self) -> Handle<S> {
         self.handle.clone()
     }

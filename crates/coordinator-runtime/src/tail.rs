@@ -74,7 +74,6 @@ pub struct TailRead {
 
 impl TailRead {
     /// Builds the fetch request for this read, with a deadline `wait_ms` from now.
-    #[must_use]
     pub fn fetch_request(&self) -> FetchRequest {
         let partitions = self.positions.iter().map(|(id, position)| FetchPartition {
             id: *id,
@@ -94,7 +93,6 @@ impl TailRead {
     }
 
     /// Decodes the fetch responses. Blocks on the disk if a response refers to a file.
-    #[must_use]
     pub fn decode<S: StateMachine>(
         &self,
         responses: Vec<FetchResult>,

@@ -26,14 +26,12 @@ const CREATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl TopicSpec {
     /// Returns the leader of the partition that stores `key`, unless that broker is fenced.
-    #[must_use]
     pub fn coordinator_for(&self, image: &Image, key: &str) -> Option<BrokerId> {
         let leader = self.partition_for(image, key)?.1.leader?;
         (!image.brokers.get(&leader)?.fenced).then_some(leader)
     }
 
     /// Returns the partition that stores `key`, or `None` if the topic does not exist.
-    #[must_use]
     pub fn partition_for<'a>(
         &self,
         image: &'a Image,

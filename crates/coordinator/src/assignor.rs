@@ -24,7 +24,6 @@ struct Pool {
 
 impl Membership {
     /// Returns the assignor that most members prefer, or else `default`.
-    #[must_use]
     pub fn assignor(&self, default: Assignor) -> Assignor {
         let votes = |assignor| {
             self.members()

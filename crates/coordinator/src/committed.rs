@@ -37,7 +37,6 @@ pub struct CommittedGroup {
 }
 
 impl CommittedGroup {
-    #[must_use]
     pub fn offset(&self, topic: &str, partition: PartitionIndex) -> Option<&CommittedOffset> {
         self.offsets.get(topic)?.get(&partition)
     }
@@ -140,31 +139,26 @@ impl CommittedState {
     }
 
     /// Returns whether an open transaction has a pending offset for this group and partition.
-    #[must_use]
     pub fn is_unstable(&self, group_id: &str, topic: &str, partition: PartitionIndex) -> bool {
         self.pending.contains(group_id, topic, partition)
     }
 
     /// Returns whether an open transaction has any pending offset for this group.
-    #[must_use]
     pub fn has_open_transaction(&self, group_id: &str) -> bool {
         self.pending.partitions_of(group_id).next().is_some()
     }
 
     /// Returns whether any offset waits for a transaction marker.
-    #[must_use]
     pub fn has_pending_offsets(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    #[must_use]
     pub fn group(&self, group_id: &str) -> Option<&CommittedGroup> {
         self.groups.get(group_id)
     }
 
     /// Returns the id of the first group after `after` (or the first group) and the records that
     /// rebuild its committed state.
-    #[must_use]
     pub fn records_after(&self, after: Option<&str>) -> Option<(&str, Vec<OffsetsRecord>)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let range = (from, Bound::Unbounded);
@@ -220,7 +214,6 @@ impl CommittedState {
     }
 
     /// Returns the number of committed offsets across all groups.
-    #[must_use]
     pub fn offset_count(&self) -> usize {
         self.offset_count
     }

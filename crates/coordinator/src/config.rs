@@ -16,7 +16,6 @@ impl Assignor {
     pub(crate) const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
 
     /// Returns the assignor's name in `group.consumer.assignors`.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Assignor::Uniform => "uniform",

@@ -52,13 +52,11 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// Creates an inactive coordinator with no groups and no memory limit.
-    #[must_use]
     pub fn new(rules: GroupRules) -> Coordinator {
         Coordinator::with_budget(rules, StateBudget::default())
     }
 
     /// Like [`Coordinator::new`], but charges the groups to `budget`.
-    #[must_use]
     pub fn with_budget(rules: GroupRules, budget: StateBudget) -> Coordinator {
         Coordinator {
             rules,
@@ -77,7 +75,6 @@ impl Coordinator {
     }
 
     /// Returns the state built from committed records.
-    #[must_use]
     pub fn committed(&self) -> &CommittedState {
         &self.committed
     }
@@ -181,7 +178,6 @@ impl Coordinator {
     }
 
     /// Returns when [`Coordinator::on_time`] must be called next.
-    #[must_use]
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         self.deadlines.first().map(|(at, _)| *at)
     }

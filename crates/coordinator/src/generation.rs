@@ -9,7 +9,6 @@ pub struct GenerationId(pub i32);
 
 impl GenerationId {
     /// Creates a generation id, or returns `None` for the protocol's negative sentinel.
-    #[must_use]
     pub const fn new(value: i32) -> Option<GenerationId> {
         if value < 0 {
             None
@@ -19,7 +18,6 @@ impl GenerationId {
     }
 
     /// Returns the generation id as it is encoded in the protocol.
-    #[must_use]
     pub const fn get(self) -> i32 {
         self.0
     }

@@ -18,7 +18,6 @@ pub enum GroupType {
 
 impl GroupType {
     /// Returns the name that ListGroups reports.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             GroupType::Classic => "classic",
@@ -46,7 +45,6 @@ pub enum GroupState {
 
 impl GroupState {
     /// Returns the state's name as used in DescribeGroups and ListGroups responses.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             GroupState::Empty => "Empty",

@@ -117,18 +117,15 @@ impl Membership {
     }
 
     /// Returns the group's type and epochs.
-    #[must_use]
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    #[must_use]
     pub fn members(&self) -> &BTreeMap<String, Member> {
         &self.members
     }
 
     /// Returns the state's name as used by ListGroups and the describe APIs.
-    #[must_use]
     pub fn state(&self) -> &'static str {
         let header = &self.header;
         if self.members.is_empty() {

@@ -110,7 +110,6 @@ impl Default for StateBudget {
 impl StateBudget {
     /// `resources` names the ledgers of stored and of active state. The first gets `bytes`, and
     /// the second half as much.
-    #[must_use]
     pub fn new(resources: [&'static str; 2], bytes: usize) -> StateBudget {
         StateBudget(Arc::new(Mutex::new(Ledgers {
             stored: Ledger::new(resources[0], bytes),
@@ -120,7 +119,6 @@ impl StateBudget {
     }
 
     /// Returns the usage of stored and of active state.
-    #[must_use]
     pub fn usage(&self) -> [Usage; 2] {
         let ledgers = self.lock();
         [ledgers.stored.usage(), ledgers.active.usage()]

@@ -6,7 +6,6 @@ use ottla_types::PartitionIndex;
 /// `String.hashCode` (zero for `i32::MIN`), modulo `partitions`.
 ///
 /// The mapping must never change: stored groups and tools that read the topic depend on it.
-#[must_use]
 pub fn partition_for_group(group_id: &str, partitions: i32) -> PartitionIndex {
     let hash = java_hash_code(group_id);
     let positive = hash.checked_abs().unwrap_or(0);

@@ -48,7 +48,6 @@ impl ClassicSubscription {
 
 /// Returns the topics of a consumer protocol subscription (an i16 version, then an array of topic
 /// names), or `None` if it cannot be parsed.
-#[must_use]
 pub fn subscribed_topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     let mut reader = Reader::new(metadata, false);
     version(&mut reader)?;

@@ -101,7 +101,6 @@ impl Format {
 }
 
 /// Returns the level of a file of any kind that starts with an intact header.
-#[must_use]
 pub fn level_of(file: &[u8]) -> Option<Level> {
     let header: &[u8; HEADER_BYTES] = file.first_chunk()?;
     let (fields, crc) = header.split_at(14);
@@ -110,7 +109,6 @@ pub fn level_of(file: &[u8]) -> Option<Level> {
 }
 
 /// Returns the contents of the [`LEVEL_FILE`].
-#[must_use]
 pub fn level_file(level: Level) -> Vec<u8> {
     Format::new(b"LEVL", level).seal(&[])
 }

@@ -27,7 +27,6 @@ pub struct GatewayConfig {
 
 impl GatewayConfig {
     /// Creates gateway settings from the node configuration, with default internal limits.
-    #[must_use]
     pub fn new(server: Arc<ServerConfig>) -> GatewayConfig {
         GatewayConfig {
             server,

@@ -138,13 +138,11 @@ impl Gateway {
         Gateway { shared, shutdown }
     }
 
-    #[must_use]
     pub fn metrics(&self) -> Arc<GatewayMetrics> {
         Arc::clone(&self.shared.metrics)
     }
 
     /// Returns the share sessions and share partitions of this broker.
-    #[must_use]
     pub fn shares(&self) -> ShareHandle {
         self.shared.shares.clone()
     }

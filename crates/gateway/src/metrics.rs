@@ -80,14 +80,12 @@ impl GatewayMetrics {
     }
 
     /// Returns the usage of the gateway's shared resources, or nothing once it has stopped.
-    #[must_use]
     pub fn budgets(&self) -> Vec<Usage> {
         let shared = self.gateway.get().and_then(Weak::upgrade);
         shared.map(|shared| shared.usage()).unwrap_or_default()
     }
 
     /// Returns whether all listeners are accepting connections.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.listeners_pending.load(Relaxed) == 0
     }
@@ -139,7 +137,6 @@ impl GatewayMetrics {
         }
     }
 
-    #[must_use]
     pub fn snapshot(&self) -> GatewaySnapshot {
         let api = |(api, metrics): &(Api, ApiMetrics)| metrics.snapshot(*api);
         GatewaySnapshot {

@@ -22,7 +22,6 @@ pub struct BatchFacts {
 
 impl BatchFacts {
     /// Extracts the identity of a batch from its header.
-    #[must_use]
     pub fn of(header: &BatchHeader) -> BatchFacts {
         BatchFacts {
             base: header.base_offset,
@@ -36,7 +35,6 @@ impl BatchFacts {
     }
 
     /// Returns whether the two batches are equal in all header fields that compaction preserves.
-    #[must_use]
     pub fn has_header_of(&self, other: &BatchFacts) -> bool {
         *self
             == BatchFacts {
@@ -46,7 +44,6 @@ impl BatchFacts {
     }
 
     /// Returns the number of records the batch had before any compaction.
-    #[must_use]
     pub fn count(&self) -> i64 {
         self.next - self.base
     }

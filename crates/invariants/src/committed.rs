@@ -112,13 +112,11 @@ impl Committed {
     }
 
     /// Returns the offset up to which a partition is committed.
-    #[must_use]
     pub fn end(&self, partition: PartitionId) -> i64 {
         self.ledgers.get(&partition).map_or(0, |ledger| ledger.end)
     }
 
     /// Returns a partition's committed batches, including those deleted since.
-    #[must_use]
     pub fn batches(&self, partition: PartitionId) -> &[BatchFacts] {
         self.ledgers
             .get(&partition)

@@ -40,7 +40,6 @@ pub struct Violation {
 
 impl Violation {
     /// Creates a violation of invariant `id`.
-    #[must_use]
     pub fn new(id: &'static str, what: impl Into<String>) -> Violation {
         let what = what.into();
         Violation { id, what }

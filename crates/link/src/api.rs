@@ -39,7 +39,6 @@ pub struct Connectors {
 
 impl Connectors {
     /// Returns the connector for the listener at `broker.replication_address`.
-    #[must_use]
     pub fn for_broker(&self, broker: &BrokerRecord) -> &Connector {
         let (host, port) = broker
             .replication_address

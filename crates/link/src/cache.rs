@@ -27,13 +27,11 @@ impl MetadataCache {
 
     /// Returns an owned reference to the current image.
     #[inline]
-    #[must_use]
     pub fn load_full(&self) -> Arc<Image> {
         self.image.load_full()
     }
 
     /// Returns a receiver of the image's index that is notified of every update.
-    #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
@@ -57,7 +55,6 @@ impl MetadataCache {
     }
 
     /// Returns a cache that starts with `image`.
-    #[must_use]
     pub fn new(image: Image) -> MetadataCache {
         MetadataCache {
             index: watch::Sender::new(image.index),

@@ -118,12 +118,10 @@ impl Link {
     }
 
     /// Returns the node id of the active controller, if known.
-    #[must_use]
     pub fn active_controller(&self) -> Option<BrokerId> {
         self.inner.controllers.active().borrow().as_ref()?.0
     }
 
-    #[must_use]
     pub fn stats(&self) -> LinkStats {
         *self.inner.stats.lock()
     }
@@ -156,13 +154,11 @@ impl Link {
     }
 
     /// Returns the broker epoch, or `None` while the broker is not registered.
-    #[must_use]
     pub fn broker_epoch(&self) -> Option<BrokerEpoch> {
         self.inner.registration.epoch()
     }
 
     /// Returns the registration request to send, if the broker needs to register.
-    #[must_use]
     pub fn pending_registration(&self) -> Option<Registration> {
         if self.broker_epoch().is_some() {
             return None;
@@ -211,7 +207,6 @@ impl Link {
     }
 
     /// Returns a receiver that holds the reason once the quorum has permanently rejected the broker.
-    #[must_use]
     pub fn rejection(&self) -> watch::Receiver<Option<String>> {
         self.inner.rejection.subscribe()
     }
@@ -269,13 +264,11 @@ impl Link {
     }
 
     /// Returns a receiver of the broker's status as the controller reports it.
-    #[must_use]
     pub fn session(&self) -> watch::Receiver<SessionState> {
         self.inner.session.subscribe()
     }
 
     /// Returns whether a controller has accepted a heartbeat within the session timeout.
-    #[must_use]
     pub fn has_live_session(&self) -> bool {
         let timeout = Duration::from_millis(self.inner.config.session_timeout_ms);
         let accepted_at = *self.inner.accepted_at.lock();
@@ -295,20 +288,17 @@ impl Link {
 /// Methods for following the metadata log.
 impl Link {
     /// Returns the connectors to other nodes.
-    #[must_use]
     pub fn connectors(&self) -> &crate::api::Connectors {
         &self.inner.config.connectors
     }
 
     /// Returns the cache that holds the current metadata image.
     #[inline]
-    #[must_use]
     pub fn metadata(&self) -> &MetadataCache {
         &self.inner.metadata
     }
 
     /// Returns the number of log entries by which the image trails the controller.
-    #[must_use]
     pub fn metadata_lag(&self) -> u64 {
         let applied = self.inner.applied_index.load(Ordering::Relaxed);
         applied.saturating_sub(self.metadata().load().index)
@@ -347,7 +337,6 @@ impl Link {
     }
 
     /// Returns whether the partitions have been sent an image under the current registration.
-    #[must_use]
     pub fn is_fed(&self) -> bool {
         let epoch = self.broker_epoch();
         epoch.is_some() && self.inner.feed.lock().fed_epoch == epoch

@@ -21,7 +21,6 @@ pub struct RetriedCommand {
 
 impl RetriedCommand {
     /// Records a command and the current image before the first attempt.
-    #[must_use]
     pub fn new(command: Command, before: Arc<Image>) -> RetriedCommand {
         RetriedCommand { command, before }
     }

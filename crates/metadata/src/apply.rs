@@ -88,19 +88,16 @@ impl ClusterState {
     }
 
     /// Returns the metadata image that brokers see.
-    #[must_use]
     pub fn image(&self) -> &Image {
         &self.image
     }
 
     /// Returns records that rebuild [`ClusterState::image`] when applied to an empty image.
-    #[must_use]
     pub fn to_records(&self) -> Vec<Record> {
         self.image.to_records()
     }
 
     /// Returns a hash of the state, for comparing controllers (C-2).
-    #[must_use]
     pub fn state_hash(&self) -> u64 {
         let mut hash = DefaultHasher::new();
         hash.write(&self.encode());

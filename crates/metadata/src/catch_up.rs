@@ -28,7 +28,6 @@ pub struct Backlog {
 
 impl CatchUp {
     /// Returns whether the broker has caught up, so that [`CatchUp::backlog`] will find nothing.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         self.is_complete
     }

@@ -21,7 +21,6 @@ pub struct Changed {
 
 impl Changed {
     /// Returns the parts of the image that `records` change.
-    #[must_use]
     pub fn by(records: &[Record]) -> Changed {
         let mut changed = Changed::default();
         for record in records {

@@ -81,7 +81,6 @@ pub struct NodeClock {
 
 impl NodeClock {
     /// Creates the clock of a starting node. Medians count as current for `timeout_ms`.
-    #[must_use]
     pub fn new(now: MonotonicMs, wall: WallClockMs, timeout_ms: u64) -> NodeClock {
         NodeClock {
             ceiling: Running::new(now, wall),
@@ -92,7 +91,6 @@ impl NodeClock {
 
     /// Returns the node's vote.
     #[inline]
-    #[must_use]
     pub fn reading(&self, now: MonotonicMs, wall: WallClockMs) -> ClockReading {
         let steady = wall.min(self.ceiling.at(now));
         ClockReading { wall, steady }
@@ -119,7 +117,6 @@ impl NodeClock {
 
     /// Returns the time, given the node's own clocks.
     #[inline]
-    #[must_use]
     pub fn time(&self, now: MonotonicMs, wall: WallClockMs) -> ClusterTime {
         let steady = self.reading(now, wall).steady;
         let Some(received) = self.received else {
@@ -173,7 +170,6 @@ pub struct ClockPoll {
 
 impl ClockPoll {
     /// Creates the poll of the controller `node_id`. A vote counts for the timeout of its clock.
-    #[must_use]
     pub fn new(node_id: BrokerId, own: NodeClock) -> ClockPoll {
         ClockPoll {
             node_id,

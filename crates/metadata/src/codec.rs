@@ -35,7 +35,6 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 macro_rules! codec {
     ($($name:ty),*) => {$(
         impl $name {
-            #[must_use]
             pub fn encode(&self) -> Vec<u8> {
                 encode(self)
             }
@@ -52,7 +51,6 @@ macro_rules! codec {
 codec!(ClusterState, Command, Image, Outcome);
 
 impl Record {
-    #[must_use]
     pub fn encode_all(records: &[Record]) -> Vec<u8> {
         encode(&records)
     }
@@ -68,7 +66,6 @@ impl Record {
 ///
 /// # Panics
 /// If `T` fails to serialize, which the types of this crate never do.
-#[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     rmp_serde::encode::write_named(&mut bytes, value)

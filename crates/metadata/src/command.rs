@@ -216,7 +216,6 @@ pub enum Command {
 impl Command {
     /// Returns whether applying the command depends on the set of live brokers. For such a command,
     /// a newly active controller must first wait for the brokers to connect.
-    #[must_use]
     pub fn needs_live_brokers(&self) -> bool {
         !matches!(
             self,

@@ -121,7 +121,6 @@ impl PartitionRecord {
     }
 
     /// Returns whether a future leader election may rely on this broker's replica.
-    #[must_use]
     pub fn counts_on(&self, broker: BrokerId) -> bool {
         let nobody_in_sync = self.isr.is_empty() && self.elr.is_empty();
         self.involves(broker)

@@ -35,7 +35,6 @@ pub struct History(Vec<Activation>);
 
 impl History {
     /// Returns the position of an image at `index`; `None` before the first activation.
-    #[must_use]
     pub fn position(&self, index: u64) -> Option<Position> {
         self.0.last().map(|last| Position {
             activation: last.id,
@@ -46,7 +45,6 @@ impl History {
 
     /// Returns whether this history, applied up to index `applied`, passed through `position`. A
     /// position that is older than everything remembered is accepted.
-    #[must_use]
     pub fn contains(&self, position: Position, applied: u64) -> bool {
         let Some(at) = self.0.iter().position(|own| own.id == position.activation) else {
             return self.0.len() == ACTIVATIONS_MAX && position.index < self.0[0].first_index;

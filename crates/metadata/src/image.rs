@@ -204,27 +204,23 @@ impl Image {
     }
 
     /// Returns the SCRAM credentials of all users.
-    #[must_use]
     pub fn scram(&self) -> &ScramUsers {
         &self.scram
     }
 
     /// Looks up a topic by name.
     #[inline]
-    #[must_use]
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topics.get(self.topic_ids.get(name)?)
     }
 
     /// Returns the state of a partition, if it exists.
     #[inline]
-    #[must_use]
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
         self.topics.get(&id.topic_id)?.partitions.get(&id.partition)
     }
 
     /// Returns the dynamic configs of a resource, or `None` if it has none.
-    #[must_use]
     pub fn configs_of(&self, resource: &ConfigResource) -> Option<&BTreeMap<String, String>> {
         self.configs.get(resource)
     }

@@ -33,7 +33,6 @@ pub struct InternalTopicSpec {
 
 impl Image {
     /// Returns whether the image has this broker's declaration of an internal topic.
-    #[must_use]
     pub fn is_declared(&self, broker_id: BrokerId, spec: &InternalTopicSpec) -> bool {
         self.internal_topics.get(&spec.name).is_some_and(|known| {
             known.replication_factors.get(&broker_id).copied() == spec.replication_factor
@@ -42,7 +41,6 @@ impl Image {
 
     /// Returns whether a topic is internal and [`INTERNAL_TOPIC_PROTECTION`] is not turned off.
     #[inline]
-    #[must_use]
     pub fn is_protected(&self, topic: &str) -> bool {
         self.internal_topics.contains_key(topic)
             && self.stored_configs(topic).is_none_or(keeps_protection)
@@ -50,7 +48,6 @@ impl Image {
 
     /// Returns the topic-level configs in effect. Those of a protected topic rule out retention and
     /// unclean elections, whatever is stored and whatever the broker's defaults are.
-    #[must_use]
     pub fn topic_configs(&self, topic: &str) -> Option<Cow<'_, BTreeMap<String, String>>> {
         let stored = self.stored_configs(topic);
         if !self.is_protected(topic) {

@@ -12,7 +12,6 @@ use crate::{Command, CommandError, Image, QuorumCommand, Record};
 
 impl Image {
     /// Returns the finalized level: the highest whose formats may be written.
-    #[must_use]
     pub fn level(&self) -> Level {
         let finalized = self.features.get(Level::FEATURE);
         finalized.copied().map_or(Level::V1, Level)
@@ -64,7 +63,6 @@ impl Image {
 impl Command {
     /// Returns the lowest level at which every node can decode and apply this command. A field that
     /// was added later gets an arm of its own, for the values in which it is set.
-    #[must_use]
     pub fn since(&self) -> Level {
         match self {
             Command::Quorum(command) => command.since(),
@@ -117,7 +115,6 @@ impl QuorumCommand {
 
 impl Record {
     /// Like [`Command::since`].
-    #[must_use]
     pub fn since(&self) -> Level {
         match self {
             Record::Cluster { .. }

@@ -40,13 +40,11 @@ impl Image {
 
     /// Returns the id of the controller quorum that wrote this metadata, or `None` before
     /// bootstrap.
-    #[must_use]
     pub fn formation(&self) -> Option<Uuid> {
         self.cluster_id.as_ref().map(|_| self.formation_id)
     }
 
     /// Returns records that rebuild this image, except for its index, from an empty one.
-    #[must_use]
     pub fn to_records(&self) -> Vec<Record> {
         let mut records = Vec::new();
         if let Some(cluster_id) = &self.cluster_id {
@@ -124,28 +122,24 @@ impl Image {
 
     /// Looks up a topic's name by its id.
     #[inline]
-    #[must_use]
     pub fn topic_name(&self, topic_id: TopicId) -> Option<&str> {
         self.topics.get(&topic_id).map(|topic| topic.name.as_str())
     }
 
     /// Looks up a broker's registration.
     #[inline]
-    #[must_use]
     pub fn broker(&self, broker_id: BrokerId) -> Option<&BrokerRecord> {
         self.brokers.get(&broker_id).map(AsRef::as_ref)
     }
 
     /// Returns whether this broker's replicas are reported to clients as offline: the broker is
     /// unregistered or fenced, or its disk has failed.
-    #[must_use]
     pub fn is_replica_offline(&self, broker_id: BrokerId) -> bool {
         self.broker(broker_id)
             .is_none_or(|broker| broker.fenced || !broker.offline_directories.is_empty())
     }
 
     /// Returns the leader epoch in which a reassignment last removed the broker from the partition.
-    #[must_use]
     pub fn last_removal(&self, id: PartitionId, broker_id: BrokerId) -> Option<LeaderEpoch> {
         self.partition(id)?.removals.get(&broker_id).copied()
     }
@@ -184,7 +178,6 @@ impl Image {
     }
 
     /// Counts the partitions without a leader.
-    #[must_use]
     pub fn offline_partitions(&self) -> usize {
         self.partitions()
             .filter(|(_, record)| record.leader.is_none())
@@ -192,7 +185,6 @@ impl Image {
     }
 
     /// Counts the under-replicated partitions, ignoring replicas that a reassignment is adding.
-    #[must_use]
     pub fn under_replicated_partitions(&self) -> usize {
         self.partitions()
             .filter(|(_, record)| record.isr.len() < record.original_replicas().len())
@@ -200,7 +192,6 @@ impl Image {
     }
 
     /// Counts the partitions with a reassignment in progress.
-    #[must_use]
     pub fn reassigning_partitions(&self) -> usize {
         self.partitions()
             .filter(|(_, record)| record.is_reassigning())
@@ -208,7 +199,6 @@ impl Image {
     }
 
     /// Counts the partitions whose ISR is smaller than `min.insync.replicas`.
-    #[must_use]
     pub fn under_min_isr_partitions(&self) -> usize {
         let under = self.topics.values().map(|topic| {
             let rules = self.topic_rules(&topic.name);
@@ -229,7 +219,6 @@ impl Image {
     }
 
     /// Returns the last state of a partition whose topic is deleted but not purged.
-    #[must_use]
     pub fn retained_partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
         self.retained_topics
             .get(&id.topic_id)?
@@ -238,7 +227,6 @@ impl Image {
     }
 
     /// Returns the topic of this deletion, unless it was purged or undeleted since.
-    #[must_use]
     pub fn retained(&self, deletion: Deletion) -> Option<&RetainedTopic> {
         let topic = self.retained_topics.get(&deletion.topic_id)?;
         (topic.deletion == deletion).then_some(topic)
@@ -246,7 +234,6 @@ impl Image {
 
     /// Returns the log index at which a recovery from this image continues. Different survivors get
     /// different eras, as a rule even if they hold the same image.
-    #[must_use]
     pub fn recovery_index(&self, survivor: BrokerId, seed: u64) -> u64 {
         // Small steps keep indexes exact in the 64-bit floats of Prometheus and JSON.
         let step = 1 + u64::from(survivor.get().unsigned_abs() % 32) + 32 * (seed % 16);
@@ -255,7 +242,6 @@ impl Image {
 
     /// Returns the id of the quorum's formation, followed by those of its recoveries. Empty before
     /// bootstrap.
-    #[must_use]
     pub fn lineage(&self) -> Vec<Uuid> {
         let recoveries = self.quorum.recoveries.iter().map(|recovery| recovery.id);
         self.formation().into_iter().chain(recoveries).collect()

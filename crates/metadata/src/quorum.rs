@@ -97,21 +97,18 @@ impl QuorumRecord {
     }
 
     /// Returns the nodes that should be voters, given those in `controller.quorum.voters` (C-17).
-    #[must_use]
     pub fn wanted(&self, configured: impl IntoIterator<Item = BrokerId>) -> BTreeSet<BrokerId> {
         let listed = configured.into_iter().chain(self.added.keys().copied());
         listed.filter(|id| !self.removed.contains(id)).collect()
     }
 
     /// Returns whether the last request for this node was to add it; `None` if there was none.
-    #[must_use]
     pub fn last_request(&self, node_id: BrokerId) -> Option<bool> {
         let added = self.added.contains_key(&node_id);
         (added || self.removed.contains(&node_id)).then_some(added)
     }
 
     /// Returns whether this metadata descends from the quorum that issued the broker epoch.
-    #[must_use]
     pub fn descends_from_issuer(&self, epoch: BrokerEpoch) -> bool {
         let era = epoch.get().unsigned_abs() >> ERA_BITS;
         let mut recoveries = self.recoveries.iter();

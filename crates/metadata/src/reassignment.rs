@@ -19,26 +19,22 @@ use crate::settings::TopicRules;
 
 impl PartitionRecord {
     /// Returns whether a reassignment is in progress.
-    #[must_use]
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
     /// Returns the replicas that remain once any reassignment in progress completes.
-    #[must_use]
     pub fn target_replicas(&self) -> Vec<BrokerId> {
         without(&self.replicas, &self.removing_replicas)
     }
 
     /// Returns the replicas that remain if the reassignment is cancelled.
-    #[must_use]
     pub fn original_replicas(&self) -> Vec<BrokerId> {
         without(&self.replicas, &self.adding_replicas)
     }
 
     /// Returns whether the partition needs a new leader: it has none, or a reassignment is removing
     /// it.
-    #[must_use]
     pub fn wants_leader(&self) -> bool {
         let leader = self.leader.as_ref();
         leader.is_none_or(|leader| self.removing_replicas.contains(leader))
@@ -46,7 +42,6 @@ impl PartitionRecord {
 
     /// Returns the replication factor that caps `min.insync.replicas`. During a reassignment it is
     /// the smaller of the original and the target factor.
-    #[must_use]
     pub fn replication_factor(&self) -> usize {
         let adding = self.adding_replicas.len();
         let removing = self.removing_replicas.len();

@@ -200,7 +200,6 @@ pub type LogEnd = (Option<LeaderEpoch>, Offset);
 
 impl ReportedLog {
     /// Returns where the log ends.
-    #[must_use]
     pub fn end(&self) -> LogEnd {
         (self.last_epoch, self.log_end_offset)
     }
@@ -300,7 +299,6 @@ pub struct DirectoryEpoch {
 impl BrokerRecord {
     /// Returns whether the broker may lead and join ISRs: it is unfenced, is not shutting down, and
     /// has no failed disk.
-    #[must_use]
     pub fn in_service(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown && self.offline_directories.is_empty()
     }
@@ -357,14 +355,12 @@ pub struct InternalTopic {
 
 impl PartitionRecord {
     /// Returns whether the replica is in the ISR or ELR, and so has all committed records.
-    #[must_use]
     pub fn is_complete_on(&self, broker_id: BrokerId) -> bool {
         self.isr.contains(&broker_id) || self.elr.contains(&broker_id)
     }
 
     /// Returns whether a retained partition has a marker of this producer since its deletion. Only
     /// the first one can belong to a transaction that is open in the log.
-    #[must_use]
     pub fn has_missed_marker(&self, producer_id: ProducerId) -> bool {
         self.missed_markers.iter().any(|marker| {
             marker.producer_id == producer_id && marker.leader_epoch == self.leader_epoch

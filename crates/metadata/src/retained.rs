@@ -27,7 +27,6 @@ impl DeleteDelay {
     /// Returns whether `limit_ms`, the delay or less, has passed for a broker that has known of the
     /// deletion for `known_ms`. After a restart, the cluster's `earliest` time decides once the
     /// broker has run for a quarter of the limit or 30 minutes, which leaves time for an undelete.
-    #[must_use]
     pub fn has_passed(&self, limit_ms: u64, known_ms: u64, earliest: WallClockMs) -> bool {
         let wait_ms = limit_ms.saturating_add(CLOCK_TOLERANCE_MS);
         known_ms >= limit_ms

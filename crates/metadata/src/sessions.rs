@@ -120,7 +120,6 @@ pub struct Limits {
 
 impl Limits {
     /// Derives all fencing timeouts from the session timeout and the grace period.
-    #[must_use]
     pub fn new(session: Duration, grace: Duration) -> Limits {
         Limits {
             session,
@@ -141,7 +140,6 @@ pub struct Sessions {
 
 impl Sessions {
     /// Creates an empty session table. Call [`Sessions::sync`] to add the registered brokers.
-    #[must_use]
     pub fn new(limits: Limits, now: Instant) -> Sessions {
         Sessions {
             limits,
@@ -249,7 +247,6 @@ impl Sessions {
     }
 
     /// Returns the metadata index in a connected broker's last heartbeat, and when that arrived.
-    #[must_use]
     pub fn progress(&self, id: BrokerId) -> Option<(u64, Instant)> {
         let session = self
             .brokers
@@ -331,7 +328,6 @@ impl Sessions {
     }
 
     /// Returns the controller command for a due broker state change.
-    #[must_use]
     pub fn command(&self, due: Due) -> Command {
         let Due {
             broker_id,

@@ -45,13 +45,11 @@ impl Image {
     ///
     /// A leader must not advance its high watermark while the ISR is smaller, because ELR elections
     /// rely on that (P-5).
-    #[must_use]
     pub fn min_insync_replicas(&self, topic: &str, replicas: usize) -> usize {
         self.topic_rules(topic).min_isr(replicas)
     }
 
     /// Returns the effective `unclean.leader.election.enable` of a topic.
-    #[must_use]
     pub fn unclean_leader_election_enabled(&self, topic: &str) -> bool {
         self.topic_rules(topic).unclean_leader_election
     }
@@ -73,7 +71,6 @@ impl Image {
     }
 
     /// Returns a topic's flush mode on a broker, or `unset` if no dynamic config selects one.
-    #[must_use]
     pub fn flush_mode(&self, topic: &str, broker_id: BrokerId, unset: FlushMode) -> FlushMode {
         let configs = self.configs_of(&ConfigResource::Topic(topic.to_owned()));
         self.flush_mode_with(configs, broker_id, unset)

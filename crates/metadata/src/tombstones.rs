@@ -23,7 +23,6 @@ pub struct Tombstones {
 
 impl Tombstones {
     /// Returns whether this topic is known to have been deleted.
-    #[must_use]
     pub fn contains(&self, topic_id: &TopicId) -> bool {
         self.ids.contains(topic_id)
     }

@@ -61,7 +61,6 @@ struct State {
 
 impl Monitor {
     /// Creates a monitor that serves other brokers on `runtime`, away from client traffic.
-    #[must_use]
     pub fn new(broker: BrokerHandle, coordinator: GroupsHandle, runtime: Handle) -> Monitor {
         Monitor {
             peers: Arc::new(PeerStreams::new(broker.clone())),
@@ -73,7 +72,6 @@ impl Monitor {
     }
 
     /// Returns the function that serves the queries of other brokers.
-    #[must_use]
     pub fn server(&self) -> ServeStatistics {
         let monitor = self.clone();
         Arc::new(move |query| {
@@ -91,7 +89,6 @@ impl Monitor {
 
     /// Returns the current watermarks of the partitions that this broker leads, and the last sample
     /// of the groups that it coordinates, without history.
-    #[must_use]
     pub fn local_offsets(&self) -> Offsets {
         Offsets {
             watermarks: self.watermarks().into_iter().collect(),

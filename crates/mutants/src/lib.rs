@@ -81,7 +81,6 @@ pub enum Mutant {
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.
 #[cfg(not(feature = "mutants"))]
 #[inline]
-#[must_use]
 pub const fn active(_: Mutant) -> bool {
     false
 }

@@ -52,7 +52,6 @@ impl Mutant {
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
-    #[must_use]
     pub const fn number(self) -> u8 {
         match self {
             Mutant::AckBeforeReplication => 1,
@@ -88,7 +87,6 @@ impl Mutant {
 }
 
 /// Returns whether this injected bug is enabled.
-#[must_use]
 pub fn active(mutant: Mutant) -> bool {
     let chosen = CHOSEN.load(Ordering::Relaxed);
     let chosen = if chosen == UNREAD { read() } else { chosen };

@@ -22,7 +22,6 @@ pub struct Striping<'a> {
 
 impl<'a> Striping<'a> {
     /// Creates a placement over all `brokers`. Only those in `active` become initial leaders.
-    #[must_use]
     pub fn new(brokers: &[Site<'a>], active: &BTreeSet<BrokerId>) -> Striping<'a> {
         let sites = |wanted: bool| {
             let brokers = brokers.iter().copied();
@@ -35,13 +34,11 @@ impl<'a> Striping<'a> {
     }
 
     /// Returns the highest possible replication factor.
-    #[must_use]
     pub fn capacity(&self) -> usize {
         self.active.len() + self.passive.len()
     }
 
     /// Returns whether any broker is available as a leader.
-    #[must_use]
     pub fn can_lead(&self) -> bool {
         !self.active.is_empty()
     }

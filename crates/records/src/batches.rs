@@ -6,7 +6,6 @@ use crate::header::{BatchError, BatchHeader, CRC_AT, CRC_FROM};
 ///
 /// A truncated batch or an invalid header yields one error and ends the iteration. CRCs are not
 /// checked: see [`check_crc`].
-#[must_use]
 pub fn batches(bytes: &[u8]) -> Batches<'_> {
     Batches { rest: bytes }
 }

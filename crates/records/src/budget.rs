@@ -28,7 +28,6 @@ pub struct DecompressionBudget {
 impl DecompressionBudget {
     /// Creates a small budget for a thread that must not block. A batch that exceeds it or needs
     /// recompression fails with [`InvalidBatch::BudgetExceeded`] and is left unchanged.
-    #[must_use]
     pub fn inline() -> DecompressionBudget {
         DecompressionBudget {
             is_inline: true,
@@ -37,7 +36,6 @@ impl DecompressionBudget {
     }
 
     /// Returns whether this budget was created by [`DecompressionBudget::inline`].
-    #[must_use]
     pub fn is_inline(&self) -> bool {
         self.is_inline
     }

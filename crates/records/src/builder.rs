@@ -28,7 +28,6 @@ pub struct BatchBuilder {
 
 impl BatchBuilder {
     /// Creates an empty batch. `base_timestamp` is the first record's timestamp in milliseconds.
-    #[must_use]
     pub fn new(base_timestamp: i64) -> BatchBuilder {
         BatchBuilder {
             attributes: Attributes::default(),
@@ -127,13 +126,11 @@ impl BatchBuilder {
     }
 
     /// Returns the number of records appended so far.
-    #[must_use]
     pub fn record_count(&self) -> i32 {
         self.record_count
     }
 
     /// Returns the current size of the batch before compression.
-    #[must_use]
     pub fn size_bytes(&self) -> usize {
         BATCH_OVERHEAD + self.records.len()
     }

@@ -132,7 +132,6 @@ impl KeyedRecord<'_> {
 }
 
 /// Encodes the batch without its records, as Kafka's cleaner does: no codec and base timestamp -1.
-#[must_use]
 pub fn emptied_batch(header: &BatchHeader) -> Vec<u8> {
     let header = BatchHeader {
         attributes: header

@@ -84,7 +84,6 @@ pub fn end_transaction(batch: &[u8]) -> Result<Option<EndTransaction>, BatchErro
     }))
 }
 
-#[must_use]
 pub fn end_transaction_marker(
     timestamp: i64,
     producer_id: ProducerId,

@@ -89,7 +89,6 @@ pub enum Codec {
 
 impl Codec {
     /// Returns the codec id used in the batch attributes.
-    #[must_use]
     pub const fn id(self) -> u16 {
         match self {
             Codec::None => 0,
@@ -101,7 +100,6 @@ impl Codec {
     }
 
     /// Returns the codec's name in `compression.type`.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Codec::None => "uncompressed",
@@ -157,7 +155,6 @@ impl Attributes {
         }
     }
 
-    #[must_use]
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::LOG_APPEND_TIME == 0 {
             TimestampType::CreateTime
@@ -167,19 +164,16 @@ impl Attributes {
     }
 
     /// Returns whether the batch is part of a transaction (KIP-98).
-    #[must_use]
     pub const fn is_transactional(self) -> bool {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
     /// Returns whether this is a control batch, such as a transaction marker.
-    #[must_use]
     pub const fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
 
     /// Returns whether `base_timestamp` holds a delete horizon set by compaction (KIP-534).
-    #[must_use]
     pub const fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
@@ -317,17 +311,14 @@ impl BatchHeader {
     }
 
     /// Returns the size of the batch including its header.
-    #[must_use]
     pub fn size_bytes(&self) -> usize {
         usize::try_from(self.batch_length).unwrap_or(0) + LENGTH_PREFIX
     }
 
-    #[must_use]
     pub const fn first_offset(&self) -> Offset {
         Offset::saturating(self.base_offset)
     }
 
-    #[must_use]
     pub const fn last_offset(&self) -> Offset {
         Offset::saturating(
             self.base_offset
@@ -336,19 +327,16 @@ impl BatchHeader {
     }
 
     /// Returns the offset after the last record.
-    #[must_use]
     pub const fn next_offset(&self) -> Offset {
         self.last_offset().next()
     }
 
     /// Returns the partition leader epoch, or `None` if it is not set.
-    #[must_use]
     pub const fn leader_epoch(&self) -> Option<LeaderEpoch> {
         LeaderEpoch::new(self.partition_leader_epoch)
     }
 
     /// Returns the producer id and epoch, or `None` for a non-idempotent batch.
-    #[must_use]
     pub const fn producer(&self) -> Option<(ProducerId, ProducerEpoch)> {
         match (
             ProducerId::new(self.producer_id),
@@ -360,7 +348,6 @@ impl BatchHeader {
     }
 
     /// Returns the sequence number of the last record, wrapping from `i32::MAX` to 0.
-    #[must_use]
     pub const fn last_sequence(&self) -> i32 {
         if self.base_sequence < 0 {
             return self.base_sequence;
@@ -377,7 +364,6 @@ impl BatchHeader {
 }
 
 /// Returns the next sequence number, wrapping from `i32::MAX` to 0.
-#[must_use]
 pub const fn next_sequence(sequence: i32) -> i32 {
     if sequence == i32::MAX {
         0

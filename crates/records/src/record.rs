@@ -160,7 +160,6 @@ pub struct RecordIter<'a> {
 
 impl<'a> RecordIter<'a> {
     /// Creates an iterator over `records`, the decompressed bytes after the batch header.
-    #[must_use]
     pub fn new(header: &BatchHeader, records: &'a [u8]) -> RecordIter<'a> {
         let count = usize::try_from(header.record_count).unwrap_or(0);
         RecordIter {

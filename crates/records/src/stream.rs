@@ -44,7 +44,6 @@ struct Body {
 
 impl StreamCheck {
     /// Creates a checker for the segment that starts at `base_offset`.
-    #[must_use]
     pub fn new(base_offset: i64) -> StreamCheck {
         StreamCheck {
             position: 0,
@@ -59,13 +58,11 @@ impl StreamCheck {
     }
 
     /// Returns the offset after the last valid batch.
-    #[must_use]
     pub fn next_offset(&self) -> i64 {
         self.next_offset
     }
 
     /// Returns the number of complete, valid batches.
-    #[must_use]
     pub fn batches(&self) -> u64 {
         self.batches
     }

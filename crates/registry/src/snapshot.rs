@@ -40,7 +40,6 @@ impl Snapshot {
     }
 
     /// Returns the effective compatibility level of a subject.
-    #[must_use]
     pub fn compatibility(&self, subject: &str) -> Level {
         settings::parse(&self.state.config(subject, "compatibilityLevel")).unwrap_or_default()
     }

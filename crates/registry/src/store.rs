@@ -159,7 +159,6 @@ impl Registry {
     }
 
     /// Returns this node's statistics, without reading the topic.
-    #[must_use]
     pub fn metrics(&self) -> RegistryMetrics {
         let state = self.0.reader.state();
         RegistryMetrics {
@@ -174,7 +173,6 @@ impl Registry {
     }
 
     /// Returns the use of each limited resource, without reading the topic.
-    #[must_use]
     pub fn budgets(&self) -> Vec<Usage> {
         let stored = self.0.reader.state().charges.usage();
         let mut all = vec![stored, self.0.cache.lock().usage()];
@@ -184,7 +182,6 @@ impl Registry {
 
     /// Returns the state as of the last refresh. Call it after waiting for a thread, not before:
     /// each waiter could otherwise keep another copy of the indexes.
-    #[must_use]
     pub fn cached(&self) -> Snapshot {
         Snapshot {
             state: self.0.reader.state(),

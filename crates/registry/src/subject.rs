@@ -7,7 +7,6 @@ use crate::error::{Code, Result};
 pub(crate) const NAME_BYTES_MAX: usize = 1024;
 
 /// Returns the topic whose ACLs govern a subject: its name without context, `-key` or `-value`.
-#[must_use]
 pub fn topic_of(subject: &str) -> &str {
     let (_, name) = split(subject);
     name.strip_suffix("-value")

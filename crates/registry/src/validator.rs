@@ -36,7 +36,6 @@ impl<'a> Validator<'a> {
     ///
     /// `may_describe` says whether the producer has DESCRIBE on a topic. `proceed` is called during
     /// long work, and the check fails if it returns false.
-    #[must_use]
     pub fn new(
         snapshot: Snapshot,
         subject: SubjectName,

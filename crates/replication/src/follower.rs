@@ -77,25 +77,21 @@ impl Follower {
     }
 
     /// Returns the partition's leader, if it has one.
-    #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
         self.leader
     }
 
     /// Returns the leader epoch in which this replica follows.
-    #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
     /// Returns the id of the latest subscription.
-    #[must_use]
     pub fn subscription(&self) -> u64 {
         self.subscription
     }
 
     /// Returns whether a subscription was sent and has not failed since.
-    #[must_use]
     pub fn is_subscribed(&self) -> bool {
         matches!(self.phase, Phase::Subscribed { .. })
     }

@@ -107,54 +107,45 @@ impl Leader {
         leader
     }
 
-    #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
     /// Returns the first offset of the current leader epoch.
-    #[must_use]
     pub fn epoch_start_offset(&self) -> Offset {
         self.epoch_start_offset
     }
 
     /// Returns the first offset that is not known to be committed.
-    #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
     /// Returns the committed ISR.
-    #[must_use]
     pub fn isr(&self) -> Vec<BrokerId> {
         self.isr.committed().iter().copied().collect()
     }
 
     /// Returns the committed ISR plus the replicas that a pending proposal may add (KIP-497).
-    #[must_use]
     pub fn maximal_isr(&self) -> BTreeSet<BrokerId> {
         self.isr.maximal().collect()
     }
 
-    #[must_use]
     pub fn replicas(&self) -> &[BrokerId] {
         &self.replicas
     }
 
     /// Returns the partition epoch of the committed ISR.
-    #[must_use]
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.isr.partition_epoch()
     }
 
     /// Returns the effective flush mode, which decides whether replication waits for fsync.
-    #[must_use]
     pub fn flush_mode(&self) -> FlushMode {
         self.flush_mode
     }
 
     /// Returns `min.insync.replicas`, capped by the number of assigned replicas.
-    #[must_use]
     pub fn min_isr(&self) -> usize {
         self.settings
             .min_insync_replicas
@@ -163,13 +154,11 @@ impl Leader {
     }
 
     /// Returns whether the committed ISR is large enough for acks=all (P-5).
-    #[must_use]
     pub fn has_min_isr(&self) -> bool {
         self.isr.committed().len() >= self.min_isr()
     }
 
     /// Returns a replica's broker registration from the committed metadata.
-    #[must_use]
     pub fn registered(&self, broker: BrokerId) -> Option<Registered> {
         self.registered.get(&broker).copied()
     }

@@ -33,7 +33,6 @@ pub enum Position {
 ///
 /// The latest epoch ends at `log_end`. An epoch older than all known ones ends where the first
 /// known epoch starts. An epoch newer than the latest yields `None`.
-#[must_use]
 pub fn end_offset_for_epoch(
     epochs: &[EpochStart],
     log_end: Offset,
@@ -53,7 +52,6 @@ pub fn end_offset_for_epoch(
 
 /// Returns the epoch of the last record below `log_end`, or `None` for an empty log. Skips a
 /// trailing epoch without records.
-#[must_use]
 pub fn last_record_epoch(
     epochs: &[EpochStart],
     log_start: Offset,
@@ -70,7 +68,6 @@ pub fn last_record_epoch(
 }
 
 /// Returns the leader epoch of the record at `offset`.
-#[must_use]
 pub fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
     epochs
         .iter()
@@ -80,7 +77,6 @@ pub fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
 }
 
 /// Compares a follower's last epoch and log end offset with the leader's log.
-#[must_use]
 pub fn compare(
     epochs: &[EpochStart],
     log_start: Offset,
@@ -124,7 +120,6 @@ pub fn compare(
 
 /// Returns whether a log has every record of another log, except those that it has deleted below its
 /// log start offset. `other` is that log's last epoch and end offset.
-#[must_use]
 pub fn contains(
     epochs: &[EpochStart],
     log: Range<Offset>,
@@ -144,7 +139,6 @@ pub fn contains(
 ///
 /// The follower resubscribes after each truncation until the leader reports [`Position::Matches`].
 /// Each truncation removes at least one record, so the exchange terminates.
-#[must_use]
 pub fn truncation_point(
     epochs: &[EpochStart],
     log_end: Offset,

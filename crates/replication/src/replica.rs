@@ -42,7 +42,6 @@ impl Replica {
     /// Creates an offline replica for a recovered log. `first_subscription` must not be below any
     /// subscription id that this broker has used for the partition, including before a restart or
     /// reassignment.
-    #[must_use]
     pub fn new(
         local: BrokerId,
         settings: Settings,
@@ -66,18 +65,15 @@ impl Replica {
     }
 
     /// Returns the last subscription id that this replica used.
-    #[must_use]
     pub fn last_subscription(&self) -> u64 {
         self.subscription
     }
 
-    #[must_use]
     pub fn role(&self) -> &Role {
         &self.role
     }
 
     /// Returns the leader state if this replica is the leader.
-    #[must_use]
     pub fn leader(&self) -> Option<&Leader> {
         match &self.role {
             Role::Leader(leader) => Some(leader),
@@ -86,7 +82,6 @@ impl Replica {
     }
 
     /// Returns the follower state if this replica is a follower.
-    #[must_use]
     pub fn follower(&self) -> Option<&Follower> {
         match &self.role {
             Role::Follower(follower) => Some(follower),
@@ -95,19 +90,16 @@ impl Replica {
     }
 
     /// Returns the latest known leader epoch, or `None` before the first metadata arrives.
-    #[must_use]
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         self.leader_epoch
     }
 
     /// Returns the first offset that is not known to be committed.
-    #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
     /// Returns the log offsets that the broker last reported.
-    #[must_use]
     pub fn marks(&self) -> LogMarks {
         self.marks
     }
@@ -393,7 +385,6 @@ impl Replica {
     }
 
     /// Returns when `on_tick` must run for a pending retry, if there is one.
-    #[must_use]
     pub fn next_deadline(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         match &self.role {
             Role::Offline => None,

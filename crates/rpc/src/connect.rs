@@ -41,7 +41,6 @@ pub struct Connector {
 
 impl Connector {
     /// Creates a connector with this node's certificate and SASL credentials.
-    #[must_use]
     pub fn new(security: ClientSecurity) -> Connector {
         Connector {
             security,

@@ -18,7 +18,6 @@ pub fn uuid(bytes: &[u8], field: &'static str) -> Result<Uuid, Malformed> {
 }
 
 /// Encodes a UUID as 16 bytes.
-#[must_use]
 pub fn uuid_bytes(uuid: Uuid) -> Bytes {
     Bytes::copy_from_slice(uuid.as_bytes())
 }
@@ -52,7 +51,6 @@ impl From<controller::ClockReading> for ClockReading {
 }
 
 /// Reads a level of `ottla.version`. No node supports a value that does not fit.
-#[must_use]
 pub fn level(field: i32) -> Level {
     Level(i16::try_from(field).unwrap_or(i16::MAX))
 }

@@ -62,7 +62,6 @@ impl Default for Gate {
 impl Gate {
     /// Creates a gate. Without `access`, every authenticated peer is authorized and only the users
     /// in the configuration can log in.
-    #[must_use]
     pub fn new(
         security: Arc<ListenerSecurity>,
         access: Option<Arc<dyn PeerAccess>>,

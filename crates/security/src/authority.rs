@@ -46,7 +46,6 @@ impl CertificateAuthority {
     }
 
     /// Returns the authority's certificate in PEM format, for trust stores.
-    #[must_use]
     pub fn certificate_pem(&self) -> String {
         self.0.pem()
     }

@@ -77,19 +77,16 @@ impl ClientSecurity {
         }
     }
 
-    #[must_use]
     pub fn protocol(&self) -> SecurityProtocol {
         self.protocol
     }
 
     /// Returns the SASL client, if the protocol requires a login.
-    #[must_use]
     pub fn sasl(&self) -> Option<&SaslClient> {
         self.sasl.as_deref()
     }
 
     /// Returns the user and mechanism, if the login is with SCRAM.
-    #[must_use]
     pub fn scram_credential(&self) -> Option<(String, ScramMechanism)> {
         let sasl = self.sasl()?;
         match sasl.mechanism() {

@@ -72,7 +72,6 @@ impl ListenerSecurity {
     }
 
     /// Returns a listener without encryption or authentication.
-    #[must_use]
     pub fn plaintext(name: &str) -> ListenerSecurity {
         ListenerSecurity {
             name: name.to_owned(),
@@ -174,31 +173,26 @@ impl ListenerSecurity {
         }
     }
 
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    #[must_use]
     pub fn protocol(&self) -> SecurityProtocol {
         self.protocol
     }
 
     /// Returns the SASL server, if clients must log in with SASL.
-    #[must_use]
     pub fn sasl(&self) -> Option<&Arc<SaslServer>> {
         self.sasl.as_ref()
     }
 
     /// Returns whether a peer can connect without a certificate and without a SASL login.
-    #[must_use]
     pub fn allows_anonymous(&self) -> bool {
         self.sasl.is_none() && !self.requires_certificate
     }
 
     /// Returns the principal that this listener gives to a node with the same `properties`, which
     /// connects with `client`. Returns `None` if a token decides it, or the node would be rejected.
-    #[must_use]
     pub fn own_principal(
         &self,
         properties: &Properties,
@@ -216,19 +210,16 @@ impl ListenerSecurity {
     }
 
     /// Returns the time allowed for the TLS handshake, and again for the SASL login.
-    #[must_use]
     pub fn login_timeout(&self) -> Duration {
         self.login_timeout
     }
 
     /// Returns descriptions of valid but risky settings, to be logged at startup.
-    #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
     /// Returns the earliest expiry in the current certificate chain, in Unix seconds.
-    #[must_use]
     pub fn certificate_expiry(&self) -> Option<i64> {
         let (tls, _) = self.tls.as_ref()?;
         Some(tls.current().ok()?.expires_at)

@@ -12,25 +12,21 @@ pub struct Principal(Arc<str>);
 
 impl Principal {
     /// Returns `User:ANONYMOUS`, the principal of an unauthenticated connection.
-    #[must_use]
     pub fn anonymous() -> Principal {
         Principal::user("ANONYMOUS")
     }
 
     /// Returns `User:<name>`.
-    #[must_use]
     pub fn user(name: &str) -> Principal {
         Principal(format!("{USER_PREFIX}{name}").into())
     }
 
     /// Returns the principal including its type, such as `User:alice`.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Returns the name without the principal type.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.0[USER_PREFIX.len()..]
     }

@@ -16,7 +16,6 @@ pub struct Properties {
 
 impl Properties {
     /// Returns the value of a key, unless it is unset or empty.
-    #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.raw(key).filter(|value| !value.is_empty())
     }

@@ -20,7 +20,6 @@ pub enum SecurityProtocol {
 
 impl SecurityProtocol {
     /// Returns Kafka's name of the protocol.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
@@ -31,13 +30,11 @@ impl SecurityProtocol {
     }
 
     /// Returns whether connections are encrypted.
-    #[must_use]
     pub const fn uses_tls(self) -> bool {
         matches!(self, Self::Ssl | Self::SaslSsl)
     }
 
     /// Returns whether clients must log in with SASL.
-    #[must_use]
     pub const fn uses_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
@@ -81,7 +78,6 @@ impl Mechanism {
     ];
 
     /// Returns the registered SASL name.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -91,7 +87,6 @@ impl Mechanism {
     }
 
     /// Returns Kafka's message for a failed login, which does not reveal the cause.
-    #[must_use]
     pub fn failure_message(self) -> String {
         match self {
             Self::Plain => "Authentication failed: Invalid username or password".to_owned(),

@@ -37,7 +37,6 @@ impl Stream {
     }
 
     /// Returns the underlying socket, for its addresses and options.
-    #[must_use]
     pub fn tcp(&self) -> &TcpStream {
         match self {
             Stream::Plain(socket) => socket,

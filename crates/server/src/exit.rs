@@ -27,7 +27,6 @@ pub enum ExitReason {
 
 impl ExitReason {
     /// Returns the process exit code.
-    #[must_use]
     pub fn code(&self) -> u8 {
         match self {
             ExitReason::Stopped => 0,

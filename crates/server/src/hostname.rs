@@ -1,7 +1,6 @@
 //! Looks up the host name to advertise for listeners that specify no host.
 
 /// Returns this machine's host name, or `localhost` if none is set.
-#[must_use]
 pub fn hostname() -> String {
     let name = rustix::system::uname()
         .nodename()

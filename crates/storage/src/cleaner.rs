@@ -181,13 +181,11 @@ impl CleanPass {
     }
 
     /// Returns the progress counters.
-    #[must_use]
     pub fn stats(&self) -> CleanStats {
         self.stats
     }
 
     /// Returns whether the key map filled up before the end of the dirty range.
-    #[must_use]
     pub fn is_partial(&self) -> bool {
         self.filter.dirty.end < self.planned_end
     }

@@ -88,7 +88,6 @@ impl Default for LogConfig {
 
 impl LogConfig {
     /// Returns whether records are acknowledged only after fsync (flush mode `ack`).
-    #[must_use]
     pub fn counts_flushed_only(&self) -> bool {
         self.flush_messages <= 1
     }
@@ -116,7 +115,6 @@ pub struct JournalConfig {
 
 impl JournalConfig {
     /// Returns the default settings for a journal of at most `bytes` on disk.
-    #[must_use]
     pub fn with_size(bytes: usize) -> JournalConfig {
         const FILE_BYTES: usize = 4 << 20;
         JournalConfig {

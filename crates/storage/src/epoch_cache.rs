@@ -23,24 +23,20 @@ pub struct EpochCache {
 
 impl EpochCache {
     /// Returns the entries, oldest first.
-    #[must_use]
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    #[must_use]
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
     }
 
     /// Returns the oldest entry.
-    #[must_use]
     pub fn first(&self) -> Option<EpochEntry> {
         self.entries.first().copied()
     }
 
     /// Returns the leader epoch of the record at `offset`.
-    #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self
             .entries
@@ -52,7 +48,6 @@ impl EpochCache {
     }
 
     /// Returns the largest known epoch that is less than or equal to `epoch`.
-    #[must_use]
     pub fn floor(&self, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.epoch <= epoch);
         after
@@ -66,7 +61,6 @@ impl EpochCache {
     ///
     /// The latest epoch ends at `log_end_offset`. An epoch older than all entries ends where the
     /// first entry starts. An epoch newer than all entries returns `None`.
-    #[must_use]
     pub fn end_offset(
         &self,
         requested: LeaderEpoch,

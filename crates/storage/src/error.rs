@@ -35,7 +35,6 @@ pub enum DiskError {
 
 impl DiskError {
     /// Returns whether the error is temporary, so that a later retry may succeed.
-    #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
             DiskError::NoSpace | DiskError::TooManyFiles => true,
@@ -144,7 +143,6 @@ pub enum LogError {
 
 impl LogError {
     /// Returns whether the error is temporary, so that a later retry may succeed.
-    #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
             LogError::Disk(error) => error.is_transient(),
@@ -262,7 +260,6 @@ pub enum LogDirError {
 
 impl LogDirError {
     /// Returns whether the error is temporary, so that a later retry may succeed.
-    #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, LogDirError::Disk(error) if error.is_transient())
     }

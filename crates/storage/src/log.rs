@@ -110,23 +110,19 @@ pub struct Log {
 }
 
 impl Log {
-    #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    #[must_use]
     pub fn id(&self) -> PartitionId {
         self.id
     }
 
     /// Returns the partition directory.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.dir
     }
 
-    #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
     }
@@ -139,32 +135,27 @@ impl Log {
     }
 
     /// Returns the first readable offset.
-    #[must_use]
     pub fn log_start_offset(&self) -> Offset {
         self.log_start_offset
     }
 
     /// Returns the offset that the next appended record will get.
-    #[must_use]
     pub fn log_end_offset(&self) -> Offset {
         self.active.end().offset
     }
 
     /// Returns the offset below which all records are durable.
-    #[must_use]
     pub fn flushed_offset(&self) -> Offset {
         self.flushed_offset
     }
 
     /// Returns the log generation, which changes on every truncation. It is unique among all logs
     /// that this process has opened in the log directory.
-    #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
     /// Returns the total size of all segments.
-    #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.sealed
             .iter()
@@ -173,19 +164,16 @@ impl Log {
             + self.active.end().position
     }
 
-    #[must_use]
     pub fn epochs(&self) -> &EpochCache {
         &self.epochs
     }
 
-    #[must_use]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest()
     }
 
     /// Returns the largest known epoch up to `epoch` and its end offset, as in OffsetForLeaderEpoch
     /// (KIP-101).
-    #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         self.epochs.end_offset(epoch, self.log_end_offset())
     }
@@ -210,7 +198,6 @@ impl Log {
 
     /// Returns whether the log has state for this producer. Unknown producers skip the sequence
     /// check.
-    #[must_use]
     pub fn knows_producer(&self, producer_id: i64) -> bool {
         self.producers
             .own(producer_id, self.imported_end())
@@ -218,13 +205,11 @@ impl Log {
     }
 
     /// Returns the state of the partition's idempotent producers, sorted by id.
-    #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
         self.producers.describe()
     }
 
     /// Returns the number of producers, each of which takes up to [`crate::PRODUCER_BYTES`].
-    #[must_use]
     pub fn producer_count(&self) -> usize {
         self.producers.len()
     }
@@ -254,7 +239,6 @@ impl Log {
     }
 
     /// Includes the active segment.
-    #[must_use]
     pub fn segment_count(&self) -> usize {
         self.sealed.len() + 1
     }
@@ -266,7 +250,6 @@ impl Log {
     }
 
     /// Returns a handle for reading the log from any thread.
-    #[must_use]
     pub fn reader(&self) -> LogReader {
         LogReader::new(Arc::clone(&self.shared))
     }

@@ -152,19 +152,16 @@ impl LogDir {
         Ok((dir, opened))
     }
 
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.state.path
     }
 
     /// Returns the `directory.id` from `meta.properties`.
-    #[must_use]
     pub fn directory_id(&self) -> Uuid {
         self.meta.lock().directory_id
     }
 
     /// Returns whether an I/O error has taken the directory offline (S-6).
-    #[must_use]
     pub fn failed(&self) -> bool {
         self.state.failed()
     }

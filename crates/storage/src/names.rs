@@ -100,7 +100,6 @@ pub(crate) fn parse_log_active_file(name: &str) -> Option<(PartitionIndex, Optio
 }
 
 /// Whether `name` may name a topic: the charset and length of Kafka.
-#[must_use]
 pub(crate) fn is_topic_name(name: &str) -> bool {
     ottla_types::validate_topic_name(name).is_ok()
 }

@@ -114,13 +114,11 @@ pub struct LogSlice {
 impl LogSlice {
     /// Returns whether the slice is in the active segment, whose data was validated on append and
     /// is usually still in the page cache.
-    #[must_use]
     pub fn is_newest(&self) -> bool {
         self.is_newest
     }
 
     /// Returns whether the slice contains no batches.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -160,7 +158,6 @@ impl LogSlice {
     }
 
     /// Reads the batch headers. Returns `None` if one is unreadable or malformed.
-    #[must_use]
     pub fn headers(&self) -> Option<Vec<BatchHeader>> {
         let end = self.position + self.len as u64;
         let mut scan = HeaderScan::new(&*self.file, self.position, end, 2048);
@@ -188,25 +185,21 @@ impl LogReader {
     }
 
     /// Returns whether an I/O error has taken the log directory offline (S-6).
-    #[must_use]
     pub fn directory_failed(&self) -> bool {
         self.shared.state.failed()
     }
 
     /// Returns the first readable offset.
-    #[must_use]
     pub fn log_start_offset(&self) -> Offset {
         Offset::saturating(self.shared.log_start_offset.load(Ordering::Acquire))
     }
 
     /// Returns the offset that the next appended record will get.
-    #[must_use]
     pub fn log_end_offset(&self) -> Offset {
         self.shared.snapshot.load().log_end_offset()
     }
 
     /// Returns the total size of all segments.
-    #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.shared
             .snapshot
@@ -218,7 +211,6 @@ impl LogReader {
     }
 
     /// Returns the log generation, which increases with every truncation.
-    #[must_use]
     pub fn generation(&self) -> u64 {
         self.shared.snapshot.load().generation
     }

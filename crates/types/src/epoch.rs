@@ -19,19 +19,16 @@ macro_rules! epoch {
 
             /// Creates an epoch. Returns `None` for a negative number, which means "no epoch" on
             /// the wire.
-            #[must_use]
             pub const fn new(value: $inner) -> Option<$name> {
                 if value < 0 { None } else { Some($name(value)) }
             }
 
             /// Creates an epoch, clamping a negative number to zero.
-            #[must_use]
             pub const fn saturating(value: $inner) -> $name {
                 $name(if value < 0 { 0 } else { value })
             }
 
             /// Returns the epoch as the integer used on the wire.
-            #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
             }

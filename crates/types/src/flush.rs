@@ -17,7 +17,6 @@ pub enum FlushMode {
 
 impl FlushMode {
     /// Returns the mode that a value of `flush.messages` selects.
-    #[must_use]
     pub fn of_flush_messages(count: u64) -> FlushMode {
         match count {
             0 | 1 => FlushMode::Ack,

@@ -17,13 +17,11 @@ macro_rules! number_id {
         impl $name {
             /// Creates an id. Returns `None` for a negative number, which means "no id" on the
             /// wire.
-            #[must_use]
             pub const fn new(value: $inner) -> Option<$name> {
                 if value < 0 { None } else { Some($name(value)) }
             }
 
             /// Returns the id as the integer used on the wire.
-            #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
             }
@@ -60,7 +58,6 @@ pub struct TopicId(Uuid);
 
 impl TopicId {
     /// Creates a topic id. Returns `None` for the nil UUID, which means "no id" on the wire.
-    #[must_use]
     pub fn new(uuid: Uuid) -> Option<TopicId> {
         if uuid.is_nil() {
             None
@@ -70,7 +67,6 @@ impl TopicId {
     }
 
     /// Returns the topic id as a UUID.
-    #[must_use]
     pub const fn uuid(self) -> Uuid {
         self.0
     }

@@ -18,19 +18,16 @@ impl Offset {
     pub const ZERO: Offset = Offset(0);
 
     /// Creates an offset. Returns `None` for a negative number, which is a sentinel on the wire.
-    #[must_use]
     pub const fn new(value: i64) -> Option<Offset> {
         if value < 0 { None } else { Some(Offset(value)) }
     }
 
     /// Creates an offset, clamping a negative number to zero.
-    #[must_use]
     pub const fn saturating(value: i64) -> Offset {
         Offset(if value < 0 { 0 } else { value })
     }
 
     /// Returns the offset as the integer used on the wire.
-    #[must_use]
     pub const fn get(self) -> i64 {
         self.0
     }
@@ -48,7 +45,6 @@ impl Offset {
     }
 
     /// Returns this offset minus `earlier`, which may be negative.
-    #[must_use]
     pub const fn since(self, earlier: Offset) -> i64 {
         self.0.saturating_sub(earlier.0)
     }

@@ -15,7 +15,6 @@ pub enum ScramMechanism {
 
 impl ScramMechanism {
     /// Returns the SASL mechanism name.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -24,7 +23,6 @@ impl ScramMechanism {
     }
 
     /// Returns the mechanism's number in Kafka's SCRAM credential APIs.
-    #[must_use]
     pub const fn code(self) -> i8 {
         match self {
             Self::Sha256 => 1,
@@ -33,7 +31,6 @@ impl ScramMechanism {
     }
 
     /// Returns the mechanism with this number in Kafka's SCRAM credential APIs.
-    #[must_use]
     pub fn from_code(code: i8) -> Option<Self> {
         [Self::Sha256, Self::Sha512]
             .into_iter()
@@ -88,7 +85,6 @@ pub struct ScramUsers {
 
 impl ScramUsers {
     /// Returns whether the cluster has never had a SCRAM user.
-    #[must_use]
     pub fn is_unused(&self) -> bool {
         self.users.is_empty() && self.decoy_key.is_none()
     }

@@ -9,7 +9,6 @@ pub const CLOCK_TOLERANCE_MS: u64 = 30_000;
 
 /// Returns how long a node must have run before it expires, by a stored timestamp, something that
 /// is kept for `retention_ms`. Clients use this time to return after an outage.
-#[must_use]
 pub fn restart_grace_ms(retention_ms: u64) -> u64 {
     (retention_ms / 4).min(30 * 60_000)
 }
@@ -29,7 +28,6 @@ impl MonotonicMs {
     }
 
     /// Returns the milliseconds elapsed since `earlier`, saturating at zero.
-    #[must_use]
     pub const fn ms_since(self, earlier: MonotonicMs) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -80,7 +78,6 @@ pub struct ClusterTime {
 
 impl ClusterTime {
     /// Returns how far the time by which data expires trails the time for timestamps.
-    #[must_use]
     pub fn expiry_lag_ms(&self) -> u64 {
         u64::try_from(self.timestamp.0.saturating_sub(self.bounds.earliest.0)).unwrap_or(0)
     }

@@ -42,7 +42,6 @@ macro_rules! apis {
             pub const ALL: &[Api] = &[$(Api::$api),*];
 
             /// Returns the client API with this key, if there is one.
-            #[must_use]
             pub const fn from_key(key: i16) -> Option<Api> {
                 match key {
                     $($key => Some(Api::$api),)*
@@ -82,31 +81,26 @@ struct Spec {
 
 impl Api {
     /// Returns the API key used in request headers.
-    #[must_use]
     pub const fn key(self) -> i16 {
         self as i16
     }
 
     /// Returns whether the API belongs to Ottla's admin service, and is unknown to Kafka.
-    #[must_use]
     pub const fn is_private(self) -> bool {
         self.key() >= 20_300
     }
 
     /// Returns Kafka's name for the API, such as `ListOffsets`.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         self.spec().name
     }
 
     /// Returns the versions of the API that this crate can encode and decode.
-    #[must_use]
     pub const fn versions(self) -> Versions {
         self.spec().request.versions
     }
 
     /// Returns whether `version` uses compact lengths and tagged fields (KIP-482).
-    #[must_use]
     pub const fn is_flexible(self, version: i16) -> bool {
         version >= self.spec().request.first_flexible
     }

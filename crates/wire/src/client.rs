@@ -47,7 +47,6 @@ impl From<DecodeError> for ClientCodecError {
 }
 
 /// Returns the highest version up to `cap` that both this client and the broker support.
-#[must_use]
 pub fn negotiate<R: Request>(served: Versions, cap: i16) -> Option<i16> {
     let ours = supported_versions::<R>();
     let version = served.max.min(ours.max).min(cap);
@@ -101,7 +100,6 @@ impl RequestFrame {
     }
 
     /// Returns the frame size in bytes, including the length prefix.
-    #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.head.len() + self.tail.iter().map(Bytes::len).sum::<usize>()
     }

@@ -17,7 +17,6 @@ macro_rules! error_codes {
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$variant),*];
 
             /// Returns the numeric error code used on the wire.
-            #[must_use]
             pub const fn code(self) -> i16 {
                 match self {
                     $(ErrorCode::$variant => $code,)*
@@ -25,7 +24,6 @@ macro_rules! error_codes {
             }
 
             /// Returns the error with this numeric code, or `None` if the code is unknown.
-            #[must_use]
             pub const fn from_code(code: i16) -> Option<ErrorCode> {
                 match code {
                     $($code => Some(ErrorCode::$variant),)*
@@ -34,7 +32,6 @@ macro_rules! error_codes {
             }
 
             /// Returns Kafka's name for the error, such as `NOT_COORDINATOR`.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
                     $(ErrorCode::$variant => $name,)*
@@ -43,7 +40,6 @@ macro_rules! error_codes {
 
             /// Returns whether a client may retry the request unchanged, possibly after a metadata
             /// refresh.
-            #[must_use]
             pub const fn is_retriable(self) -> bool {
                 match self {
                     $(ErrorCode::$variant => $retriable,)*

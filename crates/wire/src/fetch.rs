@@ -106,7 +106,6 @@ pub enum Records<F> {
 
 impl<F> Records<F> {
     /// Returns the size of the record batches in bytes.
-    #[must_use]
     pub fn len(&self) -> usize {
         match self {
             Records::Empty => 0,
@@ -116,7 +115,6 @@ impl<F> Records<F> {
     }
 
     /// Returns whether there are no record batches.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

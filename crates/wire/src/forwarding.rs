@@ -29,20 +29,17 @@ pub enum Identity {
 
 impl Identity {
     /// Returns the tagged field that declares or acknowledges this identity.
-    #[must_use]
     pub fn to_fields(&self) -> TaggedFields {
         // Serializing a string and an address cannot fail.
         TaggedFields::from([(TAG, serde_json::to_vec(self).unwrap_or_default().into())])
     }
 
     /// Returns whether the field is present, even if it is malformed.
-    #[must_use]
     pub fn is_declared(fields: &TaggedFields) -> bool {
         fields.contains_key(&TAG)
     }
 
     /// Decodes the field. Returns `None` if it is absent or malformed.
-    #[must_use]
     pub fn from_fields(fields: &TaggedFields) -> Option<Identity> {
         let field = fields
             .get(&TAG)

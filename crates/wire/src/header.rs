@@ -121,7 +121,6 @@ pub struct HeaderSummary {
 impl HeaderSummary {
     /// Extracts the readable fields of a rejected header. Returns `None` for a frame under four
     /// bytes.
-    #[must_use]
     pub fn peek(mut frame: &[u8]) -> Option<HeaderSummary> {
         let (api_key, version) = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
         let correlation_id = frame.try_get_i32().ok();

@@ -136,14 +136,12 @@ pub struct Versions {
 
 impl Versions {
     /// Returns whether `version` is in the range.
-    #[must_use]
     pub const fn contains(self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }
 }
 
 /// Returns the versions of message type `M` that this crate can encode and decode.
-#[must_use]
 pub const fn supported_versions<M: Message>() -> Versions {
     M::SPEC.versions
 }

@@ -14,7 +14,6 @@ pub fn decode_request<R: Request>(version: i16, body: Bytes) -> Result<R, Decode
 }
 
 /// Returns an upper bound on the memory used by a request frame plus its decoded form.
-#[must_use]
 pub fn decoded_bytes_of_frame(frame: &[u8]) -> usize {
     let decoded =
         RawHeader::parse(frame).map_or(0, |raw| decoded_bytes_max(raw.api, raw.version, raw.body));
@@ -22,7 +21,6 @@ pub fn decoded_bytes_of_frame(frame: &[u8]) -> usize {
 }
 
 /// Returns an upper bound on the memory that a decoded request uses in addition to `body`.
-#[must_use]
 pub fn decoded_bytes_max(api: Api, version: i16, body: &[u8]) -> usize {
     api.request_layout(version).decoded_bytes_max(body)
 }

@@ -75,7 +75,6 @@ impl<F> ShareFetchResponse<F> {
 
 impl<F> SharePartitionResponse<F> {
     /// Creates a row without records and errors.
-    #[must_use]
     pub fn new(partition_index: i32) -> SharePartitionResponse<F> {
         SharePartitionResponse {
             partition_index,

@@ -11,19 +11,16 @@ pub struct StrBytes(ByteString);
 
 impl StrBytes {
     /// Returns the empty string.
-    #[must_use]
     pub const fn new() -> StrBytes {
         StrBytes(ByteString::new())
     }
 
     /// Wraps a constant without allocating.
-    #[must_use]
     pub const fn from_static_str(text: &'static str) -> StrBytes {
         StrBytes(ByteString::from_static(text))
     }
 
     /// Takes over the buffer of `text`.
-    #[must_use]
     pub fn from_string(text: String) -> StrBytes {
         StrBytes(text.into())
     }
@@ -35,7 +32,6 @@ impl StrBytes {
 
     /// Returns the text.
     #[inline]
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -50,7 +50,6 @@ pub struct ReplicaSnapshot {
 
 impl DrivenBroker {
     /// Returns the published state of every local replica, ordered by partition.
-    #[must_use]
     pub fn replicas(&self) -> Vec<ReplicaSnapshot> {
         let all = self.parts.shared.registry.all();
         let mut replicas: Vec<ReplicaSnapshot> = all

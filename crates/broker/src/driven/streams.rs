@@ -53,7 +53,6 @@ impl Drop for Downlink {
 
 impl DrivenBroker {
     /// Returns the leaders that this broker needs replica streams to.
-    #[must_use]
     pub fn wanted_leaders(&self) -> Vec<BrokerId> {
         self.parts.peers.fetchers.wanted()
     }

@@ -39,7 +39,6 @@ pub struct LogWatch {
 
 impl BrokerHandle {
     /// Returns the broker's clock, for tasks that also run in the simulator.
-    #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.shared.clock
     }
@@ -130,7 +129,6 @@ impl BrokerHandle {
 
 impl LeaderLog {
     /// Returns the log's reader, whose calls may block on the disk.
-    #[must_use]
     pub fn reader(&self) -> Option<&ottla_storage::LogReader> {
         self.view.reader.as_ref()
     }

@@ -20,7 +20,6 @@ pub enum Assignor {
 
 impl Assignor {
     /// Returns the protocol name used in JoinGroup.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Assignor::Range => "range",
@@ -30,7 +29,6 @@ impl Assignor {
     }
 
     /// Returns whether members keep their partitions during a rebalance.
-    #[must_use]
     pub const fn is_cooperative(self) -> bool {
         matches!(self, Assignor::CooperativeSticky)
     }

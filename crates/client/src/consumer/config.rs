@@ -62,7 +62,6 @@ pub struct ConsumerConfig {
 
 impl ConsumerConfig {
     /// Creates the default configuration, without a group id.
-    #[must_use]
     pub fn new(client: ClientConfig) -> ConsumerConfig {
         ConsumerConfig {
             client,

@@ -21,26 +21,22 @@ use ottla_wire::ErrorCode;
 
 impl Consumer {
     /// Returns the offset of the next record to poll, or `None` if it is not resolved yet.
-    #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<i64> {
         let position = self.partitions.get(partition)?.position()?;
         Some(position.offset)
     }
 
     /// Returns the partition's high watermark as of the last fetch.
-    #[must_use]
     pub fn high_watermark(&self, partition: &TopicPartition) -> Option<i64> {
         self.partitions.get(partition)?.high_watermark
     }
 
     /// Returns the partition's last stable offset as of the last fetch.
-    #[must_use]
     pub fn last_stable_offset(&self, partition: &TopicPartition) -> Option<i64> {
         self.partitions.get(partition)?.last_stable_offset
     }
 
     /// Returns the partition's log start offset as of the last fetch.
-    #[must_use]
     pub fn log_start_offset(&self, partition: &TopicPartition) -> Option<i64> {
         self.partitions.get(partition)?.log_start_offset
     }
@@ -203,7 +199,6 @@ impl Consumer {
 
     /// Returns the offsets that [`Consumer::commit`] would commit. Unresolved positions are
     /// omitted.
-    #[must_use]
     pub fn positions(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
         let positions = self.partitions.iter().filter_map(|(partition, state)| {
             let position = state.position()?;

@@ -39,7 +39,6 @@ pub struct Polled {
 
 impl Polled {
     /// Returns whether the poll returned neither records nor events.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.events.is_empty()
     }

@@ -37,7 +37,6 @@ pub struct CommittedOffset {
 
 impl CommittedOffset {
     /// Creates a committed offset without a leader epoch or metadata.
-    #[must_use]
     pub const fn new(offset: i64) -> CommittedOffset {
         CommittedOffset {
             offset,

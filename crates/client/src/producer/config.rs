@@ -60,7 +60,6 @@ pub struct ProducerConfig {
 
 impl ProducerConfig {
     /// Creates the default configuration: idempotent, with `acks=all`.
-    #[must_use]
     pub fn new(client: ClientConfig) -> ProducerConfig {
         ProducerConfig {
             client,

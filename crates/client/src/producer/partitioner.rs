@@ -68,7 +68,6 @@ impl Partitioner {
 
 /// Returns the partition that Kafka's Java client chooses for `key`, or `None` if `partitions` is
 /// not positive.
-#[must_use]
 pub fn partition_for_key(key: &[u8], partitions: i32) -> Option<i32> {
     if partitions <= 0 {
         return None;

@@ -175,7 +175,6 @@ pub enum DeliveryError {
 impl DeliveryError {
     /// Returns whether the record may be in the log. If not, resending it cannot create a
     /// duplicate.
-    #[must_use]
     pub const fn may_have_happened(&self) -> bool {
         match self {
             DeliveryError::Rejected {

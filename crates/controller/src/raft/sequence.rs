@@ -15,7 +15,6 @@ use ottla_format::STORE_SEQUENCE;
 pub(super) const SEQUENCE_FILE: &str = "ottla-sequence";
 
 /// Returns whether the directory holds a controller's store, or what is left of one.
-#[must_use]
 pub fn has_store(directory: &Path) -> bool {
     ["CURRENT", SEQUENCE_FILE]
         .iter()

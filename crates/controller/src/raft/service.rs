@@ -159,7 +159,6 @@ pub(super) fn copy_refused(key: ReplicaKey, address: &Address) -> String {
 
 /// Returns whether a controller failed because its original is running (C-14). The reason may come
 /// from a peer, so it is only known as text.
-#[must_use]
 pub fn is_copy_refusal(failure: &str) -> bool {
     failure.contains(IS_COPY)
 }

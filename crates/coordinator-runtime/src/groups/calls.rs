@@ -29,7 +29,6 @@ pub struct JoinGroup {
 
 impl JoinGroup {
     /// Creates the call with a random member id suffix.
-    #[must_use]
     pub fn new(request: JoinRequest) -> JoinGroup {
         let id_suffix = uuid::Uuid::new_v4().to_string();
         JoinGroup { request, id_suffix }

@@ -33,7 +33,6 @@ pub struct ShareHandle {
 
 impl ShareHandle {
     /// Creates a handle that runs on `host` and finds group coordinators through `offsets_topic`.
-    #[must_use]
     pub fn new(
         broker: BrokerHandle,
         host: Arc<dyn ShareHost>,
@@ -120,13 +119,11 @@ impl ShareHandle {
     }
 
     /// See [`ShareSessions::usage`].
-    #[must_use]
     pub fn session_usage(&self) -> [ottla_budget::Usage; 2] {
         self.sessions.lock().usage()
     }
 
     /// Returns the current counters and gauges.
-    #[must_use]
     pub fn metrics(&self) -> ShareMetrics {
         let (sessions, session_partitions) = self.sessions.lock().counts();
         let counters = *self.env.counters.lock();

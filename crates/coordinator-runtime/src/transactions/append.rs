@@ -13,7 +13,6 @@ use ottla_types::WallClockMs;
 use super::config::WRITE_TIMEOUT_MS;
 
 /// Builds the control batch of a marker, to be produced with acks=all.
-#[must_use]
 pub fn marker_entry(marker: &Marker, now: WallClockMs) -> ProduceEntry {
     let end = EndTransaction {
         commit: marker.commit,
@@ -35,7 +34,6 @@ pub fn marker_entry(marker: &Marker, now: WallClockMs) -> ProduceEntry {
 }
 
 /// Builds the command that stores the markers of deleted partitions (P-39).
-#[must_use]
 pub fn missed_markers_command(markers: &[Marker]) -> Command {
     let missed = |marker: &Marker| MissedMarker {
         producer_id: marker.producer.id,
@@ -53,7 +51,6 @@ pub fn missed_markers_command(markers: &[Marker]) -> Command {
 }
 
 /// Converts the result of a marker's append.
-#[must_use]
 pub fn marker_result(result: &Result<Produced, ProduceError>) -> MarkerResult {
     match result {
         // A partition accepts a newer producer epoch only when the older transaction has ended.

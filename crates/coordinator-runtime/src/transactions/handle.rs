@@ -28,12 +28,10 @@ pub struct TransactionsHandle {
 
 impl TransactionsHandle {
     /// Returns this broker's call streams, which share groups use too.
-    #[must_use]
     pub fn peers(&self) -> Arc<PeerStreams> {
         Arc::clone(&self.peers)
     }
 
-    #[must_use]
     pub fn coordinator(&self) -> &Handle<TxnCoordinator> {
         &self.coordinator
     }

@@ -45,7 +45,6 @@ impl Transactions {
     }
 
     /// Returns a handle for request handlers.
-    #[must_use]
     pub fn handle(&self) -> TransactionsHandle {
         TransactionsHandle {
             coordinator: self.service.handle(),

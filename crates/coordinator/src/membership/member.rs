@@ -139,13 +139,11 @@ impl Member {
         member
     }
 
-    #[must_use]
     pub fn epoch(&self) -> i32 {
         self.holding.epoch
     }
 
     /// Returns the units that the member may be using: those assigned and those being revoked.
-    #[must_use]
     pub fn held(&self) -> Units {
         self.assigned()
             .chain(self.holding.revoking.keys().copied())

@@ -28,7 +28,6 @@ pub struct Unit {
 }
 
 impl Unit {
-    #[must_use]
     pub fn of_topic(role: Role, topic_id: TopicId, partition: i32) -> Unit {
         Unit {
             role,

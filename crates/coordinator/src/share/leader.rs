@@ -202,7 +202,6 @@ impl ShareLeader {
     }
 
     /// Returns whether a partition waits for the next round.
-    #[must_use]
     pub fn needs_sync(&self) -> bool {
         !self.unsynced.is_empty()
     }
@@ -256,7 +255,6 @@ impl ShareLeader {
     }
 
     /// Returns whether no partition is open.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -226,7 +226,6 @@ impl SharePartition {
         });
     }
 
-    #[must_use]
     pub fn locked(&self) -> i64 {
         self.window
             .in_flight()

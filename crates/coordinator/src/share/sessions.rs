@@ -115,7 +115,6 @@ fn bytes(key: &SessionKey, partitions: usize) -> usize {
 
 impl ShareSessions {
     /// Creates a cache for `group.share.max.share.sessions` sessions.
-    #[must_use]
     pub fn new(sessions_max: usize) -> ShareSessions {
         ShareSessions {
             sessions: BTreeMap::new(),
@@ -208,13 +207,11 @@ impl ShareSessions {
     }
 
     /// Returns the number of sessions and the number of partitions in them.
-    #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         (self.sessions.len(), self.charges.partition_count)
     }
 
     /// Returns the usage of `share_sessions` and `share_session_bytes`.
-    #[must_use]
     pub fn usage(&self) -> [Usage; 2] {
         [self.charges.slots.usage(), self.charges.bytes.usage()]
     }

@@ -37,7 +37,6 @@ impl ShareState {
     }
 
     /// Returns the number of unfinished offsets in `log`, a partition's readable range (KIP-1226).
-    #[must_use]
     pub fn lag(&self, log: std::ops::Range<Offset>) -> i64 {
         Window::decode(self.start_offset, &self.runs)
             .runs(log)

@@ -139,7 +139,6 @@ pub enum TxnError {
 
 impl TxnError {
     /// Returns whether the same request may succeed later.
-    #[must_use]
     pub fn is_retriable(self) -> bool {
         matches!(
             self,

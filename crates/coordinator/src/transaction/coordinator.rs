@@ -36,7 +36,6 @@ pub struct TxnCoordinator {
 
 impl TxnCoordinator {
     /// Creates the standby of an empty partition, which charges its transactional ids to `budget`.
-    #[must_use]
     pub fn new(rules: TxnRules, budget: StateBudget) -> TxnCoordinator {
         TxnCoordinator {
             rules,
@@ -83,7 +82,6 @@ impl TxnCoordinator {
         range.map(|(id, txn)| (id.as_str(), txn))
     }
 
-    #[must_use]
     pub fn id_count(&self) -> usize {
         self.committed.len()
     }
@@ -203,7 +201,6 @@ impl TxnCoordinator {
     }
 
     /// Returns the earliest timer deadline.
-    #[must_use]
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         self.timers.first().map(|(deadline, _)| *deadline)
     }

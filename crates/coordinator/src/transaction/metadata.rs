@@ -16,7 +16,6 @@ pub struct Producer {
 
 impl Producer {
     /// Converts wire values. Returns `None` if either is negative.
-    #[must_use]
     pub fn new(id: i64, epoch: i16) -> Option<Producer> {
         Some(Producer {
             id: ProducerId::new(id)?,
@@ -74,7 +73,6 @@ impl TxnState {
     ];
 
     /// Returns the name that Kafka's APIs use for the state.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             TxnState::Empty => "Empty",
@@ -87,19 +85,16 @@ impl TxnState {
     }
 
     /// Returns whether the outcome is decided but markers may still be missing.
-    #[must_use]
     pub fn is_prepared(self) -> bool {
         matches!(self, TxnState::PrepareCommit | TxnState::PrepareAbort)
     }
 
     /// Returns whether the transaction can hold back the last stable offset of a partition.
-    #[must_use]
     pub fn is_open(self) -> bool {
         self == TxnState::Ongoing || self.is_prepared()
     }
 
     /// Returns true for a commit, false for an abort, and `None` if nothing is decided.
-    #[must_use]
     pub fn decision(self) -> Option<bool> {
         match self {
             TxnState::Empty | TxnState::Ongoing => None,
@@ -179,7 +174,6 @@ impl TxnMetadata {
     }
 
     /// Returns the milliseconds since the latest transaction started, or zero if there is none.
-    #[must_use]
     pub fn age_ms(&self, now: WallClockMs) -> u64 {
         let started_at = self.started_at.unwrap_or(now);
         u64::try_from(now.0.saturating_sub(started_at.0)).unwrap_or(0)

@@ -10,7 +10,6 @@ use super::Link;
 impl Link {
     /// Returns the time for timestamps and for deleting data. It takes no lock.
     #[inline]
-    #[must_use]
     pub fn time(&self) -> ClusterTime {
         let clock = self.inner.clock.load();
         let (now, wall) = self.inner.host.clocks();
@@ -18,7 +17,6 @@ impl Link {
     }
 
     /// Returns the clock reading for the next heartbeat.
-    #[must_use]
     pub fn clock_reading(&self) -> ClockReading {
         let (now, wall) = self.inner.host.clocks();
         self.inner.clock.load().reading(now, wall)

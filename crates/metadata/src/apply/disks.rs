@@ -144,7 +144,6 @@ impl crate::Image {
     /// report if any of them acknowledged records before flushing. If the last known ELR is empty,
     /// all replicas report, to inform an operator's unclean election. They also do after a quorum
     /// recovery.
-    #[must_use]
     pub fn asks_for_log(&self, topic: &str, record: &PartitionRecord, broker_id: BrokerId) -> bool {
         let acks_before_flush = |id: &BrokerId| {
             self.broker(*id).is_some_and(|broker| {

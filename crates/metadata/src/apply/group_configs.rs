@@ -31,7 +31,6 @@ fn bytes(group_id: &str, configs: &Configs) -> usize {
 
 impl Image {
     /// Returns what each tenant holds in group configs. Linear in their number.
-    #[must_use]
     pub fn group_config_ledger(&self) -> Ledger {
         let mut ledger = Ledger::new("group_config_bytes", BYTES_MAX);
         for (resource, configs) in &self.configs {

@@ -21,7 +21,6 @@ pub(super) fn cost_of_configs(configs: &BTreeMap<String, String>) -> usize {
 
 impl Image {
     /// Returns the partitions of each tenant. Linear in the number of topics.
-    #[must_use]
     pub fn partition_ledger(&self) -> Ledger {
         let mut held = BTreeMap::<&str, usize>::new();
         for topic in self.topics.values() {

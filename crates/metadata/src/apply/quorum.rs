@@ -84,7 +84,6 @@ fn recovered(before: &PartitionRecord) -> PartitionRecord {
 
 impl PartitionRecord {
     /// Returns whether the first election after a quorum recovery is pending.
-    #[must_use]
     pub fn awaits_all_logs(&self) -> bool {
         !self.recovered_isr.is_empty()
     }

@@ -9,7 +9,6 @@ impl Leader {
     /// Returns the smallest log start offset among the replicas that are in service or in the
     /// maximal ISR, or `None` until all have reported. `local` is the leader's persisted log start
     /// offset.
-    #[must_use]
     pub fn low_watermark(&self, local: Offset) -> Option<Offset> {
         let others = self.replicas.iter().filter(|id| **id != self.local);
         let mut live = others.filter(|id| self.is_live(**id));

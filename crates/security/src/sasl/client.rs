@@ -79,7 +79,6 @@ impl SaslClient {
         })
     }
 
-    #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
     }

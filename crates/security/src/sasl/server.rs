@@ -101,13 +101,11 @@ impl SaslServer {
     }
 
     /// Returns `sasl.server.max.receive.size`, the size limit of a request before login.
-    #[must_use]
     pub fn message_bytes_max(&self) -> usize {
         self.message_bytes_max
     }
 
     /// Returns the time to wait before reporting a failed login (KIP-306).
-    #[must_use]
     pub fn failure_delay(&self) -> Duration {
         self.failure_delay
     }
@@ -175,7 +173,6 @@ impl SaslServer {
 
     /// Returns whether only `ottla.scram.initial.users` vouches for a login that is not this node's
     /// own, so that it may have been revoked. This can take milliseconds.
-    #[must_use]
     pub fn is_unconfirmed(&self, login: &Login) -> bool {
         let proof = login.scram.as_ref().filter(|proof| !proof.is_stored);
         proof.is_some_and(|proof| !self.directory.is_own(login.principal.name(), proof))
@@ -207,7 +204,6 @@ enum State {
 }
 
 impl ServerExchange {
-    #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
     }

@@ -11,13 +11,11 @@ use ottla_types::{ScramCredential, ScramMechanism, SecretBytes};
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
 
 /// Returns the length of the mechanism's keys and salted passwords.
-#[must_use]
 pub fn key_bytes(mechanism: ScramMechanism) -> usize {
     algorithms(mechanism).0.digest_algorithm().output_len()
 }
 
 /// Derives the salted password that AlterUserScramCredentials carries.
-#[must_use]
 pub fn salted_password(
     mechanism: ScramMechanism,
     password: &str,
@@ -37,7 +35,6 @@ pub fn salted_password(
 }
 
 /// Derives the credential that a server stores from a salted password.
-#[must_use]
 pub fn credential(
     mechanism: ScramMechanism,
     salted_password: &[u8],
@@ -56,7 +53,6 @@ pub fn credential(
 }
 
 /// Returns 32 random letters and digits, for use as a nonce, salt or generated password.
-#[must_use]
 pub fn random_text() -> String {
     let mut bytes = [0; 24];
     aws_lc_rs::rand::fill(&mut bytes).expect("AWS-LC aborts instead of returning without entropy");

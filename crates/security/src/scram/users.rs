@@ -209,7 +209,6 @@ fn is_password(mechanism: ScramMechanism, stored: &ScramCredential, password: &s
 
 /// Formats an entry of `ottla.scram.initial.users` with which nobody can log in. A salted password
 /// would not do: it is all that a SCRAM client needs (RFC 5802, section 3).
-#[must_use]
 pub fn initial_user_entry(mechanism: ScramMechanism, name: &str, password: &str) -> String {
     let (salt, iterations) = (random_text().into_bytes(), *ITERATIONS.start());
     let salted = salted_password(mechanism, password, &salt, iterations);

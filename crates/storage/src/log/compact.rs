@@ -13,7 +13,6 @@ use crate::segment::Segment;
 
 impl Log {
     /// Returns the offsets that describe how far the log is compacted.
-    #[must_use]
     pub fn cleaner_marks(&self) -> CleanerMarks {
         self.shared.cleaner.load().marks
     }

@@ -22,7 +22,6 @@ use crate::reader::Damage;
 
 impl Log {
     /// Returns the first records that are known to be corrupt or missing, if any.
-    #[must_use]
     pub fn damage(&self) -> Option<Damage> {
         self.reader().damage()
     }

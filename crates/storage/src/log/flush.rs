@@ -58,19 +58,16 @@ pub struct FlushDone {
 impl FlushDone {
     /// Returns the offset below which records are durable, provided that the flush succeeded and
     /// the log generation is unchanged.
-    #[must_use]
     pub fn flushed_offset(&self) -> Offset {
         self.up_to
     }
 
     /// Returns the log generation in which the flush started.
-    #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
     /// Returns whether the flush succeeded.
-    #[must_use]
     pub fn is_ok(&self) -> bool {
         self.result.is_ok()
     }
@@ -78,7 +75,6 @@ impl FlushDone {
 
 impl FlushJob {
     /// Returns the log generation in which this job was created.
-    #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
@@ -177,7 +173,6 @@ fn sync_if_present(state: &DirState, path: &Path) -> Result<(), DiskError> {
 
 impl Log {
     /// Returns whether a flush has any work to do.
-    #[must_use]
     pub fn needs_flush(&self) -> bool {
         self.flushed_offset < self.log_end_offset() || self.has_file_work()
     }
@@ -199,7 +194,6 @@ impl Log {
     }
 
     /// Returns whether a sealed segment still needs an fsync, which is due in every flush mode.
-    #[must_use]
     pub fn has_unflushed_segment(&self) -> bool {
         !self.unsynced.is_empty()
     }

@@ -61,7 +61,6 @@ impl Journaling {
 
 impl Log {
     /// Returns whether the next flush needs only a journal entry: [`crate::LogDir::sync_journal`].
-    #[must_use]
     pub fn can_journal(&self) -> bool {
         let Journaling { link, tail, .. } = &self.journaling;
         link.is_some()

@@ -20,7 +20,6 @@ impl Log {
     }
 
     /// Returns the first offset of the partition's oldest open transaction.
-    #[must_use]
     pub fn first_open_transaction(&self) -> Option<Offset> {
         self.producers.unstable.first_open()
     }
@@ -31,7 +30,6 @@ impl Log {
     }
 
     /// Returns the state of one producer, without what was imported.
-    #[must_use]
     pub fn producer(&self, producer_id: i64) -> Option<ActiveProducer> {
         let end = self.imported_end();
         self.producers.own(producer_id, end)?;
@@ -63,7 +61,6 @@ impl Log {
     }
 
     /// Returns the same value as [`crate::LogReader::aborted_version`].
-    #[must_use]
     pub fn aborted_version(&self) -> u64 {
         self.shared.aborted.version()
     }

@@ -165,7 +165,6 @@ impl Checkpoints {
 impl LogDir {
     /// Returns whether a partition had records at the last checkpoint, and was not deleted since.
     /// Call it at startup, for a partition without a directory.
-    #[must_use]
     pub fn has_vanished(&self, id: PartitionId) -> bool {
         let was_written = self.checkpoints.lock().written_before.contains(&id);
         was_written && !self.retained.lock().contains_key(&id)

@@ -31,7 +31,6 @@ impl LogDir {
     }
 
     /// Returns the journal's sizes and counters.
-    #[must_use]
     pub fn journal_stats(&self) -> JournalStats {
         self.journal.stats()
     }

@@ -21,7 +21,6 @@ const UNRELEASED: &str = "ottla-";
 
 impl LogDir {
     /// Returns the highest level whose files may be written here.
-    #[must_use]
     pub fn level(&self) -> Level {
         Level(self.level.load(Ordering::SeqCst))
     }

@@ -44,7 +44,6 @@ impl LogDir {
     }
 
     /// Returns whether the log came back by an undelete. A read error counts as yes.
-    #[must_use]
     pub fn was_undeleted(&self, topic: &str, partition: PartitionIndex) -> bool {
         let marker = self.read_partition_file(&self.partition_path(topic, partition).join(READDED));
         let is_undelete = |bytes: Vec<u8>| {

@@ -76,7 +76,6 @@ impl LogDir {
     }
 
     /// Returns whether the partition has a retained log whose files are as they were at the deletion.
-    #[must_use]
     pub fn is_retained_intact(&self, id: PartitionId) -> bool {
         let check = |directory: String| {
             let dir = self.path().join(directory);

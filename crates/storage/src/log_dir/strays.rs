@@ -103,7 +103,6 @@ impl Marks {
 
 impl LogDir {
     /// Returns the cached number of stray partitions, without disk access.
-    #[must_use]
     pub fn stray_count(&self) -> usize {
         self.strays.count.load(Ordering::Relaxed)
     }

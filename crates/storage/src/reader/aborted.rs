@@ -10,7 +10,6 @@ use crate::error::ReadError;
 
 impl LogReader {
     /// Returns a number that changes whenever the log is truncated or forgets an aborted transaction.
-    #[must_use]
     pub fn aborted_version(&self) -> u64 {
         self.shared.aborted.version()
     }

@@ -58,7 +58,6 @@ impl LogReader {
 
     /// Returns the first records that are known to be corrupt or missing. While there are any, only
     /// CRC-checked reads may be served.
-    #[must_use]
     pub fn damage(&self) -> Option<Damage> {
         let (snapshot, start) = (self.shared.snapshot.load(), self.log_start_offset());
         let missing = snapshot.missing.iter().find(|range| range.end > start);

@@ -10,7 +10,6 @@ use crate::names;
 impl LogReader {
     /// Returns how far the log is compacted. The `purged` and `touched` offsets account for every
     /// gap that an earlier read may have seen.
-    #[must_use]
     pub fn cleaner_marks(&self) -> CleanerMarks {
         self.shared.cleaner.load().marks
     }

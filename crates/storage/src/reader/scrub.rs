@@ -145,7 +145,6 @@ impl LogScrub {
     }
 
     /// Returns the corruption that ended the scrub, even if the log has been repaired since.
-    #[must_use]
     pub fn damage(&self) -> Option<Damage> {
         self.damage
     }

@@ -46,7 +46,6 @@ pub enum TransactionCause {
 
 impl TransactionCause {
     /// Returns the broker's error code, if a broker rejected a request.
-    #[must_use]
     pub const fn code(&self) -> Option<ErrorCode> {
         match self {
             TransactionCause::Delivery(DeliveryError::Rejected { code, .. })

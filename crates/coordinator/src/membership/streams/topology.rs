@@ -136,7 +136,6 @@ impl Topology {
     }
 
     /// Returns the repartition and changelog topics by name.
-    #[must_use]
     pub fn internal_topics(&self) -> BTreeMap<&String, &InternalTopic> {
         let subtopologies = self.subtopologies.iter();
         subtopologies
@@ -145,7 +144,6 @@ impl Topology {
     }
 
     /// Returns every topic that the topology names.
-    #[must_use]
     pub fn topics(&self) -> BTreeSet<&String> {
         let subtopologies = self.subtopologies.iter();
         let outputs =
@@ -179,7 +177,6 @@ impl Topology {
     }
 
     /// Applies a valid topology. `existing` returns a topic's partition count, or 0 if it is absent.
-    #[must_use]
     pub fn layout(&self, existing: &dyn Fn(&str) -> i32) -> Layout {
         let (partitions, problem) = match self.partition_counts(existing) {
             Ok(counts) => {
