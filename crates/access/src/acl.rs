@@ -55,7 +55,6 @@ macro_rules! coded_enum {
 }
 
 coded_enum! {
-    /// The type of resource that an ACL protects.
     ResourceType {
         Topic = 2 "TOPIC",
         Group = 3 "GROUP",
@@ -75,7 +74,6 @@ coded_enum! {
 }
 
 coded_enum! {
-    /// An action on a resource.
     Operation {
         All = 2 "ALL",
         Read = 3 "READ",
@@ -95,7 +93,6 @@ coded_enum! {
 }
 
 coded_enum! {
-    /// The effect of a matching ACL.
     Permission {
         Deny = 2 "DENY",
         Allow = 3 "ALLOW",
@@ -137,7 +134,6 @@ impl ResourceType {
 /// A resource that a client wants to access. It need not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Resource<'a> {
-    /// The type of the resource.
     pub kind: ResourceType,
     /// The topic name, group id or transactional id.
     pub name: &'a str,
@@ -150,19 +146,16 @@ impl<'a> Resource<'a> {
         name: "kafka-cluster",
     };
 
-    /// Returns the resource of a topic.
     pub const fn topic(name: &'a str) -> Resource<'a> {
         let kind = ResourceType::Topic;
         Resource { kind, name }
     }
 
-    /// Returns the resource of a group.
     pub const fn group(name: &'a str) -> Resource<'a> {
         let kind = ResourceType::Group;
         Resource { kind, name }
     }
 
-    /// Returns the resource of a transactional id.
     pub const fn transactional_id(name: &'a str) -> Resource<'a> {
         let kind = ResourceType::TransactionalId;
         Resource { kind, name }
@@ -179,19 +172,15 @@ impl fmt::Display for Resource<'_> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Acl {
-    /// The type of the resources.
     pub resource_type: ResourceType,
     /// A resource name or prefix. The literal name `*` matches every resource of the type.
     pub resource_name: String,
-    /// Whether `resource_name` is a whole name or a prefix.
     pub pattern_type: PatternType,
     /// A principal such as `User:alice`, or `User:*` for everyone.
     pub principal: String,
     /// The client's IP address, or `*` for every address.
     pub host: String,
-    /// The operation that the ACL allows or denies.
     pub operation: Operation,
-    /// Whether the ACL allows or denies the operation.
     pub permission: Permission,
 }
 
@@ -215,7 +204,6 @@ impl Acl {
         Ok(())
     }
 
-    /// Returns whether the ACL's pattern covers a resource name.
     pub(crate) fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.resource_name == name || self.resource_name == WILDCARD,

@@ -28,12 +28,10 @@ pub struct Acls {
 }
 
 impl Acls {
-    /// Returns the number of ACLs.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Returns whether there are no ACLs.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -10,7 +10,6 @@ use crate::{
 /// The ACL principal that matches every client, including anonymous ones.
 const EVERYONE: &str = "User:*";
 
-/// A node's static authorization settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Authorizer {
     /// `super.users`: principals that bypass all ACLs.
@@ -19,7 +18,6 @@ pub struct Authorizer {
     pub allow_if_no_acl: bool,
 }
 
-/// The client whose access is checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The authenticated principal, such as `User:alice` or `User:ANONYMOUS`.
@@ -28,7 +26,6 @@ pub struct Subject<'a> {
     pub address: IpAddr,
 }
 
-/// The result of an authorization check, with its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
     /// Allowed, because the principal is a super user.
@@ -126,7 +123,6 @@ fn applies(acl: &Acl, address: IpAddr, operation: Operation) -> bool {
 }
 
 impl Decision<'_> {
-    /// Returns whether the operation may proceed.
     #[must_use]
     pub fn is_allowed(&self) -> bool {
         match self {

@@ -11,7 +11,6 @@ pub struct AclFilter {
     pub resource_type: Option<ResourceType>,
     /// A resource name, compared as `pattern` specifies.
     pub resource_name: Option<String>,
-    /// The pattern types to select.
     pub pattern: PatternFilter,
     /// The ACL's principal, compared literally.
     pub principal: Option<String>,
@@ -35,7 +34,6 @@ pub enum PatternFilter {
 }
 
 impl AclFilter {
-    /// Returns whether the filter selects an ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
         fn accepts<T: PartialEq>(wanted: &Option<T>, actual: &T) -> bool {
             wanted.as_ref().is_none_or(|wanted| wanted == actual)

@@ -80,7 +80,6 @@ impl FromStr for QuotaKind {
 pub struct QuotaValue(u64);
 
 impl QuotaValue {
-    /// Returns the limit in the unit of its [`QuotaKind`].
     pub const fn get(self) -> f64 {
         f64::from_bits(self.0)
     }
@@ -93,11 +92,9 @@ pub enum EntityName {
     Absent,
     /// Each name without a quota of its own gets this quota separately.
     Default,
-    /// One user name or client id.
     Named(Arc<str>),
 }
 
-/// The clients that a quota applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum QuotaEntity {
@@ -142,11 +139,8 @@ impl fmt::Display for QuotaEntity {
 /// The quota that applies to a client, and the group of clients that shares it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientQuota {
-    /// The configured limit.
     pub value: QuotaValue,
-    /// Whether usage is measured separately for each user.
     pub per_user: bool,
-    /// Whether usage is measured separately for each client id.
     pub per_client_id: bool,
 }
 
@@ -155,7 +149,6 @@ pub struct ClientQuota {
 pub struct Quotas(Arc<BTreeMap<QuotaEntity, BTreeMap<QuotaKind, QuotaValue>>>);
 
 impl Quotas {
-    /// Returns whether no quota is set.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

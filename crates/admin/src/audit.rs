@@ -39,7 +39,6 @@ pub(crate) struct AuditedChange {
 }
 
 impl AuditedChange {
-    /// Logs the change with its error, or as successful if there is none.
     pub(crate) fn finish(mut self, error: Option<ErrorCode>) {
         self.result = Some(error.unwrap_or(ErrorCode::None));
     }

@@ -15,7 +15,6 @@ pub(crate) const DELETE: i8 = 1;
 pub(crate) const APPEND: i8 = 2;
 pub(crate) const SUBTRACT: i8 = 3;
 
-/// Wire codes of config resource types.
 pub(crate) mod resource {
     pub(crate) const TOPIC: i8 = 2;
     pub(crate) const BROKER: i8 = 4;
@@ -24,7 +23,6 @@ pub(crate) mod resource {
     pub(crate) const GROUP: i8 = 32;
 }
 
-/// Returns the wire code of a config source.
 pub(crate) const fn source(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::DynamicTopic => 1,

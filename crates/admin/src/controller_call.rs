@@ -13,12 +13,10 @@ use crate::{
     change_summary,
 };
 
-/// A controller command with its item count and deadline.
 pub(crate) struct Call {
     pub(crate) command: Command,
     pub(crate) items: usize,
     pub(crate) deadline: Instant,
-    /// Whether the command is a dry run that changes no metadata.
     pub(crate) validate_only: bool,
 }
 

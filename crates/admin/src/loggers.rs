@@ -12,7 +12,6 @@ pub const ROOT_LOGGER: &str = "root";
 pub enum LogLevel {
     /// Disables logging, because Ottla logs nothing at FATAL level.
     Fatal,
-    /// Logs failures that need an operator's attention.
     Error,
     /// Also logs unexpected conditions that the node recovered from.
     Warn,
@@ -20,7 +19,6 @@ pub enum LogLevel {
     Info,
     /// Also logs details for troubleshooting.
     Debug,
-    /// Logs all messages.
     Trace,
 }
 

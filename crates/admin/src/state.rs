@@ -14,13 +14,11 @@ use crate::loggers::Loggers;
 
 /// A broker's administrative APIs. Pass it to `Gateway::start`.
 pub struct Admin {
-    /// Reads and changes the log levels of the process.
     pub loggers: Arc<dyn Loggers>,
     /// SCRAM users that are stored in the metadata before the listeners open.
     pub initial_users: BTreeMap<String, ScramUser>,
     /// The SCRAM users and mechanisms with which this node logs in to other nodes.
     pub own_credentials: Vec<(String, ScramMechanism)>,
-    /// The names of the topics that are being created automatically.
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
 }
 

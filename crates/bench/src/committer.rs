@@ -17,7 +17,6 @@ pub(crate) struct Committer {
     /// The partitions that records are sent to, in round-robin order.
     pub(crate) partitions: std::iter::Cycle<std::ops::Range<i32>>,
     pub(crate) payload: Payload,
-    /// Number of records per transaction.
     pub(crate) records: u64,
 }
 

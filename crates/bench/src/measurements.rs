@@ -2,7 +2,6 @@
 
 use crate::{latencies::Latencies, pace::Schedule, run::Run};
 
-/// A number of records and the total size of their values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amount {
     pub(crate) records: u64,

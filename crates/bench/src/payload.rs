@@ -46,7 +46,6 @@ impl Payload {
         }
     }
 
-    /// Returns the size of each value in bytes.
     pub(crate) fn size(&self) -> usize {
         self.size
     }

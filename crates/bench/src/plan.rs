@@ -18,10 +18,8 @@ pub enum Workload {
     Transactions,
 }
 
-/// Parameters of one benchmark run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The kind of load to generate.
     pub workload: Workload,
     /// Name of the topic, which must already exist.
     pub topic: Arc<str>,
@@ -32,7 +30,6 @@ pub struct Plan {
     pub consumer: ConsumerConfig,
     /// Transaction settings. Each client appends `-` and its index to the transactional id.
     pub transaction: TransactionConfig,
-    /// Number of records per transaction.
     pub transaction_records: u32,
     /// Size of each record value in bytes.
     pub record_bytes: usize,
@@ -40,9 +37,7 @@ pub struct Plan {
     pub rate: Option<NonZeroU64>,
     /// Maximum number of unacknowledged records per producer.
     pub in_flight_max: usize,
-    /// Initial period that is excluded from the measurements.
     pub warm_up: Duration,
-    /// Length of the measurement window that follows the warm-up.
     pub duration: Duration,
     /// Total value bytes produced after which the run stops early.
     pub written_bytes_max: u64,

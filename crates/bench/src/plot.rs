@@ -10,9 +10,6 @@ const WIDTH: u32 = 1000;
 const HEIGHT: u32 = 730;
 
 /// Renders `report` as an SVG document.
-///
-/// # Errors
-/// Fails if the charts cannot be laid out.
 pub fn plot(title: &str, report: &Report) -> io::Result<String> {
     let mut svg = String::new();
     draw(&mut svg, title, report).map_err(io::Error::other)?;

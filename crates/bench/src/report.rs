@@ -12,11 +12,8 @@ pub struct Report {
     pub seconds: f64,
     /// Records acknowledged or consumed in the measurement window.
     pub records: u64,
-    /// Throughput in records per second.
     pub records_per_s: f64,
-    /// Throughput in MB per second.
     pub mb_per_s: f64,
-    /// Median latency.
     pub p50_ms: f64,
     /// 90th percentile latency.
     pub p90_ms: f64,
@@ -24,7 +21,6 @@ pub struct Report {
     pub p99_ms: f64,
     /// 99.9th percentile latency.
     pub p99_9_ms: f64,
-    /// Maximum latency.
     pub max_ms: f64,
     /// Records that could not be produced or consumed, including during the warm-up.
     pub failed: u64,
@@ -32,27 +28,20 @@ pub struct Report {
     pub failure: Option<String>,
     /// Records that were scheduled but never sent, because the target rate was too high.
     pub missed: u64,
-    /// Additional results of the transactions workload.
     #[serde(flatten)]
     pub transactions: Option<TransactionReport>,
-    /// Latency by percentile.
     pub percentiles: Vec<Percentile>,
-    /// Throughput over time.
     pub timeline: Vec<ThroughputSample>,
 }
 
-/// Commit statistics for the measurement window.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct TransactionReport {
-    /// Number of committed transactions.
     pub commits: u64,
-    /// Committed transactions per second.
     pub commits_per_s: f64,
     /// Longest time that any one producer went without a commit.
     pub longest_gap_ms: f64,
 }
 
-/// One point of the latency distribution.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Percentile {
     /// Percentile, from 0 to 100.
@@ -61,14 +50,11 @@ pub struct Percentile {
     pub ms: f64,
 }
 
-/// Throughput in one interval of the measurement window.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct ThroughputSample {
     /// End of the interval, in seconds since measurement began.
     pub seconds: f64,
-    /// Records acknowledged or consumed per second.
     pub records_per_s: f64,
-    /// Throughput in MB per second.
     pub mb_per_s: f64,
 }
 

@@ -9,12 +9,10 @@ use std::{
 
 use tokio::time::Instant;
 
-/// Number of intervals in the throughput timeline.
 const INTERVALS: u64 = 100;
 /// Minimum length of a timeline interval. Shorter intervals would only show batching noise.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// State of a running benchmark, shared by all its clients.
 #[derive(Debug)]
 pub struct Run {
     began: Instant,
@@ -47,7 +45,6 @@ impl Run {
         self.end_ns.fetch_min(self.now_ns(), Ordering::Relaxed);
     }
 
-    /// Returns the time since the run started.
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
@@ -106,7 +103,6 @@ impl Run {
         }
     }
 
-    /// Signals to the consumers that all producers have finished.
     pub(crate) fn end_writing(&self) {
         self.is_written.store(true, Ordering::Release);
     }

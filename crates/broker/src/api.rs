@@ -15,7 +15,6 @@ use ottla_types::{
 
 use crate::append_condition::AppendCondition;
 
-/// The broker's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
     /// The broker is opening its log directory and connecting to the controllers.
@@ -30,7 +29,6 @@ pub enum BrokerState {
     ShuttingDown,
 }
 
-/// The producer's `acks` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// The producer expects no response (acks=0).
@@ -41,14 +39,11 @@ pub enum Acks {
     All,
 }
 
-/// One batch for one partition, validated by the caller.
 #[derive(Debug)]
 pub struct ProduceEntry {
-    /// The partition to append to.
     pub id: PartitionId,
     /// The encoded batch. The append writes the base offset and leader epoch into it in place.
     pub batch: BytesMut,
-    /// The batch's parsed header.
     pub header: BatchHeader,
     pub condition: AppendCondition,
 }
@@ -80,7 +75,6 @@ impl ProduceEntry {
     }
 }
 
-/// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced {
     /// Offset of the batch's first record. For a duplicate, this is the offset of the original
@@ -112,7 +106,6 @@ pub enum NotServed {
 }
 
 impl NotServed {
-    /// Returns the error for a partition that has no replica on this broker.
     pub(crate) fn not_hosted(image: &Image, id: PartitionId) -> NotServed {
         image
             .partition(id)
@@ -130,7 +123,6 @@ impl NotServed {
     }
 }
 
-/// Why a produce was not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceError {
     /// Nothing was written: this broker does not serve the partition.
@@ -139,7 +131,6 @@ pub enum ProduceError {
     /// Nothing was written: the ISR is below `min.insync.replicas`.
     #[error("{in_sync} replicas in sync, {required} required")]
     NotEnoughReplicas {
-        /// The current size of the ISR.
         in_sync: usize,
         /// The effective `min.insync.replicas`.
         required: usize,
@@ -205,7 +196,6 @@ pub enum Isolation {
     ReadCommitted,
 }
 
-/// The kind of client that sent the fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reader {
     /// A consumer: reads committed records from the leader.
@@ -221,7 +211,6 @@ pub enum Reader {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// The partition being fetched.
     pub id: PartitionId,
     /// The first offset to read.
     pub offset: Offset,
@@ -233,7 +222,6 @@ pub struct FetchPartition {
     pub last_fetched_epoch: Option<LeaderEpoch>,
 }
 
-/// A fetch of several partitions.
 #[derive(Clone, Debug)]
 pub struct FetchRequest {
     /// The partitions to read. Earlier partitions use up `max_bytes` first.
@@ -245,25 +233,20 @@ pub struct FetchRequest {
     pub min_bytes: usize,
     /// The time at which the fetch stops waiting for `min_bytes`.
     pub deadline: Instant,
-    /// The isolation level, which decides the highest readable offset.
     pub isolation: Isolation,
-    /// The kind of client that sent the fetch.
     pub reader: Reader,
 }
 
 /// The whole record batches fetched from one partition.
 #[derive(Clone, Debug)]
 pub enum FetchedRecords {
-    /// No records were read.
     Empty,
-    /// Batches copied into memory.
     Memory(Bytes),
     /// A range of a segment file, to be sent with `sendfile`.
     File(LogSlice),
 }
 
 impl FetchedRecords {
-    /// Returns the size of the records in bytes.
     pub fn len(&self) -> usize {
         match self {
             FetchedRecords::Empty => 0,
@@ -272,7 +255,6 @@ impl FetchedRecords {
         }
     }
 
-    /// Returns whether no records were read.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -280,9 +262,7 @@ impl FetchedRecords {
 
 #[derive(Clone, Debug)]
 pub struct FetchedPartition {
-    /// First offset not known to be committed.
     pub high_watermark: Offset,
-    /// The offset below which `read_committed` consumers may read.
     pub last_stable_offset: Offset,
     /// The first offset that is still readable.
     pub log_start_offset: Offset,
@@ -296,16 +276,12 @@ pub struct FetchedPartition {
 
 #[derive(Clone, Debug)]
 pub struct FetchResult {
-    /// The partition being fetched.
     pub id: PartitionId,
-    /// The fetched data, or the partition's error.
     pub result: Result<FetchedPartition, FetchError>,
 }
 
-/// Why a partition could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FetchError {
-    /// This broker does not serve the partition.
     #[error(transparent)]
     NotServed(#[from] NotServed),
     /// The fetch offset is outside the log.
@@ -313,7 +289,6 @@ pub enum FetchError {
     OffsetOutOfRange {
         /// The first offset that is still readable.
         log_start: Offset,
-        /// The log end offset, which is the highest valid fetch offset.
         end: Offset,
     },
     /// The log directory failed, or the requested records are corrupt on this replica.
@@ -331,36 +306,28 @@ pub enum FetchError {
 pub enum OffsetQuery {
     /// The high watermark, or the last stable offset for `read_committed`.
     Latest,
-    /// The log start offset.
     Earliest,
-    /// The record with the greatest timestamp.
     MaxTimestamp,
     /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),
 }
 
-/// The result of a ListOffsets lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
-    /// The offset that matches the query.
     pub offset: Offset,
     /// The record's timestamp. Set only for timestamp queries.
     pub timestamp: Option<i64>,
-    /// The leader epoch at the offset, if known.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// Why offsets could not be listed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListOffsetsError {
-    /// This broker does not serve the partition.
     #[error(transparent)]
     NotServed(#[from] NotServed),
     /// The new leader's high watermark has not reached the start of its epoch yet (P-42), or a
     /// timestamp lookup could not start before the deadline.
     #[error("offset not available yet")]
     OffsetNotAvailable,
-    /// The log directory failed.
     #[error("storage failed")]
     Storage,
 }
@@ -368,30 +335,22 @@ pub enum ListOffsetsError {
 /// Why a DeleteRecords request failed. The records may still have been deleted on some replicas.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeleteRecordsError {
-    /// This broker does not serve the partition.
     #[error(transparent)]
     NotServed(#[from] NotServed),
     /// Nothing was deleted: the offset is above the high watermark.
     #[error("the offset is above the high watermark {high_watermark}")]
-    OffsetOutOfRange {
-        /// First offset not known to be committed.
-        high_watermark: Offset,
-    },
+    OffsetOutOfRange { high_watermark: Offset },
     /// Not every live replica confirmed the deletion before the deadline.
     #[error("timed out")]
     TimedOut,
-    /// The log directory failed.
     #[error("storage failed")]
     Storage,
 }
 
-/// Why a DescribeProducers request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DescribeProducersError {
-    /// This broker does not serve the partition.
     #[error(transparent)]
     NotServed(#[from] NotServed),
-    /// The log directory failed.
     #[error("storage failed")]
     Storage,
 }
@@ -405,7 +364,6 @@ pub enum ReplicaRole {
     Offline,
 }
 
-/// A snapshot of a local replica's role and offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaStatus {
     pub role: ReplicaRole,
@@ -414,28 +372,21 @@ pub struct ReplicaStatus {
     pub epoch_start_offset: Option<Offset>,
     /// The first offset that is still readable.
     pub log_start_offset: Offset,
-    /// First offset not known to be committed.
     pub high_watermark: Offset,
-    /// The offset that the next appended record will get.
     pub log_end_offset: Offset,
-    /// All records below this offset are fsynced.
     pub flushed_offset: Offset,
     /// Compaction may have removed tombstones and transaction markers below this offset.
     pub purged_offset: Offset,
-    /// Size of the log on disk.
     pub size_bytes: u64,
     /// The committed ISR. Empty unless this replica is the leader.
     pub isr: Vec<BrokerId>,
 }
 
-/// The state of a log directory, for DescribeLogDirs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirInfo {
     pub path: std::path::PathBuf,
     /// Whether the log directory is offline after an I/O error.
     pub failed: bool,
-    /// Total size of the file system, once measured.
     pub total_bytes: Option<u64>,
-    /// Free space on the file system, once measured.
     pub usable_bytes: Option<u64>,
 }

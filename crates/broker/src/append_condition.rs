@@ -45,7 +45,6 @@ pub struct VerificationGuard {
     pub(crate) log_end_offset: Offset,
 }
 
-/// The part of an [`AppendCondition`] that does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unmet {
     LeaderEpoch,

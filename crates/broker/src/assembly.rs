@@ -40,20 +40,13 @@ use crate::{
     worker_pool::WorkerPool,
 };
 
-/// An error that prevents a broker from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The log directory cannot be opened or locked.
     #[error("log directory")]
     LogDir(#[from] LogDirError),
     /// The log directory belongs to another cluster (S-10).
     #[error("the log directory belongs to cluster {found:?}, but `cluster.id` is {expected:?}")]
-    ClusterId {
-        /// The configured cluster id.
-        expected: String,
-        /// The cluster id stored in the log directory.
-        found: String,
-    },
+    ClusterId { expected: String, found: String },
     /// A thread could not be spawned.
     #[error("start threads")]
     Io(#[from] std::io::Error),

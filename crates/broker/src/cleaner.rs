@@ -23,7 +23,6 @@ use crate::{
 /// A dynamic `log.cleaner.threads` starts at most this many threads; further passes share them.
 const THREADS_MAX: usize = 64;
 
-/// Limits how many partitions are compacted concurrently.
 pub(crate) struct Cleaner {
     /// Thread pool for the I/O and decoding of compaction passes.
     pub(crate) pool: Arc<WorkerPool>,

@@ -26,7 +26,6 @@ pub enum Clock {
     Driven(Arc<DrivenClock>),
 }
 
-/// The error returned when a deadline passes before a future completes.
 pub struct Elapsed;
 
 impl Clock {
@@ -52,7 +51,6 @@ impl Clock {
         }
     }
 
-    /// Returns the monotonic time as an `Instant`, for computing deadlines.
     pub fn instant(&self) -> Instant {
         match self {
             Clock::System(_) => Instant::now(),
@@ -60,7 +58,6 @@ impl Clock {
         }
     }
 
-    /// Returns the time remaining until `deadline`.
     pub(crate) fn until(&self, deadline: MonotonicMs) -> Duration {
         Duration::from_millis(deadline.ms_since(self.now()))
     }
@@ -78,7 +75,6 @@ impl Clock {
         WallClockMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
     }
 
-    /// Waits for `duration`.
     pub async fn sleep(&self, duration: Duration) {
         match self.instant().checked_add(duration) {
             Some(deadline) => self.sleep_until(deadline).await,
@@ -134,12 +130,10 @@ impl DrivenClock {
         self.wall_ms.store(wall.0, Ordering::Relaxed);
     }
 
-    /// Returns the virtual monotonic time.
     pub fn now(&self) -> MonotonicMs {
         MonotonicMs(self.monotonic_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the virtual wall clock time.
     pub fn wall(&self) -> WallClockMs {
         WallClockMs(self.wall_ms.load(Ordering::Relaxed))
     }

@@ -18,7 +18,6 @@ impl BrokerHandle {
     }
 }
 
-/// The state of the clocks at the last check.
 #[derive(Default)]
 pub(crate) struct ClockMonitor {
     /// The wall clock minus the monotonic clock.

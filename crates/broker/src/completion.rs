@@ -71,7 +71,6 @@ impl Completion {
         }
     }
 
-    /// Takes the results if every batch has one.
     #[cfg(test)]
     pub(crate) fn take_if_done(&self) -> Option<Vec<ProduceResult>> {
         let mut slots = self.slots.lock();

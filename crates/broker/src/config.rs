@@ -110,7 +110,6 @@ impl BrokerConfig {
         }
     }
 
-    /// Returns the number of shards, which own the partitions.
     pub fn shard_count(&self) -> usize {
         match self.server.threads.shards {
             0 => default_threads(),

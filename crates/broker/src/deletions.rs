@@ -14,9 +14,6 @@ use crate::{
 impl BrokerHandle {
     /// Deletes the records below `before`, or below the high watermark if it is `None`. Returns the
     /// low watermark: the smallest persisted log start offset among the live replicas.
-    ///
-    /// # Errors
-    /// See [`DeleteRecordsError`].
     pub async fn delete_records(
         &self,
         id: PartitionId,
@@ -38,9 +35,6 @@ impl BrokerHandle {
     }
 
     /// Returns the idempotent producers known to the local replica, ordered by producer id.
-    ///
-    /// # Errors
-    /// See [`DescribeProducersError`].
     pub async fn describe_producers(
         &self,
         id: PartitionId,

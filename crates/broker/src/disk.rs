@@ -27,7 +27,6 @@ pub(crate) struct Disk {
     /// The directory's position in the configuration.
     pub(crate) number: usize,
     pub(crate) log_dir: Arc<LogDir>,
-    /// The state of the directory when it was opened.
     pub(crate) opened: OpenedDir,
     /// Thread pool for fsync, and for creating and closing logs.
     pub(crate) flush_pool: Arc<WorkerPool>,
@@ -68,7 +67,6 @@ impl Disk {
         }
     }
 
-    /// Adds this disk to the broker's gauges and counters.
     pub(crate) fn count_in(&self, sum: &mut MetricsSnapshot) {
         let (log_dir, journal) = (&self.log_dir, self.log_dir.journal_stats());
         sum.offline_log_directories += usize::from(log_dir.failed());
@@ -115,7 +113,6 @@ impl Space {
         self.became_full.notify_one();
     }
 
-    /// Waits until a write fails with a disk-full error.
     pub(crate) async fn became_full(&self) {
         self.became_full.notified().await;
     }

@@ -47,7 +47,6 @@ pub use streams::{Downlink, ToSend};
 pub struct DrivenBroker {
     parts: Arc<Parts>,
     shards: Vec<Shard>,
-    /// The journal syncs that the shards have begun.
     syncs: Mutex<Vec<JournalSync>>,
     tasks: Vec<(&'static str, BoxFuture<'static, ()>)>,
     /// Passes the result of log recovery to the startup task.
@@ -57,9 +56,6 @@ pub struct DrivenBroker {
 impl DrivenBroker {
     /// Opens the log directory and requests a registration. `incarnation` must increase with each
     /// restart of the broker.
-    ///
-    /// # Errors
-    /// See [`StartError`].
     pub fn open(
         config: BrokerConfig,
         clock: Arc<DrivenClock>,
@@ -102,9 +98,6 @@ impl DrivenBroker {
 
     /// Recovers the logs without retries, which lets startup continue. Call it once. Returns the
     /// number of logs that lost flushed records.
-    ///
-    /// # Errors
-    /// The log directory cannot be read.
     pub fn recover(&mut self) -> Result<usize, LogDirError> {
         let no_retries = CancellationToken::new();
         no_retries.cancel();

@@ -9,7 +9,6 @@ use crate::{
     replica_fetcher::Fetchers, replica_stream::FollowerStreams, throttle::ReplicationThrottle,
 };
 
-/// The broker services available to a shard and its partitions.
 pub(crate) struct Env {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) clock: Clock,

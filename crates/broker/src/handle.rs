@@ -41,7 +41,6 @@ use crate::{
     worker_pool::WorkerPool,
 };
 
-/// The state shared by all clones of a broker handle.
 pub(crate) struct Shared {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) clock: Clock,
@@ -83,7 +82,6 @@ pub(crate) struct ProducerIdBlock {
     end: i64,
 }
 
-/// A cheaply cloneable handle to a running broker.
 #[derive(Clone)]
 pub struct BrokerHandle {
     pub(crate) shared: Arc<Shared>,
@@ -132,7 +130,6 @@ impl BrokerHandle {
         self.shared.image.until(is_live).await;
     }
 
-    /// Returns the broker's lifecycle state.
     pub fn state(&self) -> BrokerState {
         match self.shared.state.load(Ordering::SeqCst) {
             0 => BrokerState::Starting,
@@ -173,7 +170,6 @@ impl BrokerHandle {
         fetchers.is_some_and(|fetchers| fetchers.follows(broker))
     }
 
-    /// Returns the error for a partition that has no replica on this broker.
     pub(crate) fn not_hosted(&self, id: PartitionId) -> NotServed {
         NotServed::not_hosted(&self.image(), id)
     }
@@ -271,9 +267,6 @@ impl BrokerHandle {
     }
 
     /// Sends a command to the active controller, retrying until the deadline.
-    ///
-    /// # Errors
-    /// Returns a [`ControllerError`] if no decision was received.
     pub async fn execute(
         &self,
         command: Command,
@@ -368,7 +361,6 @@ impl BrokerHandle {
         self.shared.link.describe_quorum(deadline).await
     }
 
-    /// Returns the last known active controller.
     pub fn active_controller(&self) -> Option<BrokerId> {
         self.shared.link.active_controller()
     }
@@ -406,7 +398,6 @@ impl BrokerHandle {
         Arc::clone(&self.shared.metrics)
     }
 
-    /// Returns the current values of all counters and gauges.
     pub fn metrics_snapshot(&self) -> MetricsSnapshot {
         let shared = &self.shared;
         let image = shared.image.load();

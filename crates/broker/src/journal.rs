@@ -43,7 +43,6 @@ pub(crate) struct JournalSync {
 }
 
 impl JournalSync {
-    /// Runs the sync and posts its result to the shard.
     pub(crate) fn run_and_post(self) {
         Arc::clone(&self.shard).post(self.run());
     }

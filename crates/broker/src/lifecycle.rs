@@ -27,7 +27,6 @@ use crate::{
 
 const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// A running broker.
 pub struct Broker {
     parts: Arc<Parts>,
     shards: Vec<JoinHandle<()>>,
@@ -99,7 +98,6 @@ impl Broker {
             .spawn(stop.run_until_cancelled_owned(listener));
     }
 
-    /// Returns a cloneable handle for sending requests to the broker.
     pub fn handle(&self) -> BrokerHandle {
         self.parts.handle()
     }

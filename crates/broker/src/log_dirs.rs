@@ -7,7 +7,6 @@ use ottla_types::PartitionId;
 use crate::{api::LogDirInfo, disk::Disk, handle::BrokerHandle};
 
 impl BrokerHandle {
-    /// Returns the path, health and free space of each log directory.
     pub fn log_dirs(&self) -> Vec<LogDirInfo> {
         let describe = |disk: &Arc<Disk>| {
             let space = *disk.space.measured.lock();

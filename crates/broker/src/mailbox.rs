@@ -65,7 +65,6 @@ impl State {
     }
 }
 
-/// A shard's input queue.
 pub(crate) struct Mailbox {
     state: Mutex<State>,
     wake: Condvar,

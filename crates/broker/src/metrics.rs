@@ -5,7 +5,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A monotonically increasing counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -22,7 +21,6 @@ impl Counter {
         self.add(1);
     }
 
-    /// Returns the counter's current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -43,7 +41,6 @@ macro_rules! counters {
         }
 
         impl $live {
-            /// Returns a snapshot of all counters.
             pub fn values(&self) -> $values {
                 $values { $($name: self.$name.get(),)* }
             }
@@ -61,7 +58,6 @@ counters! {
     messages_in,
     /// Batches appended for producers.
     batches_in,
-    /// Produced batches that failed.
     failed_produces,
     /// Partitions fetched by consumers, with or without success.
     fetches,
@@ -95,17 +91,13 @@ counters! {
     isr_expands,
     /// ISR proposals that were rejected or got no response.
     failed_isr_updates,
-    /// Produced batches that failed.
     failed_produce_requests,
     /// Per-partition errors in fetch responses.
     failed_fetch_requests,
-    /// Completed log flushes.
     log_flushes,
     /// Total time spent in log flushes, in microseconds.
     log_flush_micros,
-    /// Times this broker became the leader of a partition.
     became_leader,
-    /// Log truncations performed as a follower.
     truncations,
     /// Truncations below the follower's own high watermark. Expected only after an unclean
     /// election.
@@ -128,13 +120,10 @@ counters! {
     damaged_replicas_found,
     /// Corrupt replicas that were repaired from their leader and rejoined the ISR.
     damaged_replicas_healed,
-    /// Compaction passes completed.
     cleaner_passes,
     /// Total duration of completed compaction passes, in microseconds.
     cleaner_micros,
-    /// Bytes read by the cleaner.
     cleaner_read_bytes,
-    /// Bytes written by the cleaner.
     cleaner_written_bytes,
     /// Records removed by completed compaction passes.
     cleaner_removed_records,
@@ -142,20 +131,16 @@ counters! {
     cleaner_refills,
     /// Log bytes read by the scrubber's CRC checks.
     scrubbed_bytes,
-    /// Completed scrubber passes over all logs.
     scrubs,
     /// Detected wall clock jumps of more than ten minutes.
     clock_jumps,
 }
 
-/// A snapshot of the broker's counters and gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetricsSnapshot {
     /// The state of the wall clock relative to the cluster's (P-35).
     pub time: ottla_types::ClusterTime,
-    /// The values of all counters.
     pub counters: CounterValues,
-    /// The counters of the controller link.
     pub link: ottla_link::LinkStats,
     /// Partitions led by this broker whose ISR is smaller than the replica set.
     pub under_replicated_partitions: usize,
@@ -169,9 +154,7 @@ pub struct MetricsSnapshot {
     pub offline_replicas: usize,
     /// Local replicas with known, unrepaired corruption.
     pub damaged_replicas: usize,
-    /// Partitions led by this broker.
     pub leader_count: usize,
-    /// Replicas hosted on this broker.
     pub partition_count: usize,
     /// Partitions of the cluster without a leader, in this broker's image.
     pub offline_partitions: usize,
@@ -186,23 +169,17 @@ pub struct MetricsSnapshot {
     /// Number of metadata log entries by which this broker trails the controller's last reported
     /// index.
     pub metadata_lag: u64,
-    /// Whether the broker is fenced or unregistered.
     pub fenced: bool,
-    /// Failed log directories.
     pub offline_log_directories: usize,
     /// Local partition directories that the metadata does not account for (S-20).
     pub stray_partitions: usize,
     /// Size of the local logs of deleted topics that can be undeleted (P-39).
     pub retained_bytes: u64,
-    /// Sizes and counters of the write-ahead journal.
     pub journal: ottla_storage::JournalStats,
-    /// Total size of all local logs, in bytes.
     pub log_bytes: u64,
-    /// Log compaction gauges.
     pub cleaner: CleanerGauges,
 }
 
-/// Log compaction gauges, as of the cleaner's last scan for dirty logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanerGauges {
     /// Compacted replicas that are corrupt, or whose last compaction pass failed.

@@ -19,9 +19,6 @@ impl BrokerHandle {
     ///
     /// Leadership is confirmed before returning the latest offset or `None`, because a newer leader
     /// may have more records (P-42, P-29).
-    ///
-    /// # Errors
-    /// See [`ListOffsetsError`].
     pub async fn list_offset(
         &self,
         id: PartitionId,
@@ -107,9 +104,6 @@ impl BrokerHandle {
     ///
     /// Leadership is confirmed before returning `None`. The epoch may belong to a newer leader, and
     /// the consumer would wrongly assume truncation and skip records (P-29).
-    ///
-    /// # Errors
-    /// See [`ListOffsetsError`].
     pub async fn offset_for_leader_epoch(
         &self,
         id: PartitionId,

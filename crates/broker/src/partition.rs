@@ -67,7 +67,6 @@ pub(crate) struct Now {
     pub(crate) wall: WallClockMs,
 }
 
-/// A partition replica hosted on this broker.
 pub(crate) struct Partition {
     id: PartitionId,
     /// The topic id, pre-encoded for replication messages.
@@ -358,7 +357,6 @@ impl Partition {
         self.replica.next_deadline(now)
     }
 
-    /// Performs the pending effects of the replication state machine.
     fn perform(&mut self, env: &Env, now: Now) {
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {

@@ -31,7 +31,6 @@ use crate::{
 /// Delay before retrying after running out of disk space or file descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The result of recovering the logs.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
     /// The number of disks that are done. A retry continues with the next one.

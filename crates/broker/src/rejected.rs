@@ -25,7 +25,6 @@ const RETENTION_MS: u64 = 60_000;
 /// How long after a rejection a sequence gap gets a retriable error. After that the client is
 /// assumed to have dropped the rejected batch, and gets an out-of-order error.
 const IN_FLIGHT_MS: u64 = 10_000;
-/// Maximum number of producers tracked per partition.
 const PRODUCERS_MAX: usize = 1_024;
 /// Maximum number of partitions tracked by a shard that does not host them.
 const UNCLAIMED_PARTITIONS_MAX: usize = 4_096;
@@ -35,7 +34,6 @@ const UNCLAIMED_BATCHES_MAX: usize = 65_536;
 /// The partition that a rejected batch was addressed to. This broker may not know it yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BatchTarget {
-    /// A partition identified by topic id.
     Id(PartitionId),
     /// A partition identified by topic name, because the metadata cannot resolve it yet.
     Name(Arc<str>, PartitionIndex),

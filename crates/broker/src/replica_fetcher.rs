@@ -72,7 +72,6 @@ struct Link {
 /// The replica streams from this broker to all leaders that it follows.
 pub(crate) struct Fetchers {
     broker_id: BrokerId,
-    /// This broker's epoch, or a negative value while it is unregistered.
     controller_link: ottla_link::Link,
     router: Arc<Router>,
     /// The runtime for the stream tasks, or `None` if the simulator drives the streams.
@@ -117,7 +116,6 @@ impl Fetchers {
         self.link(leader).wanted.fetch_sub(1, Ordering::SeqCst);
     }
 
-    /// Returns whether the live stream to `leader` is connected.
     pub(crate) fn is_up(&self, leader: BrokerId) -> bool {
         self.link(leader).up.load(Ordering::SeqCst)
     }
@@ -135,7 +133,6 @@ impl Fetchers {
         })
     }
 
-    /// Returns whether any local replica follows `leader`.
     pub(crate) fn follows(&self, leader: BrokerId) -> bool {
         let links = self.links.lock();
         let link = links.get(&leader);

@@ -232,7 +232,6 @@ fn ack_input(lane: &Lane, ack: &Ack) -> Option<AckInput> {
     })
 }
 
-/// The gRPC service that followers call.
 #[derive(Clone)]
 pub(crate) struct ReplicationService {
     pub(crate) streams: Arc<FollowerStreams>,

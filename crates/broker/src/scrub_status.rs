@@ -8,7 +8,6 @@ use ottla_types::{Offset, PartitionIndex, WallClockMs};
 
 use crate::view::PartitionHandle;
 
-/// A local replica whose log is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedReplica {
     pub topic: String,
@@ -20,7 +19,6 @@ pub struct DamagedReplica {
 }
 
 impl DamagedReplica {
-    /// Describes the replica's corruption, if it currently has any.
     pub(crate) fn of(handle: &PartitionHandle) -> Option<DamagedReplica> {
         let damage = handle.view.load().reader.as_ref()?.damage()?;
         Some(DamagedReplica::new(handle, damage))
@@ -45,9 +43,7 @@ pub struct ScrubStatus {
     pub total_bytes: u64,
     /// Bytes verified in the current or last scrub pass.
     pub read_bytes: u64,
-    /// Number of scrub passes completed since the broker started.
     pub passes: u64,
-    /// When the last scrub pass completed.
     pub last_end: Option<WallClockMs>,
     /// Number of logs that the current or last pass skipped because of errors other than corruption.
     pub unread_logs: u64,
@@ -57,7 +53,6 @@ pub struct ScrubStatus {
     pub damaged: Vec<DamagedReplica>,
 }
 
-/// The scrubber's status and its trigger for on-demand passes.
 #[derive(Default)]
 pub(crate) struct Scrubbing {
     pub(crate) status: Mutex<ScrubStatus>,

@@ -52,7 +52,6 @@ struct Location {
     disk: Arc<Disk>,
 }
 
-/// The state owned by one shard thread.
 pub(crate) struct Shard {
     number: usize,
     shards: usize,

@@ -9,7 +9,6 @@ use crate::{
     api::ReplicaRole, handle::BrokerHandle, metrics::TopicCounters, view::PartitionHandle,
 };
 
-/// The offsets and size of a local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaGauges {
     pub id: PartitionId,
@@ -20,7 +19,6 @@ pub struct ReplicaGauges {
     pub log_start_offset: Offset,
     /// The offset after the last committed record.
     pub high_watermark: Offset,
-    /// The offset of the next record.
     pub log_end_offset: Offset,
     /// The size of the log's segments.
     pub size_bytes: u64,
@@ -44,7 +42,6 @@ impl BrokerHandle {
             .collect()
     }
 
-    /// Returns the gauges of the local replica, if there is one.
     pub fn replica_gauges(&self, id: PartitionId) -> Option<ReplicaGauges> {
         self.shared.registry.get(id).map(|handle| gauges(&handle))
     }

@@ -5,10 +5,8 @@ use uuid::Uuid;
 
 use crate::handle::BrokerHandle;
 
-/// An error listing or purging stray partitions.
 #[derive(Debug, thiserror::Error)]
 pub enum StrayError {
-    /// The log directory cannot be read or changed.
     #[error(transparent)]
     Storage(#[from] LogDirError),
     /// The stray log is being imported into a partition. Nothing was purged.
@@ -20,9 +18,6 @@ pub enum StrayError {
 
 impl BrokerHandle {
     /// Describes the stray partitions in the log directories.
-    ///
-    /// # Errors
-    /// See [`StrayError`].
     pub async fn list_strays(&self) -> Result<Vec<Stray>, StrayError> {
         let strays = self
             .on_log_dirs(|log_dir| Ok(log_dir.list_strays()?))
@@ -31,9 +26,6 @@ impl BrokerHandle {
     }
 
     /// Permanently deletes the given stray partitions. Unknown ids are ignored.
-    ///
-    /// # Errors
-    /// See [`StrayError`].
     pub async fn purge_strays(&self, ids: Vec<Uuid>) -> Result<(), StrayError> {
         let importing = (self.image().partitions_of(self.broker_id()))
             .filter(|(id, _)| !self.shared.registry.contains(*id))

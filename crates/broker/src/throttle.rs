@@ -55,7 +55,6 @@ struct Limit {
 /// The throttle's decision about one catch-up read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grant {
-    /// The replica is not throttled.
     Unlimited,
     /// This many bytes were reserved for the read.
     Reserved(usize),

@@ -27,7 +27,6 @@ use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
 use crate::append_condition::VerificationGuard;
 use crate::metrics::{TopicCounters, TopicMetrics};
 
-/// An immutable snapshot of a replica's role, offsets and log.
 #[derive(Default)]
 pub(crate) struct View {
     pub(crate) role: ReplicaRole,
@@ -248,13 +247,11 @@ impl PartitionHandle {
     }
 }
 
-/// The partitions hosted on this broker, by id.
 #[derive(Default)]
 pub(crate) struct PartitionRegistry {
     partitions: ArcSwap<HashMap<PartitionId, Arc<PartitionHandle>>>,
     /// A topic's counters live as long as any of its local replicas.
     topics: Mutex<BTreeMap<Arc<str>, Weak<TopicMetrics>>>,
-    /// Number of fetches that are waiting for data.
     pub(crate) purgatory_size: AtomicUsize,
 }
 

@@ -20,7 +20,6 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 
-/// A unit of blocking work for a thread pool.
 pub type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
@@ -46,7 +45,6 @@ struct Inner {
     wake: Condvar,
 }
 
-/// A queue of jobs and the threads that run them.
 pub(crate) struct WorkerPool {
     inner: Arc<Inner>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -101,7 +99,6 @@ impl WorkerPool {
         self.inner.queue.lock().jobs.pop_front()
     }
 
-    /// Makes all later jobs run inline on the submitting thread.
     pub(crate) fn run_inline(&self) {
         self.inner.queue.lock().inline = true;
     }

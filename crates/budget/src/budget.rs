@@ -153,7 +153,6 @@ impl Lease {
         self.amount
     }
 
-    /// Who is charged.
     pub fn tenant(&self) -> &Tenant {
         &self.tenant
     }

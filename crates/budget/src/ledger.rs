@@ -26,20 +26,15 @@ pub struct Ledger {
 pub struct Exhausted {
     /// The resource's row in `docs/reference/limits.md`.
     pub resource: &'static str,
-    /// Who was refused.
     pub tenant: Tenant,
-    /// What the tenant holds.
     pub held: usize,
-    /// What it asked for.
     pub amount: usize,
 }
 
-/// A snapshot of one resource, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// The resource's row in `docs/reference/limits.md`.
     pub resource: &'static str,
-    /// The configured limit.
     pub capacity: usize,
     /// The sum over all tenants. [`Ledger::charge`] can take it beyond the capacity.
     pub used: usize,
@@ -106,7 +101,6 @@ impl Ledger {
         }
     }
 
-    /// Counts a refusal or eviction that the caller has decided on.
     pub fn refuse(&mut self, tenant: &Tenant, amount: usize) -> Exhausted {
         self.refusals += 1;
         Exhausted {

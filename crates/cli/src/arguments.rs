@@ -6,7 +6,6 @@ use clap::{Args, ValueEnum};
 
 use crate::{command_config::CommandConfig, time::parse_duration};
 
-/// Description of the exit codes, appended to each command's help.
 pub const EXIT_CODES: &str = "\
 Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found or no match, \
 4 partial success (the failed items are listed).";

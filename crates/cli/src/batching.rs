@@ -39,7 +39,6 @@ pub(crate) enum Compression {
 }
 
 impl Batching {
-    /// Builds a producer config from these options and the client's defaults.
     pub(crate) fn config(&self, client: ClientConfig) -> ProducerConfig {
         let acks = match self.acks {
             AcksArgument::None => Acks::None,

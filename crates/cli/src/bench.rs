@@ -133,7 +133,6 @@ enum Workload {
 }
 
 impl BenchArguments {
-    /// Returns the number of tokio worker threads for the benchmark.
     pub(crate) fn threads(&self) -> usize {
         let cores = || thread::available_parallelism().map_or(1, usize::from);
         self.threads.map_or_else(cores, usize::from)

@@ -28,9 +28,7 @@ Examples:
 
 RESOURCE is topic/NAME, broker/ID, brokers (the default of all brokers) or group/NAME.";
 
-/// The DescribeConfigs source `DYNAMIC_TOPIC_CONFIG`.
 pub(crate) const SOURCE_TOPIC: i8 = 1;
-/// The DescribeConfigs source `DEFAULT_CONFIG`.
 pub(crate) const SOURCE_DEFAULT: i8 = 5;
 
 /// Arguments of `ottla config`.
@@ -353,7 +351,6 @@ fn row(key: String, entry: ConfigEntry, docs: bool) -> Row {
     }
 }
 
-/// Returns the display name of a DescribeConfigs source code.
 const fn source(number: i8) -> &'static str {
     match number {
         SOURCE_TOPIC => "topic",

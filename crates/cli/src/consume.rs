@@ -47,11 +47,8 @@ The exit code is also 0 after Ctrl-C or when the output pipe is closed.";
 
 /// Timeout of one poll, which bounds how late `--idle-timeout` is detected.
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
-/// Interval between offset commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of records per poll.
 const POLL_RECORDS_MAX: usize = 500;
-/// Timeout for leaving the consumer group on exit.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of `ottla consume`.

@@ -70,7 +70,6 @@ enum Output {
 struct Dump<'a> {
     arguments: &'a DumpLogArguments,
     out: &'a mut dyn Write,
-    /// Number of problems in the current file.
     problems: u64,
 }
 
@@ -188,7 +187,6 @@ fn kind(name: &str) -> Option<Kind> {
     }
 }
 
-/// Parses the base offset from the start of a file name.
 fn base_offset(name: &str) -> Option<i64> {
     name.split(['.', '-']).next()?.parse().ok()
 }

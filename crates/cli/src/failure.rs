@@ -7,17 +7,13 @@ use ottla_client::{AdminError, BrokerError, ErrorCode, RequestError, Transaction
 /// The category of a failure, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// The command failed.
     Failed,
-    /// The arguments are invalid.
     Usage,
     /// A named resource does not exist, or a filter matched nothing.
     NotFound,
-    /// Some items succeeded and others failed.
     Partial,
     /// Standard output was closed by its reader, which is not treated as an error.
     BrokenPipe,
-    /// A signal interrupted the command.
     Interrupted,
 }
 
@@ -34,7 +30,6 @@ impl Exit {
     }
 }
 
-/// The error that ends a CLI command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
@@ -44,7 +39,6 @@ pub(crate) struct Failure {
     pub(crate) hint: Option<String>,
 }
 
-/// The result of a CLI command.
 pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 
 impl Failure {

@@ -36,7 +36,6 @@ fn parse_partitions(list: &str) -> Result<Vec<i32>, String> {
         .collect()
 }
 
-/// Parses a non-negative partition number.
 pub(crate) fn parse_partition(text: &str) -> Result<i32, String> {
     match text.parse() {
         Ok(number) if number >= 0 => Ok(number),
@@ -81,13 +80,11 @@ pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Formats broker ids as a comma-separated list.
 pub(crate) fn show_ids(ids: &[BrokerId]) -> String {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
     ids.join(",")
 }
 
-/// Converts broker ids to plain integers for JSON output.
 pub(crate) fn numbers(ids: &[BrokerId]) -> Vec<i32> {
     ids.iter().map(|id| id.get()).collect()
 }

@@ -18,7 +18,6 @@ pub(crate) fn print(text: &str) -> Outcome {
     Ok(())
 }
 
-/// Writes one JSON document.
 pub(crate) fn print_json(value: &impl Serialize) -> Outcome {
     let text = serde_json::to_string_pretty(value)
         .map_err(|error| Failure::failed(format!("write JSON: {error}")))?;

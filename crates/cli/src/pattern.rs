@@ -4,7 +4,6 @@ use std::str::FromStr;
 
 use regex::Regex;
 
-/// Size limit of a compiled regular expression.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
 /// A filter for topic, group or config names.

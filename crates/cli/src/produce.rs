@@ -258,7 +258,6 @@ fn size(record: &ProducerRecord) -> u64 {
     (length(&record.key) + length(&record.value)) as u64
 }
 
-/// Converts a producer send error to a failure with a hint.
 pub(crate) fn send_failure(error: &SendError) -> Failure {
     let failure = Failure::failed(error.to_string());
     match error {

@@ -41,7 +41,6 @@ pub(crate) struct Registry {
     timeout: Duration,
 }
 
-/// `SUBJECT` or `SUBJECT@VERSION`.
 #[derive(Clone, Debug)]
 pub(crate) struct SubjectVersion {
     pub(crate) subject: String,
@@ -221,7 +220,6 @@ pub(crate) fn subject_path(subject: &str) -> String {
 }
 
 impl SubjectVersion {
-    /// The path of the version, which defaults to the latest.
     pub(crate) fn path(&self) -> String {
         let version = self
             .version

@@ -53,7 +53,6 @@ pub enum Command {
 /// thread.
 const WORKERS: usize = 2;
 
-/// Runs a command, prints any error and returns the exit code.
 #[must_use]
 pub fn run(command: Command) -> ExitCode {
     match execute(command) {

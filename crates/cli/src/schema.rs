@@ -30,7 +30,6 @@ Examples:
   ottla schema list
   ottla schema get orders-value@1";
 
-/// Schemas per request when listing.
 const PAGE_SIZE: usize = 100;
 
 /// Arguments of `ottla schema`.

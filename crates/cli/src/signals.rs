@@ -4,7 +4,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::{Failure, Outcome};
 
-/// Streams of the SIGINT and SIGTERM signals.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -20,7 +19,6 @@ impl Signals {
         })
     }
 
-    /// Waits for the next SIGINT or SIGTERM.
     pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

@@ -14,12 +14,9 @@ use crate::{
 /// Maximum length of a config value, as in Kafka.
 const VALUE_CHARACTERS_MAX: usize = 32_767;
 
-/// The brokers to which a dynamic broker config applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerScope {
-    /// A single broker.
     One,
-    /// All brokers, as the cluster-wide default.
     All,
 }
 
@@ -34,7 +31,6 @@ pub enum AlterBrokerError {
     InvalidConfig(ConfigError),
 }
 
-/// Validates the name and value of one topic config.
 pub fn check_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
     check_length(name, value)?;
     match topic_key(name) {
@@ -47,7 +43,6 @@ pub fn check_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// Validates a topic's configs, individually and in combination.
 pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, value) in configs {
         check_topic_config(name, value)?;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use crate::{server::ServerConfig, text::parse_bool};
 
-/// The effective log cleaner configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanerConfig {
     /// `log.cleaner.threads`, or 0 with `log.cleaner.enable=false`.

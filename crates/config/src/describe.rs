@@ -10,10 +10,8 @@ use crate::{
     tables::{broker_key, broker_keys, dynamic_key, topic_key, topic_keys},
 };
 
-/// One config, as DescribeConfigs reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Name of the config key.
     pub name: String,
     /// Effective value; `None` if it is null or sensitive.
     pub value: Option<String>,
@@ -25,16 +23,13 @@ pub struct ConfigEntry {
     pub kind: Option<Kind>,
     /// Whether changing the config requires a restart.
     pub read_only: bool,
-    /// Whether the value is a secret.
     pub sensitive: bool,
-    /// One-sentence documentation of the key.
     pub doc: &'static str,
 }
 
 /// Cluster state on which automatic defaults, such as the replication factor, depend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterFacts {
-    /// Number of registered brokers.
     pub registered_brokers: usize,
 }
 
@@ -121,7 +116,6 @@ fn only_fallback_defaults(synonyms: &[ConfigSynonym], own: Option<&&str>) -> boo
     })
 }
 
-/// Describes all known broker configs, plus the other keys that are set.
 pub fn describe_broker<'a>(
     dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
     dynamic_default: impl Into<Option<&'a BTreeMap<String, String>>>,

@@ -66,7 +66,6 @@ No format step is needed. A quorum forms once all of its controllers are running
 | a `zookeeper.*` key without `process.roles` | The node refuses to start and prints the lines to use instead. |
 ";
 
-/// Returns the configuration reference as Markdown.
 pub fn configuration_markdown() -> String {
     let mut page = INTRODUCTION.to_owned();
     let broker = |effect: Effect| broker_keys().iter().filter(move |key| key.effect == effect);

@@ -24,14 +24,12 @@ const ALIASES: [(&str, &str); 3] = [
     ("KAFKA_INITIAL_CONTROLLERS", "controller.quorum.voters"),
 ];
 
-/// Classification of an environment variable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Variable {
     /// The variable sets this config key.
     Sets(String),
     /// The variable has the `KAFKA_` prefix but maps to this unknown key.
     Unknown(String),
-    /// The variable is unrelated to the server configuration.
     Ignored,
 }
 

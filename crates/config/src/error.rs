@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-/// An unknown config key or an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigError {
     /// The key as the user wrote it.
@@ -11,7 +10,6 @@ pub struct ConfigError {
     pub value: Option<String>,
     /// Where the key was set: a file line, an environment variable or `--override`.
     pub origin: Option<Box<str>>,
-    /// Why the key or value was rejected.
     pub reason: String,
     /// Description of the accepted values.
     pub accepted: Option<Box<str>>,
@@ -32,7 +30,6 @@ impl ConfigError {
         }
     }
 
-    /// Creates an error that shows no value, for missing or sensitive settings.
     pub(crate) fn without_value(key: &str, reason: impl Into<String>) -> ConfigError {
         ConfigError {
             value: None,

@@ -35,7 +35,6 @@ impl<'a> GroupSettings<'a> {
         GroupSettings { overrides, layers }
     }
 
-    /// Returns the value of a key, or an empty string if it has none.
     pub fn text(&self, name: &str) -> &'a str {
         let key = group_key(name);
         let inherited = key
@@ -61,7 +60,6 @@ impl<'a> GroupSettings<'a> {
         value.max(*bounds.start()).min(*bounds.end())
     }
 
-    /// Returns a boolean value.
     pub fn flag(&self, name: &str) -> bool {
         parse_bool(self.text(name)).unwrap_or_default()
     }
@@ -71,7 +69,6 @@ impl<'a> GroupSettings<'a> {
         OffsetReset::parse(self.text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest)
     }
 
-    /// Describes all group configs.
     pub fn describe(&self) -> Vec<ConfigEntry> {
         let entries = group_keys().iter().map(|key| {
             let own = self.overrides.and_then(|overrides| overrides.get(key.name));

@@ -61,7 +61,6 @@ pub(crate) fn node_id(statics: &StaticConfig) -> &str {
     statics.non_empty("node.id").or(broker_id).unwrap_or("1")
 }
 
-/// The name of the controller listener.
 pub(crate) fn controller_listener(statics: &StaticConfig) -> String {
     let names = statics.non_empty("controller.listener.names");
     let first = split_list(names.unwrap_or_default()).next();

@@ -9,9 +9,7 @@ use crate::{
 /// The type of a config value, as in Kafka's `ConfigDef.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// `true` or `false`.
     Boolean,
-    /// A string.
     String,
     /// A 32-bit integer.
     Int,
@@ -19,11 +17,9 @@ pub enum Kind {
     Short,
     /// A 64-bit integer.
     Long,
-    /// A floating-point number.
     Double,
     /// A comma-separated list of strings.
     List,
-    /// The name of a Java class.
     Class,
     /// A secret, never shown.
     Password,
@@ -49,11 +45,8 @@ impl Kind {
 /// The importance of a key, as in Kafka's `ConfigDef.Importance`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Importance {
-    /// Most operators should review the key.
     High,
-    /// Some deployments need to change the key.
     Medium,
-    /// The key rarely needs changing.
     Low,
 }
 
@@ -71,7 +64,6 @@ pub enum Dynamic {
 /// The extent to which Ottla implements a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The key works as documented.
     Used,
     /// The key is accepted for compatibility with Kafka's files, but ignored.
     None,
@@ -79,33 +71,26 @@ pub enum Effect {
     DefaultOnly,
 }
 
-/// The default value of a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultValue {
-    /// The default is null.
     Null,
     /// The key has no default and must be set.
     Required,
     /// The default is derived from the cluster state, as the key's documentation describes.
     Auto,
-    /// A fixed default value.
     Value(&'static str),
 }
 
-/// The definition of one config key.
 #[derive(Clone, Debug)]
 pub struct ConfigKey {
     /// Key name, such as `log.retention.ms`.
     pub name: &'static str,
-    /// Value type.
     pub kind: Kind,
-    /// Default value.
     pub default: DefaultValue,
     /// Kafka's default if Ottla's differs; the text `none` for Ottla-specific keys.
     pub kafka_default: Option<&'static str>,
     /// Human-readable constraint on the value; empty if every value of the type is valid.
     pub accepted: &'static str,
-    /// Importance of the key to operators.
     pub importance: Importance,
     /// Whether a broker key can change at run time; topic keys always can.
     pub dynamic: Dynamic,
@@ -114,13 +99,11 @@ pub struct ConfigKey {
     /// Broker keys from which a topic key inherits, highest precedence first. The last one has a
     /// default.
     pub synonyms: Vec<&'static str>,
-    /// One-sentence documentation of the key.
     pub doc: &'static str,
     pub(crate) valid: Valid,
 }
 
 impl ConfigKey {
-    /// Returns whether the key is specific to Ottla.
     pub fn is_ours(&self) -> bool {
         self.kafka_default == Some("none")
     }
@@ -180,7 +163,6 @@ impl ConfigKey {
         }
     }
 
-    /// Returns a human-readable description of the accepted values.
     pub fn accepted_text(&self) -> String {
         if self.accepted.is_empty() {
             match self.kind {

@@ -8,22 +8,16 @@ use crate::{
     tables::broker_key,
 };
 
-/// The source of a config value, as in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
-    /// A topic-level override.
     DynamicTopic,
-    /// A dynamic config of one broker.
     DynamicBroker,
-    /// A dynamic cluster-wide default.
     DynamicDefaultBroker,
     /// Static configuration from the file, the environment or the command line.
     StaticBroker,
-    /// The built-in default.
     Default,
     /// A log level set dynamically on one broker.
     DynamicBrokerLogger,
-    /// A group-level override.
     DynamicGroup,
 }
 

@@ -14,7 +14,6 @@ use crate::{
     text::split_list,
 };
 
-/// A listener's bind address and advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// Listener name in upper case.
@@ -29,7 +28,6 @@ pub struct Listener {
     pub advertised: Option<(String, u16)>,
 }
 
-/// All listeners of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listeners {
     /// Kafka protocol listeners; empty on a controller-only node.

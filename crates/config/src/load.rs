@@ -17,21 +17,16 @@ use crate::{
     unknown, zookeeper,
 };
 
-/// The name and contents of a configuration file.
 #[derive(Clone, Default)]
 pub struct ConfigFile {
-    /// Path of the file, used in messages.
     pub name: String,
-    /// Contents of the file.
     pub text: String,
 }
 
 /// The inputs from which a node's configuration is loaded.
 #[derive(Clone, Default)]
 pub struct Sources {
-    /// The properties file, if any.
     pub file: Option<ConfigFile>,
-    /// Environment variables as `(name, value)` pairs.
     pub environment: Vec<(String, String)>,
     /// `key=value` overrides from the command line.
     pub overrides: Vec<String>,
@@ -42,7 +37,6 @@ pub struct Sources {
 /// A valid configuration, with messages to log at startup.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The validated configuration.
     pub config: ServerConfig,
     /// Warnings, such as unknown or ignored keys.
     pub warnings: Vec<String>,

@@ -4,7 +4,6 @@ use regex::Regex;
 
 use crate::{error::ConfigError, statics::StaticConfig};
 
-/// Settings for the metrics of topics, partitions and groups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetricsConfig {
     /// `ottla.metrics.exclude.topics`.

@@ -3,9 +3,7 @@
 /// Where a share group starts to read a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// At the log start offset.
     Earliest,
-    /// At the end of the log.
     Latest,
     /// At the first record that is at most this many milliseconds old.
     ByDuration(u64),

@@ -3,7 +3,6 @@
 
 use java_properties::{LineContent, PropertiesError, PropertiesIter};
 
-/// One `key=value` entry of a properties file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
     /// Number of the line on which the entry starts, counted from 1.

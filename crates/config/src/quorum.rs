@@ -14,7 +14,6 @@ use crate::{
 pub(crate) const VOTERS: &str = "controller.quorum.voters";
 pub(crate) const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 
-/// The configured way of locating the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumConfig {
     /// `controller.quorum.voters`, which takes precedence as in Kafka.

@@ -13,7 +13,6 @@ use crate::{
     quorum::QuorumConfig, roles::Roles, statics::StaticConfig, text::split_list,
 };
 
-/// A node's configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServerConfig {
     /// `process.roles`.
@@ -28,33 +27,21 @@ pub struct ServerConfig {
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or `log_dir`.
     pub metadata_log_dir: PathBuf,
-    /// How to locate the controller quorum.
     pub quorum: QuorumConfig,
-    /// Bind and advertised addresses.
     pub listeners: Listeners,
     /// Settings for the controller quorum, broker sessions and leader elections.
     pub cluster: ClusterConfig,
-    /// Settings for client connections and requests.
     pub network: NetworkConfig,
-    /// Settings of the web console.
     pub console: ConsoleConfig,
-    /// Settings for topic creation and deletion.
     pub topics: TopicCreationConfig,
     /// The authorizer, or `None` if `authorizer.class.name` is unset and everything is allowed.
     pub authorizer: Option<Authorizer>,
-    /// Client quota settings.
     pub quotas: QuotaConfig,
-    /// Settings for metrics.
     pub metrics: MetricsConfig,
-    /// Consumer group settings.
     pub groups: GroupConfig,
-    /// Transaction coordinator settings.
     pub transactions: TransactionConfig,
-    /// Log storage settings.
     pub storage: StorageConfig,
-    /// Replication settings.
     pub replication: ReplicationConfig,
-    /// Sizes of the thread pools.
     pub threads: ThreadConfig,
     pub(crate) statics: StaticConfig,
 }
@@ -86,7 +73,6 @@ pub struct ClusterConfig {
     pub supported_levels: Levels,
 }
 
-/// Settings of the web console.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsoleConfig {
     /// `ottla.console.enable`.
@@ -97,7 +83,6 @@ pub struct ConsoleConfig {
     pub allowed_hosts: Vec<String>,
 }
 
-/// Settings for client connections and requests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NetworkConfig {
     /// `socket.request.max.bytes`.
@@ -110,7 +95,6 @@ pub struct NetworkConfig {
     pub socket_listen_backlog_size: i32,
     /// `connections.max.idle.ms`; `None` is no limit.
     pub connections_max_idle_ms: Option<u64>,
-    /// Static limits on the number and creation rate of connections.
     pub connection_limits: ConnectionLimits,
     /// `queued.max.request.bytes`; `None` is no limit.
     pub queued_max_request_bytes: Option<usize>,
@@ -130,7 +114,6 @@ pub struct NetworkConfig {
     pub request_timeout_ms: u64,
 }
 
-/// Limits on client connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// `max.connections`.
@@ -152,7 +135,6 @@ pub struct ListenerLimits {
     pub max_connection_creation_rate: usize,
 }
 
-/// Settings for topic creation and deletion.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicCreationConfig {
     /// `auto.create.topics.enable`.
@@ -165,7 +147,6 @@ pub struct TopicCreationConfig {
     pub default_replication_factor: Option<i16>,
 }
 
-/// Consumer group settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupConfig {
     /// `group.initial.rebalance.delay.ms`.
@@ -198,7 +179,6 @@ pub struct GroupConfig {
     pub offsets_topic_segment_bytes: u32,
 }
 
-/// Transaction coordinator settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactionConfig {
     /// `transaction.max.timeout.ms`.
@@ -217,7 +197,6 @@ pub struct TransactionConfig {
     pub state_log_segment_bytes: u64,
 }
 
-/// Log storage settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StorageConfig {
     /// `log.retention.check.interval.ms`.
@@ -242,7 +221,6 @@ pub struct StorageConfig {
     pub state_bytes_max: usize,
 }
 
-/// Replication settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplicationConfig {
     /// `replica.lag.time.max.ms`.
@@ -267,7 +245,6 @@ pub struct ThreadConfig {
 }
 
 impl ServerConfig {
-    /// Returns the static configs by key.
     pub fn statics(&self) -> &StaticConfig {
         &self.statics
     }

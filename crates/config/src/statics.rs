@@ -4,18 +4,13 @@ use std::{collections::BTreeMap, fmt};
 
 use crate::{error::ConfigError, tables::broker_key};
 
-/// The place where a static config value was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Derived from other settings, or from their absence.
     Implied,
-    /// An `--override` argument.
     Override,
-    /// The environment variable with this name.
     Environment(String),
-    /// A line of the properties file.
     File {
-        /// The file's path.
         name: String,
         /// Line number, counted from 1.
         line: usize,
@@ -38,7 +33,6 @@ impl fmt::Display for Origin {
 pub struct Setting {
     /// The value, with surrounding whitespace removed.
     pub value: String,
-    /// Where the value was set.
     pub origin: Origin,
 }
 

@@ -7,7 +7,6 @@ use crate::{
     valid::Valid,
 };
 
-/// The start of the keys that apply to one listener.
 pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
 /// The key prefixes that a listener can override.
 pub(crate) const PER_LISTENER: [&str; 6] = [
@@ -46,12 +45,10 @@ pub fn group_keys() -> &'static [ConfigKey] {
     &GROUP
 }
 
-/// Looks up a group key by name.
 pub fn group_key(name: &str) -> Option<&'static ConfigKey> {
     find(&GROUP, name)
 }
 
-/// Looks up a broker key by name.
 pub fn broker_key(name: &str) -> Option<&'static ConfigKey> {
     find(&BROKER, name)
 }
@@ -70,7 +67,6 @@ pub fn dynamic_key(name: &str) -> Option<&'static ConfigKey> {
     }
 }
 
-/// Looks up a topic key by name.
 pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     find(&TOPIC, name)
 }

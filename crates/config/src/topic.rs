@@ -15,35 +15,26 @@ use crate::{
 /// The parsed `cleanup.policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// Whether segments beyond the retention limits are deleted.
     pub delete: bool,
-    /// Whether the log is compacted.
     pub compact: bool,
 }
 
 /// `compression.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// Keep the codec that the producer used.
     Producer,
-    /// Store batches uncompressed.
     Uncompressed,
-    /// gzip.
     Gzip,
-    /// Snappy.
     Snappy,
     /// LZ4.
     Lz4,
-    /// Zstandard.
     Zstd,
 }
 
 /// `message.timestamp.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// Keep the timestamp set by the producer.
     CreateTime,
-    /// Use the leader's clock at append time.
     LogAppendTime,
 }
 
@@ -74,7 +65,6 @@ pub enum SubjectStrategy {
     TopicRecord,
 }
 
-/// The schema validation of a topic's keys or values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SchemaValidation {
     /// Selects the subject under which the schema must be registered.
@@ -135,9 +125,7 @@ pub struct TopicConfig {
     pub segment_ms: u64,
     pub leader_throttled_replicas: Option<ThrottledReplicas>,
     pub follower_throttled_replicas: Option<ThrottledReplicas>,
-    /// The schema validation of record keys, if enabled.
     pub key_validation: Option<SchemaValidation>,
-    /// The schema validation of record values, if enabled.
     pub value_validation: Option<SchemaValidation>,
 }
 

@@ -5,7 +5,6 @@ use crate::{offset_reset::OffsetReset, text::split_list};
 /// A constraint on a config value that already has the correct type.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Valid {
-    /// No constraint.
     Any,
     /// An inclusive range, plus an optional special value such as -1.
     Range {
@@ -20,11 +19,9 @@ pub(crate) enum Valid {
     },
     /// A list whose items all come from this set.
     SomeOf(Vec<&'static str>),
-    /// Any non-empty string.
     NotEmpty,
     /// `partition:broker` pairs, or `*`.
     ThrottledReplicas,
-    /// An [`OffsetReset`].
     OffsetReset,
 }
 

@@ -10,12 +10,10 @@ use crate::{
     text::split_list,
 };
 
-/// A voting member of the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
     /// The voter's `node.id`.
     pub id: BrokerId,
-    /// Host name or address.
     pub host: String,
     /// Port of the voter's controller listener.
     pub port: u16,

@@ -26,7 +26,6 @@ pub(crate) struct Context {
     pub(crate) root: String,
     /// The request path, with its leading slash.
     pub(crate) path: String,
-    /// The name of the authenticated user.
     pub(crate) user: Option<String>,
     /// Whether the user logged in with the form, and can therefore log out.
     pub(crate) has_session: bool,

@@ -8,7 +8,6 @@ use axum::{
 };
 use ottla_client::{AdminError, BrokerError, ErrorCode};
 
-/// An HTTP status with an explanation for the user.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct PageError {
@@ -74,7 +73,6 @@ impl IntoResponse for PageError {
     }
 }
 
-/// Renders a template as an HTML response.
 pub(crate) fn render(template: &impl Template) -> Result<Response, PageError> {
     match template.render() {
         Ok(page) => Ok(Html(page).into_response()),

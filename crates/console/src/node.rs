@@ -17,7 +17,6 @@ use ottla_stats::ClusterStats;
 /// The client of an HTTP connection. The server adds it to each request as an extension.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
-    /// The address of the connection's peer.
     pub address: IpAddr,
     /// The principal of the client certificate; anonymous without one.
     pub principal: Principal,
@@ -42,7 +41,6 @@ pub enum Credentials {
         /// The password in clear text.
         password: String,
     },
-    /// An OAUTHBEARER token.
     Token(String),
 }
 
@@ -77,7 +75,6 @@ pub trait Node: Send + Sync + 'static {
     /// Returns the user of a valid session.
     fn session(&self, token: &str) -> Option<Principal>;
 
-    /// Ends a session.
     fn log_out(&self, token: &str);
 
     /// Returns whether the ACLs allow an operation, without logging a denial.

@@ -21,11 +21,9 @@ const CLIENT_LIFETIME: Duration = Duration::from_secs(300);
 /// leaves threads for logins and metrics.
 const WORKERS_MAX: usize = 4;
 
-/// The settings and dependencies of a console.
 pub struct ConsoleConfig {
     /// `node.id`.
     pub node_id: i32,
-    /// The local node.
     pub node: Arc<dyn Node>,
     /// Connects to the cluster with the node's authority. Without it, [`Node::image`] must fail.
     pub client: Option<ClientConfig>,
@@ -37,9 +35,7 @@ pub struct ConsoleConfig {
     pub anonymous_full_access: bool,
     /// Host names that anonymous requests may use besides `localhost` and IP addresses, or `*`.
     pub allowed_hosts: Vec<String>,
-    /// Tracks the console's background work.
     pub tasks: TaskTracker,
-    /// Stops the background work.
     pub shutdown: CancellationToken,
 }
 

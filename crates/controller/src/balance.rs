@@ -21,7 +21,6 @@ pub(crate) struct Balance {
 }
 
 impl Balance {
-    /// Runs periodic leader elections until this controller stops being active.
     pub(crate) async fn run(self: Arc<Self>, active: Arc<Active>) {
         let mut ticks = tokio::time::interval(self.interval.max(Duration::from_secs(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

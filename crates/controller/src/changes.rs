@@ -9,9 +9,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// The maximum number of buffered metadata log entries.
 const ENTRIES_MAX: usize = 10_000;
-/// The maximum total size of the buffered records.
 const BYTES_MAX: usize = 32 << 20;
 
 /// A bounded buffer of the most recently committed metadata records.
@@ -24,7 +22,6 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Creates an empty buffer for the entries after index `start`.
     pub(crate) fn starting_at(start: u64) -> Changes {
         Changes {
             start,

@@ -26,7 +26,6 @@ pub(crate) enum Update {
         entries: Vec<(u64, Bytes)>,
         index: u64,
     },
-    /// A full snapshot of the metadata image.
     Image(Box<Image>),
 }
 
@@ -125,12 +124,10 @@ impl Cluster {
         (applied.state.clone(), applied.index)
     }
 
-    /// Returns a receiver of the last applied index.
     pub(crate) fn index_changes(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
 
-    /// Returns the last applied index.
     pub(crate) fn index(&self) -> u64 {
         *self.index.borrow()
     }
@@ -174,7 +171,6 @@ pub(crate) fn lineage_bytes(image: &Image) -> Bytes {
     ids.flat_map(uuid::Uuid::into_bytes).collect()
 }
 
-/// Returns an encoded empty record list.
 pub(crate) fn no_records() -> Bytes {
     Bytes::from(Record::encode_all(&[]))
 }

@@ -11,7 +11,6 @@ use ottla_types::{BrokerId, Levels};
 pub struct Voter {
     /// `node.id` of the controller.
     pub node_id: BrokerId,
-    /// Host name or address.
     pub host: String,
     /// The port of the voter's controller listener.
     pub port: u16,
@@ -53,17 +52,13 @@ pub struct ControllerConfig {
     /// `unclean.leader.election.enable`. As in Kafka, they apply while this controller is active,
     /// unless a dynamic config overrides them.
     pub file_configs: BTreeMap<String, String>,
-    /// The raft timeouts.
     pub quorum: QuorumTiming,
-    /// The snapshot and retention policy of the raft log.
     pub snapshots: SnapshotPolicy,
     pub supported_levels: Levels,
 }
 
-/// Timing of raft among the controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumTiming {
-    /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
     /// The time after contact with a leader during which a follower neither campaigns nor votes.
     pub lease: Duration,
@@ -71,7 +66,6 @@ pub struct QuorumTiming {
     pub election_jitter: Duration,
     /// Deadline of one append or heartbeat call.
     pub append_timeout: Duration,
-    /// Deadline of one vote call.
     pub vote_timeout: Duration,
     /// Deadline of one snapshot chunk, its installation included.
     pub snapshot_timeout: Duration,
@@ -90,10 +84,8 @@ impl Default for QuorumTiming {
     }
 }
 
-/// When to snapshot and how much of the log to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotPolicy {
-    /// The number of log entries between snapshots.
     pub every_entries: u64,
     /// The number of snapshotted entries to retain, so that a slightly lagging follower needs no
     /// snapshot.
@@ -110,7 +102,6 @@ impl Default for SnapshotPolicy {
 }
 
 impl ControllerConfig {
-    /// Creates a configuration with default values for all optional settings.
     pub fn new(node_id: BrokerId, voters: Vec<Voter>, data_dir: PathBuf) -> ControllerConfig {
         ControllerConfig {
             node_id,

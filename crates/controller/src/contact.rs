@@ -21,7 +21,6 @@ struct LastContact {
     held_until: Instant,
 }
 
-/// This controller's last contact with a raft leader.
 pub(crate) struct Contact {
     last: Mutex<LastContact>,
     lease: Duration,

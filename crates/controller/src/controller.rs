@@ -36,31 +36,24 @@ use crate::{
     sessions::SessionHub,
 };
 
-/// The directory of the controller's store within the data directory.
 pub const STORE_DIRECTORY: &str = "__cluster_metadata";
 /// The maximum size of a broker request: one command plus framing.
 const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + (64 << 10);
 /// How long open connections may drain during shutdown.
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
-/// The timeout for stopping the controller's tasks.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
-/// Why a controller could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
-    /// The threads or the listener could not be set up.
     #[error("start the controller's threads: {0}")]
     Runtime(#[from] std::io::Error),
-    /// The store cannot be opened or read.
     #[error("open the controller's store: {0}")]
     Store(String),
     /// The store belongs to another cluster.
     #[error("this directory belongs to cluster {found:?}, cluster.id is {configured:?}")]
     OtherCluster {
-        /// The cluster id in the store.
         found: String,
         /// The configured `cluster.id`.
         configured: String,
@@ -79,7 +72,6 @@ impl From<QuorumStartError> for StartError {
     }
 }
 
-/// A running controller.
 pub struct Controller {
     runtime: Option<Runtime>,
     parts: Arc<Parts>,
@@ -158,7 +150,6 @@ impl Controller {
         })
     }
 
-    /// Returns a handle for querying the controller.
     pub fn handle(&self) -> ControllerHandle {
         self.handle.clone()
     }

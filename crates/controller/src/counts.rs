@@ -16,7 +16,6 @@ struct Partition {
     wants_leader: bool,
 }
 
-/// Counts of partitions by leader and state, and of leader elections.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionCounts {
     partitions: BTreeMap<(TopicId, PartitionIndex), Partition>,
@@ -42,7 +41,6 @@ impl PartitionCounts {
         counts
     }
 
-    /// Updates the counts for one metadata record.
     pub(crate) fn record(&mut self, record: &Record) {
         match record {
             Record::Partition { id, state } => self.partition(*id, state),
@@ -132,12 +130,10 @@ impl PartitionCounts {
         self.imbalanced = self.imbalanced.saturating_sub(imbalanced);
     }
 
-    /// Returns the number of partitions that `broker` leads.
     pub(crate) fn led_by(&self, broker: BrokerId) -> usize {
         self.led_by.get(&broker).copied().unwrap_or(0)
     }
 
-    /// Returns the total number of partitions.
     pub(crate) fn partitions(&self) -> usize {
         self.partitions.len()
     }

@@ -48,7 +48,6 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Discovered {
     /// The controller's `node.id`.
     pub node_id: BrokerId,
-    /// Whether the bootstrap address belongs to this process.
     pub is_self: bool,
 }
 

@@ -24,7 +24,6 @@ use crate::{
 /// How long a controller counts as ready without a leader's message. It outlasts an election.
 const CONTACT_LIMIT: Duration = Duration::from_secs(5);
 
-/// A cheap handle to a running controller.
 #[derive(Clone)]
 pub struct ControllerHandle {
     pub(crate) quorum: Arc<Quorum>,
@@ -42,29 +41,20 @@ pub struct ControllerHandle {
 pub struct ControllerMetrics {
     /// `ActiveControllerCount`: whether this is the active controller.
     pub active: bool,
-    /// The raft term.
     pub term: u64,
-    /// The leader of the quorum, as far as known.
     pub leader: Option<BrokerId>,
     /// The candidate or leader that this controller has accepted in this term.
     pub vote: Option<BrokerId>,
     /// Kafka's name for the raft role, such as `follower`.
     pub role: &'static str,
-    /// The counters of raft calls and commits.
     pub traffic: RaftTraffic,
-    /// The index of the last entry known to be committed.
     pub committed_index: u64,
-    /// The index of the last raft log entry.
     pub log_end_index: u64,
-    /// The index of the last applied entry.
     pub applied_index: u64,
-    /// The index of the last entry in the latest snapshot.
     pub snapshot_index: u64,
-    /// The index of the last entry purged from the raft log.
     pub purged_index: u64,
     /// `LastAppliedRecordLagMs`: how long the applied state has been behind the log.
     pub last_applied_lag_ms: u64,
-    /// The number of voters in the quorum.
     pub voters: usize,
     /// This controller's store is an older copy and has not caught up yet (C-15).
     pub stale_store: bool,
@@ -90,7 +80,6 @@ pub struct ControllerMetrics {
     /// The number of elections of the longest log after all candidates may have lost data (P-13,
     ///
     pub possible_loss_elections: u64,
-    /// How often this controller became active.
     pub activations: u64,
     pub broker_fencings: u64,
     /// The number of requests rejected for a wrong cluster id or quorum formation id.
@@ -102,7 +91,6 @@ impl ControllerHandle {
         self.active.borrow().is_some()
     }
 
-    /// Returns the node id of the raft leader, if known.
     pub fn leader(&self) -> Option<BrokerId> {
         self.quorum.state().leader.map(|leader| leader.node_id)
     }
@@ -111,7 +99,6 @@ impl ControllerHandle {
         self.quorum.me().directory_id
     }
 
-    /// Returns the cluster id, once the cluster is bootstrapped.
     pub fn cluster_id(&self) -> Option<String> {
         self.cluster.read(|image, _| image.cluster_id.clone())
     }
@@ -184,7 +171,6 @@ impl ControllerHandle {
         }
     }
 
-    /// Returns the current gauges and counters.
     pub fn metrics(&self) -> ControllerMetrics {
         let state = self.quorum.state();
         let mut metrics = ControllerMetrics {

@@ -10,7 +10,6 @@ use ottla_rpc::{Connection, Gate};
 /// A listener named in `controller.listener.names`.
 #[derive(Debug)]
 pub struct ControllerListener {
-    /// The listening socket.
     pub socket: TcpListener,
     /// The authentication and authorization of connecting nodes.
     pub gate: Gate,

@@ -28,7 +28,6 @@ use crate::{config::Voter, level::OwnLevel, relation::Relation, replica_key::Rep
 /// Largest raft message: one append of about 1 MiB, or one entry however large it is.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// The timeout for connecting to another controller.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The HTTP/2 keep-alive settings. A dead peer is detected after the interval plus the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -123,7 +122,6 @@ impl Peers {
         }
     }
 
-    /// Returns this controller's raft identity.
     pub(crate) fn me(&self) -> ReplicaKey {
         self.me
     }
@@ -229,7 +227,6 @@ impl Peers {
         }
     }
 
-    /// Builds a request for another controller's identity.
     pub(crate) fn identify_request(&self) -> IdentifyRequest {
         IdentifyRequest {
             node_id: self.me.node_id.get(),
@@ -242,7 +239,6 @@ impl Peers {
         }
     }
 
-    /// Records that `replica` has just responded to a call.
     pub(crate) fn record_response(&self, replica: ReplicaKey) {
         self.responses.lock().insert(replica, Instant::now());
     }
@@ -269,7 +265,6 @@ impl Peers {
             .any(|(replica, at)| replica.node_id == node_id && *at > broke)
     }
 
-    /// Returns the time of the last response from `replica`.
     pub(crate) fn last_response(&self, replica: ReplicaKey) -> Option<Instant> {
         self.responses.lock().get(&replica).copied()
     }

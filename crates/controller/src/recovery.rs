@@ -38,10 +38,8 @@ pub enum RecoveryError {
     /// The directory has no store, or one without metadata.
     #[error("{0} holds no metadata: run this on a controller that still has its disk")]
     Empty(PathBuf),
-    /// The store cannot be read or written.
     #[error("{0}")]
     Store(String),
-    /// The copy could not be made.
     #[error("copy the controller's store: {0}")]
     Copy(#[from] io::Error),
 }
@@ -102,7 +100,6 @@ impl Survivor {
         self.salvage.metadata.image()
     }
 
-    /// Returns the node ids of the voters according to the store.
     pub fn voters(&self) -> Vec<BrokerId> {
         let voters = self.salvage.raft.all_voters();
         voters.iter().map(|key| key.node_id).collect()
@@ -182,7 +179,6 @@ impl Survivor {
     }
 }
 
-/// The result of calling another controller.
 enum Contact {
     Reply(Box<IdentifyReply>),
     /// It is empty, and has not learned the node ids of its bootstrap servers yet.

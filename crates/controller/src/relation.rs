@@ -2,7 +2,6 @@
 
 const ID_BYTES: usize = 16;
 
-/// How a peer's lineage relates to this controller's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Relation {
     Same,

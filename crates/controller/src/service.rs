@@ -44,7 +44,6 @@ const PROPOSALS_MAX: usize = 256;
 /// How long a request waits for a newly elected raft leader to become active.
 const ACTIVATION_WAIT: Duration = Duration::from_millis(500);
 
-/// The controller's gRPC service for brokers.
 #[derive(Clone)]
 pub(crate) struct ControllerService {
     pub(crate) quorum: Arc<Quorum>,
@@ -61,7 +60,6 @@ pub(crate) struct ControllerService {
     pub(crate) rejections: Arc<AtomicU64>,
 }
 
-/// Creates the semaphore that limits the proposals in flight.
 pub(crate) fn proposal_permits() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(PROPOSALS_MAX))
 }
@@ -108,7 +106,6 @@ impl ControllerService {
         begun.ok()?.ok()?.clone()
     }
 
-    /// Returns a hint that points a broker to the active controller, if known.
     fn hint(&self) -> LeaderHint {
         let leader = self.quorum.state().leader.map(|leader| leader.node_id);
         let leader = leader.filter(|leader| *leader != self.quorum.me().node_id);

@@ -55,15 +55,15 @@ pub(crate) struct SessionHub {
     fencings: AtomicU64,
 }
 
-/// The status that a heartbeat response reports to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BrokerStatus {
     /// This controller is no longer active and does not know the broker's status.
     Unknown,
-    /// The broker's registration is not the current one.
     Stale,
-    /// The broker's registration is current.
-    Current { fenced: bool, may_shut_down: bool },
+    Current {
+        fenced: bool,
+        may_shut_down: bool,
+    },
 }
 
 impl SessionHub {
@@ -305,20 +305,17 @@ impl SessionHub {
         }
     }
 
-    /// Records that a broker's heartbeat stream closed.
     pub(crate) fn closed(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch) {
         self.during(period, |sessions| sessions.closed(id, epoch, now()));
         self.broke.notify_one();
         self.notify();
     }
 
-    /// Records a broker's heartbeat.
     pub(crate) fn beat(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, beat: Beat) {
         self.during(period, |sessions| sessions.beat(id, epoch, beat, now()));
         self.notify();
     }
 
-    /// Returns the status to report in a broker's next heartbeat response.
     pub(crate) fn broker_status(
         &self,
         period: &Active,
@@ -346,7 +343,6 @@ impl SessionHub {
         self.changed.subscribe()
     }
 
-    /// Returns how often this process has fenced a broker.
     pub(crate) fn fencings(&self) -> u64 {
         self.fencings.load(Ordering::Relaxed)
     }

@@ -24,7 +24,6 @@ pub struct WriteTransaction {
     pub check: AppendCondition,
 }
 
-/// A record batch that is ready to be appended.
 pub(crate) struct Batch<R> {
     pub(crate) encoded: ProduceEntry,
     /// One entry per offset of the batch, to be applied once the batch is committed.

@@ -12,7 +12,6 @@ use ottla_broker::{
 use ottla_metadata::{Command, Image, Outcome};
 use ottla_types::{BrokerId, ClusterTime, LeaderEpoch, PartitionId};
 
-/// Access to a broker's local replicas and to the cluster metadata.
 pub trait BrokerAccess: Send + Sync + 'static {
     /// Returns the broker's `node.id`.
     fn broker_id(&self) -> BrokerId;
@@ -25,7 +24,6 @@ pub trait BrokerAccess: Send + Sync + 'static {
     /// Returns a channel that receives the index of each new metadata image.
     fn image_changes(&self) -> watch::Receiver<u64>;
 
-    /// Returns the last published state of a local replica.
     fn replica_status(&self, id: PartitionId) -> Option<ReplicaStatus>;
 
     /// Returns a local replica's directory, or `None` if the replica is gone or its disk failed.

@@ -13,7 +13,6 @@ use crate::{
 
 /// One operation of a coordinator. Implementing this trait makes it callable through every driver.
 pub trait Call<S: StateMachine>: Send + 'static {
-    /// The result of a successful call.
     type Response: Send + 'static;
 
     /// Whether a deposed leader must not return success (P-29). If set, a success produced in the
@@ -58,7 +57,6 @@ pub trait Call<S: StateMachine>: Send + 'static {
     ) -> Served<S, Self::Response>;
 }
 
-/// The result of a call to the state machine `S`.
 type CallResult<S, T> = Result<T, <S as StateMachine>::Error>;
 
 /// The immediate outcome of [`Call::serve`].
@@ -84,7 +82,6 @@ macro_rules! deferred {
 pub struct PendingResponse<T, E>(oneshot::Receiver<Result<T, E>>);
 
 impl<T, E: From<CoordinatorError>> PendingResponse<T, E> {
-    /// Returns the response if it has arrived.
     pub fn take(&mut self) -> Option<Result<T, E>> {
         match self.0.try_recv() {
             Ok(response) => Some(response),

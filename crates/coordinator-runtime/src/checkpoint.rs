@@ -36,12 +36,10 @@ const IDENTITY_BYTES: usize = 16 + 4 + 8 + 4;
 const SLICE_BYTES: usize = 128 << 10;
 /// Maximum size of a checkpoint, which is read into memory as a whole.
 const FILE_BYTES_MAX: usize = 1 << 30;
-/// The producer id of a record outside transactions.
 const NO_PRODUCER: i64 = -1;
 
 /// A blocking read or write of one partition's checkpoint file.
 pub struct DiskJob {
-    /// The partition whose directory holds the checkpoint.
     pub partition: PartitionId,
     /// The checkpoint to write; `None` for a read.
     draft: Option<Draft>,
@@ -177,7 +175,6 @@ fn put<S: StateMachine>(out: &mut Vec<u8>, producer: i64, record: &S::Record) ->
     Some(())
 }
 
-/// A decoded checkpoint file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint<R> {
     pub(crate) position: Position,

@@ -2,7 +2,6 @@
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuntimeConfig {
-    /// The internal topic that stores the coordinator's state.
     pub topic: TopicSpec,
     /// Maximum size of one record batch in the internal topic, unless a dynamic config sets it.
     pub batch_bytes_max: usize,
@@ -12,15 +11,12 @@ pub struct RuntimeConfig {
     pub resources: [&'static str; 2],
     /// `ottla.state.bytes.max`.
     pub state_bytes_max: usize,
-    /// Interval between two scans for expired state.
     pub expiry_interval_ms: u64,
-    /// Minimum interval between two checkpoints of one partition.
     pub checkpoint_interval_ms: u64,
     /// Minimum number of new records that justifies a checkpoint.
     pub checkpoint_records_min: i64,
 }
 
-/// The name of an internal topic and the settings with which it is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSpec {
     pub name: String,

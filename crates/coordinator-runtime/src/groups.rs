@@ -32,7 +32,6 @@ pub use ottla_coordinator::{
     Unit, Units, check_group_id, streams,
 };
 
-/// The running group coordinator of one broker.
 pub type Groups = Service<Coordinator>;
 
 pub type GroupsHandle = Handle<Coordinator>;

@@ -49,7 +49,6 @@ impl<S: StateMachine> Clone for Handle<S> {
 }
 
 impl<S: StateMachine> Handle<S> {
-    /// Returns the coordinator's internal topic.
     pub fn topic(&self) -> &TopicSpec {
         &self.topic.spec
     }
@@ -76,9 +75,6 @@ impl<S: StateMachine> Handle<S> {
     }
 
     /// Like [`Handle::call`], for a call that may create state, which `tenant` then owns.
-    ///
-    /// # Errors
-    /// See [`Handle::call`].
     pub async fn call_as<C: Call<S>>(
         &self,
         tenant: &Tenant,

@@ -40,22 +40,16 @@ pub trait StateMachine: Sized + Send + 'static {
     const NAME: &'static str;
     const CHECKPOINT_FORMAT: ottla_format::Format;
 
-    /// The operator's settings for this coordinator.
     type Config: Send + 'static;
-    /// A decoded record of the internal topic.
     type Record: Send + 'static;
     /// A deferred response, emitted with [`Effect::Reply`].
     type Reply;
-    /// The error that calls return.
     type Error: From<CoordinatorError> + Send + 'static;
     /// A request to another component, emitted with [`Effect::Send`]; `Infallible` if unused.
     type Outbound: Send + 'static;
-    /// The result of an outbound request.
     type Completion: Send + 'static;
-    /// Gauges aggregated over all active partitions.
     type Metrics: Clone + Default + Send + 'static;
 
-    /// Derives the runtime's settings from the coordinator's settings.
     fn runtime_config(config: &Self::Config) -> RuntimeConfig;
 
     /// Creates the state of an empty partition, which charges its memory to `budget`.
@@ -126,12 +120,10 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Handles the completion of an [`Effect::Send`] emitted since the last activation.
     fn on_completed(&mut self, _cx: Context<'_>, _completion: Self::Completion) {}
 
-    /// Returns the earliest timer deadline.
     fn next_deadline(&self) -> Option<MonotonicMs> {
         None
     }
 
-    /// Fires all timers that are due.
     fn on_time(&mut self, _cx: Context<'_>) {}
 
     /// Handles a process stall of the given length, during which no request could be received.
@@ -145,9 +137,7 @@ pub trait StateMachine: Sized + Send + 'static {
         false
     }
 
-    /// Handles a relevant change of the cluster metadata.
     fn on_metadata(&mut self, _cx: Context<'_>, _old: &Image) {}
 
-    /// Adds this partition's counts to `metrics`.
     fn add_metrics(&self, _now: Now, _metrics: &mut Self::Metrics) {}
 }

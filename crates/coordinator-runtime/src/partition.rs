@@ -27,7 +27,6 @@ use self::{responses::Responses, state::ReplayedState, writes::Writes};
 /// Delay before a failed log read is retried.
 const READ_BACKOFF_MS: u64 = 100;
 
-/// This broker's role for one partition of the internal topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// A follower that replays committed records.

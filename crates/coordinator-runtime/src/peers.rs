@@ -21,7 +21,6 @@ use ottla_rpc::{
 };
 use ottla_types::BrokerId;
 
-/// Maximum number of unanswered calls on one stream.
 pub(crate) const CALLS_MAX: usize = 8_192;
 /// Maximum size of one call or reply. It fits the lag of half a million committed offsets.
 pub(crate) const CALL_BYTES_MAX: usize = 64 << 20;

@@ -143,7 +143,6 @@ impl<S: StateMachine> Runtime<S> {
         self.next_wake
     }
 
-    /// Returns the internal topic that this runtime serves.
     pub fn topic(&self) -> &TopicSpec {
         &self.env.config.topic
     }

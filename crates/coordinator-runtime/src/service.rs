@@ -37,7 +37,6 @@ const INBOX_REQUESTS_MAX: usize = 2_048;
 /// Maximum number of requests served in one step. Their records share an append.
 const STEP_REQUESTS_MAX: usize = 512;
 
-/// A running coordinator task for one internal topic.
 pub struct Service<S: StateMachine> {
     handle: Handle<S>,
     stop: CancellationToken,
@@ -105,7 +104,6 @@ impl<S: StateMachine> Service<S> {
         }
     }
 
-    /// Returns a handle for calling the coordinator.
     pub fn handle(&self) -> Handle<S> {
         self.handle.clone()
     }

@@ -29,7 +29,6 @@ const INLINE_BYTES_MAX: usize = 16 << 10;
 /// Maximum size of a decompressed batch, far above any batch that a coordinator writes.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
-/// A replay position in a partition's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
     /// The next offset to apply.
@@ -38,13 +37,11 @@ pub(crate) struct Position {
     pub(crate) epoch: Option<LeaderEpoch>,
 }
 
-/// The entries of one record batch and the replay position after it.
 pub(crate) struct DecodedBatch<R> {
     pub(crate) end: Position,
     pub(crate) entries: Vec<Entry<R>>,
 }
 
-/// The decoded result of reading one partition of the internal topic.
 pub struct TailResult<R> {
     pub(crate) id: PartitionId,
     pub(crate) from: Offset,

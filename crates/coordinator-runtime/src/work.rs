@@ -22,7 +22,6 @@ pub struct Ticket {
     pub(crate) number: u64,
 }
 
-/// An input to the coordinator runtime.
 pub enum Event<S: StateMachine> {
     Image(Arc<Image>),
     /// The result of a [`Work::Append`].
@@ -53,6 +52,5 @@ pub enum Work<S: StateMachine> {
     Disk(DiskJob),
     /// Cancel the log read in progress, and start the given one if there is one.
     Tail(Option<TailRead>),
-    /// Publish new metric values.
     Metrics(S::Metrics),
 }

@@ -47,7 +47,6 @@ pub(crate) struct Step<'a> {
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     state: GroupState,
-    /// The time at which the group entered its current state.
     state_since: MonotonicMs,
     state_timestamp: WallClockMs,
     protocol_type: Option<String>,
@@ -226,7 +225,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns the largest rebalance timeout of any member.
     fn rebalance_timeout_ms(&self) -> u64 {
         self.members
             .values()

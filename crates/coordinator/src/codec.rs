@@ -4,7 +4,6 @@ use bytes::{Buf, BufMut, Bytes, TryGetError};
 
 use ottla_records::FormatError;
 
-/// An error in decoding a record of an internal topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error(transparent)]
@@ -12,16 +11,13 @@ pub enum DecodeError {
     /// The named field has an invalid value.
     #[error("malformed {0}")]
     Malformed(&'static str),
-    /// Bytes are left over after the last field.
     #[error("{0} bytes after the last field")]
     Trailing(usize),
     /// The value's schema version is not supported.
     #[error("version {version} of {value} is newer than {newest}")]
     UnsupportedVersion {
         value: &'static str,
-        /// The schema version found in the record.
         version: i16,
-        /// The newest supported schema version.
         newest: i16,
     },
 }

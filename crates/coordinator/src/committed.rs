@@ -49,7 +49,6 @@ impl CommittedGroup {
             && self.owner.is_none()
     }
 
-    /// Removes a committed offset and returns whether it existed.
     fn remove_offset(&mut self, topic: &str, partition: PartitionIndex) -> bool {
         let Some(partitions) = self.offsets.get_mut(topic) else {
             return false;
@@ -62,17 +61,14 @@ impl CommittedGroup {
     }
 }
 
-/// The committed groups and offsets of one `__consumer_offsets` partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedState {
     groups: BTreeMap<String, CommittedGroup>,
-    /// The number of committed offsets across all groups.
     offset_count: usize,
     pub(crate) pending: PendingOffsets,
 }
 
 impl CommittedState {
-    /// Applies a committed non-transactional record.
     pub fn apply(&mut self, now: MonotonicMs, record: OffsetsRecord) {
         self.pending.supersede(&record);
         self.store(now, record);
@@ -213,7 +209,6 @@ impl CommittedState {
         self.pending.records()
     }
 
-    /// Returns the number of committed offsets across all groups.
     pub fn offset_count(&self) -> usize {
         self.offset_count
     }

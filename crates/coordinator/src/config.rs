@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A server-side assignor of consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Assignor {
     /// Balances the number of partitions and moves as few as possible.

@@ -30,7 +30,6 @@ use self::{accounts::Accounts, in_doubt::InDoubtCommits};
 /// Maximum length of a group id that fits in a record key.
 const GROUP_ID_BYTES_MAX: usize = 32_767;
 
-/// Coordinates the groups of one offsets partition.
 #[derive(Debug)]
 pub struct Coordinator {
     rules: GroupRules,
@@ -74,7 +73,6 @@ impl Coordinator {
         }
     }
 
-    /// Returns the state built from committed records.
     pub fn committed(&self) -> &CommittedState {
         &self.committed
     }
@@ -120,7 +118,6 @@ impl Coordinator {
         self.recharge(&group_id);
     }
 
-    /// Applies a transaction's commit or abort marker.
     pub fn end_transaction(&mut self, now: Now, producer_id: ProducerId, commit: bool) {
         let group_ids = self.committed.pending.groups_of(producer_id);
         self.committed
@@ -348,7 +345,6 @@ pub fn check_group_id(group_id: &str) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// Fails the request that waits for this write, if there is one.
 fn fail_waiter(purpose: Purpose, error: &GroupError, out: &mut Outbox) {
     let error = error.clone();
     match purpose {

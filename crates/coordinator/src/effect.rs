@@ -36,7 +36,6 @@ pub struct PersistToken(pub u64);
 /// An action that a state machine requests from the coordinator runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<Record, Reply, Outbound = Infallible> {
-    /// Respond to a waiting request.
     Reply(ReplyToken, Reply),
     /// Append these records and report the result. Records reach the log in the order of the
     /// effects. One effect's records may span batches, so the write is not atomic.
@@ -59,7 +58,6 @@ pub enum CoordinatorError {
     /// This broker does not lead the partition of the internal topic.
     #[error("this broker is not the coordinator")]
     NotCoordinator,
-    /// A record does not fit in one batch of the internal topic.
     #[error("the record is too large")]
     RecordTooLarge,
     /// A transactional write has an older producer epoch than the partition has seen.

@@ -19,10 +19,8 @@ pub enum GroupError {
     /// Another broker coordinates this group.
     #[error("this broker does not coordinate the group")]
     NotCoordinator,
-    /// The group id is empty or too long.
     #[error("the group id is empty")]
     InvalidGroupId,
-    /// The member is not, or no longer, in the group.
     #[error("unknown member id")]
     UnknownMemberId,
     /// The request's generation id is not the group's current one (G-2).
@@ -59,13 +57,11 @@ pub enum GroupError {
     /// The member that has this `group.instance.id` has not left.
     #[error("the group instance id is still in use")]
     UnreleasedInstanceId,
-    /// The request's version has no field for a member epoch.
     #[error("the request version is too old for this group")]
     UnsupportedVersion,
     /// The caller must resolve this regular expression again and repeat the heartbeat with it.
     #[error("the subscribed pattern must be resolved again")]
     StalePattern(String),
-    /// The request is malformed or exceeds a limit.
     #[error("{0}")]
     InvalidRequest(&'static str),
     /// The group does not exist, or has a type that the request does not apply to.
@@ -85,10 +81,8 @@ pub enum GroupError {
     /// The commit's metadata string exceeds `offset.metadata.max.bytes`.
     #[error("the offset's metadata is too large")]
     OffsetMetadataTooLarge,
-    /// The topic or partition does not exist.
     #[error("unknown topic or partition")]
     UnknownTopicOrPartition,
-    /// The request's record does not fit in one batch of the offsets topic.
     #[error("the record is too large")]
     RecordTooLarge,
     /// A transactional write has an older producer epoch than the partition has seen.

@@ -48,7 +48,6 @@ pub(crate) struct ManagedGroup {
 }
 
 impl Group {
-    /// Creates an empty classic group.
     pub(crate) fn new(id: &str, now: Now) -> Group {
         Group::with_kind(
             id,
@@ -111,7 +110,6 @@ impl Group {
         }
     }
 
-    /// Returns the group's entry for a ListGroups response.
     pub(crate) fn listing(&self) -> GroupListing {
         let group_type = self.group_type();
         let (protocol_type, state) = match &self.kind {

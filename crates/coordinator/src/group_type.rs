@@ -28,10 +28,8 @@ impl GroupType {
     }
 }
 
-/// The state of a classic consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
-    /// The group has no members but may have committed offsets.
     Empty,
     /// Waiting for members to join the next generation.
     PreparingRebalance,
@@ -39,7 +37,6 @@ pub enum GroupState {
     CompletingRebalance,
     /// The assignment is committed and available to every member.
     Stable,
-    /// The group is being deleted.
     Dead,
 }
 

@@ -66,7 +66,6 @@ pub struct Header {
     pub emptied_at: WallClockMs,
 }
 
-/// The members, epochs and assignments of one group.
 #[derive(Clone, Debug, Default)]
 pub struct Membership {
     header: Header,
@@ -116,7 +115,6 @@ impl Membership {
         self.header.target_epoch = self.header.target_epoch.max(epoch);
     }
 
-    /// Returns the group's type and epochs.
     pub fn header(&self) -> &Header {
         &self.header
     }

@@ -118,7 +118,6 @@ impl StateBudget {
         })))
     }
 
-    /// Returns the usage of stored and of active state.
     pub fn usage(&self) -> [Usage; 2] {
         let ledgers = self.lock();
         [ledgers.stored.usage(), ledgers.active.usage()]

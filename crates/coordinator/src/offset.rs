@@ -10,9 +10,7 @@ pub struct CommittedOffset {
     pub offset: i64,
     /// The leader epoch of the last consumed record (KIP-320).
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The metadata string that the client attached to the commit.
     pub metadata: String,
-    /// The wall-clock time of the commit.
     pub commit_timestamp: WallClockMs,
     /// The expiry time, if the commit request set its own retention.
     pub expire_timestamp: Option<WallClockMs>,

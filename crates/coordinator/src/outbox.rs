@@ -20,9 +20,7 @@ pub type DeletedOffset = (String, ottla_types::PartitionIndex, Result<(), GroupE
 pub enum Reply {
     Join(Result<Joined, GroupError>),
     Sync(Result<Synced, GroupError>),
-    /// The response to ConsumerGroupHeartbeat or ShareGroupHeartbeat.
     Assigned(Result<Assigned, GroupError>),
-    /// The response to StreamsGroupHeartbeat.
     Streams(Result<StreamsAssigned, GroupError>),
     Commit(Result<Vec<CommittedTopic>, GroupError>),
     DeleteGroup(Result<(), GroupError>),
@@ -83,12 +81,10 @@ pub(crate) enum Purpose {
         token: ReplyToken,
         response: Vec<CommittedTopic>,
     },
-    /// A group's deletion, by DeleteGroups or by expiry.
     DeleteGroup {
         group_id: String,
         token: Option<ReplyToken>,
     },
-    /// Tombstones for an OffsetDelete request.
     DeleteOffsets {
         token: ReplyToken,
         response: Vec<DeletedOffset>,

@@ -34,11 +34,8 @@ const GROUP_OWNER: i16 = 1_003;
 /// Identifies a record within a consumer, share or streams group. A write has them in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MembershipKey {
-    /// The subscription and timeouts of the member with this id.
     Profile(String),
-    /// The epoch and current assignment of the member with this id.
     Assignment(String),
-    /// The group's type and epochs.
     Header,
 }
 
@@ -54,7 +51,6 @@ impl MembershipKey {
 /// A decoded record of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OffsetsRecord {
-    /// An offset commit for one partition, or its tombstone.
     Offset {
         group_id: String,
         topic: String,
@@ -62,23 +58,18 @@ pub enum OffsetsRecord {
         /// The committed offset; `None` for a tombstone.
         value: Option<OffsetCommitValue>,
     },
-    /// A part of a consumer, share or streams group, or its tombstone.
     Membership {
         group_id: String,
-        /// Which part of the group the value describes.
         key: MembershipKey,
         /// The value, which only an active coordinator decodes; `None` for a tombstone.
         value: Option<Bytes>,
     },
-    /// The state of a share partition, or its tombstone.
     Share(ShareRecord),
-    /// The owner of a group of any type, or its tombstone.
     Owner {
         group_id: String,
         /// Who is charged for the group; `None` for a tombstone.
         value: Option<GroupOwner>,
     },
-    /// A classic group's metadata, or its tombstone.
     Group {
         group_id: String,
         /// The group's generation and members; `None` for a tombstone.
@@ -97,7 +88,6 @@ impl OffsetsRecord {
         }
     }
 
-    /// Encodes the record's key and value for the log.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(64);
         let value = match self {

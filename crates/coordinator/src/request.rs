@@ -54,7 +54,6 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
-/// A successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub generation: GenerationId,
@@ -73,9 +72,7 @@ pub struct Joined {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncRequest {
     pub group_id: String,
-    /// The generation id from the member's JoinGroup response.
     pub generation: Option<GenerationId>,
-    /// The sender's member id.
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
@@ -87,7 +84,6 @@ pub struct SyncRequest {
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// A successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
     pub protocol_type: Option<String>,
@@ -102,7 +98,6 @@ pub struct HeartbeatRequest {
     pub group_id: String,
     /// The generation that the member last joined.
     pub generation: Option<GenerationId>,
-    /// The sender's member id.
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
@@ -119,7 +114,6 @@ pub struct LeavingMember {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveRequest {
     pub group_id: String,
-    /// The members to remove from the group.
     pub members: Vec<LeavingMember>,
 }
 
@@ -130,7 +124,6 @@ pub struct CommitPartition {
     pub offset: i64,
     /// The leader epoch of the last consumed record (KIP-320).
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The metadata string that the client attached to the commit.
     pub metadata: String,
 }
 
@@ -155,7 +148,6 @@ pub struct CommitRequest {
     pub group_id: String,
     /// The generation that the member last joined; `None` for a commit from outside the group.
     pub generation: Option<GenerationId>,
-    /// The sender's member id.
     pub member_id: Option<String>,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
@@ -166,7 +158,6 @@ pub struct CommitRequest {
     pub topics: Vec<CommitTopic>,
 }
 
-/// The results for one topic of an OffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedTopic {
     pub name: String,
@@ -188,7 +179,6 @@ pub struct FetchOffsetsRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedOffset {
     pub partition: PartitionIndex,
-    /// The committed offset, if there is one.
     pub committed: Option<CommittedOffset>,
     /// Whether the request set `require_stable` and an open transaction has a pending offset for
     /// this partition.
@@ -219,7 +209,6 @@ pub struct DescribedMember {
     pub group_instance_id: Option<String>,
     /// The member's `client.id`.
     pub client_id: String,
-    /// The address from which the member connected.
     pub client_host: String,
     /// The member's subscription for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
@@ -227,7 +216,6 @@ pub struct DescribedMember {
     pub assignment: Bytes,
 }
 
-/// One group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
     pub group_id: String,

@@ -8,7 +8,6 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::codec::{DecodeError, ReadOwned, Reader, put_string};
 
-/// The protocol type of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
 
 pub(crate) type Partitions = Vec<(String, Vec<i32>)>;

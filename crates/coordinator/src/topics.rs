@@ -2,10 +2,8 @@
 
 use ottla_types::{PartitionIndex, TopicId};
 
-/// The topic metadata that the group coordinator needs.
 pub trait Topics {
     fn topic_id(&self, name: &str) -> Option<TopicId>;
-    /// Returns whether the topic exists and has this partition.
     fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool {
         (0..self.partition_count(name)).contains(&partition.get())
     }

@@ -32,7 +32,6 @@ const FINAL_EPOCH: i32 = -1;
 /// The session epoch of a fetch request that creates a new session.
 const INITIAL_EPOCH: i32 = 0;
 
-/// The session fields of a Fetch request.
 #[derive(Clone, Debug)]
 pub struct SessionRequest {
     /// The fetch session id, or 0 if the client has no session.

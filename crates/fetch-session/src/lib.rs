@@ -22,7 +22,6 @@ pub use session::{FetchParams, PartitionKey, PartitionStatus};
 pub enum SessionError {
     /// The fetch session was evicted or never existed on this broker.
     NotFound,
-    /// The request's session epoch is not the expected next epoch.
     InvalidEpoch,
     /// The request uses topic names but the session uses topic ids, or the reverse.
     TopicIds,

@@ -10,12 +10,9 @@ const SESSION_BYTES: usize = 2048;
 /// in a waiting fetch.
 const PARTITION_BYTES: usize = 512;
 
-/// A topic partition as identified in a Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PartitionKey {
-    /// The topic's name or id.
     pub topic: TopicKey,
-    /// The partition's index within its topic.
     pub partition: i32,
 }
 
@@ -28,7 +25,6 @@ impl PartitionKey {
     }
 }
 
-/// The per-partition parameters of a Fetch request, as sent by the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchParams {
     pub fetch_offset: i64,
@@ -44,7 +40,6 @@ pub struct PartitionStatus {
     pub high_watermark: i64,
     /// The partition's log start offset, or -1 on error.
     pub log_start_offset: i64,
-    /// Whether the fetch returned records for the partition.
     pub has_records: bool,
     /// Whether the fetch result has an error, a diverging epoch or a preferred read replica.
     pub must_include: bool,
@@ -59,7 +54,6 @@ struct Entry {
     log_start_offset: i64,
 }
 
-/// The cached partitions and next epoch of one fetch session.
 #[derive(Debug)]
 pub(crate) struct Session {
     /// The session epoch that the next Fetch request must carry.

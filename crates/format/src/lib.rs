@@ -38,7 +38,6 @@ pub const WRITTEN_LOGS: Format = Format::new(b"WRTN", Level::V1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Format {
     kind: [u8; 4],
-    /// The level that introduced the layout.
     pub level: Level,
 }
 
@@ -56,7 +55,6 @@ impl Format {
         Format { kind: *kind, level }
     }
 
-    /// Returns the contents of a file with this body.
     #[must_use]
     pub fn seal(self, body: &[u8]) -> Vec<u8> {
         [&self.header(body), body].concat()
@@ -81,9 +79,6 @@ impl Format {
     }
 
     /// Like [`Format::open`], for a body of text.
-    ///
-    /// # Errors
-    /// See [`Format::open`].
     pub fn open_text(self, file: &[u8]) -> Result<&str, FormatError> {
         std::str::from_utf8(self.open(file)?).map_err(|_| FormatError::Corrupt)
     }
@@ -108,7 +103,6 @@ pub fn level_of(file: &[u8]) -> Option<Level> {
         .then(|| Level(i16::from_be_bytes([header[8], header[9]])))
 }
 
-/// Returns the contents of the [`LEVEL_FILE`].
 pub fn level_file(level: Level) -> Vec<u8> {
     Format::new(b"LEVL", level).seal(&[])
 }

@@ -53,12 +53,10 @@ use timing::{RequestTimer, ResponseTimers};
 pub(crate) use memory::{FREE_BYTES, LARGE_DECODED_BYTES, MemoryBudget, MemoryPermit};
 pub(crate) use service::{Admitted, Call, Response, Service};
 
-/// Minimum size of the read buffer allocated for a new request.
 const READ_BYTES_MIN: usize = 16 * 1024;
 /// Maximum size of the read buffer allocated before a request's length is known.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Size limits and timeouts of a client connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionSettings {
     pub(crate) frame_bytes_max: usize,
@@ -72,7 +70,6 @@ pub(crate) struct ConnectionSettings {
     pub(crate) turns: Budget,
 }
 
-/// The reason a client connection was closed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Closed {
     #[error("closed by the client")]
@@ -110,7 +107,6 @@ struct InFlight<F> {
 
 /// The connection's progress in receiving its next request.
 enum Intake<F> {
-    /// The next request is being read from the socket.
     Reading,
     /// Reading is paused until the request memory budget has capacity for the current frame.
     AwaitingMemory(Option<BytesMut>, Instant, PendingLease),
@@ -122,7 +118,6 @@ enum Intake<F> {
     Ended(Closed),
 }
 
-/// The socket, buffers and in-flight requests of one client connection.
 pub(crate) struct Connection<S: Service> {
     stream: Stream,
     service: S,

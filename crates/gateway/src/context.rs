@@ -39,7 +39,6 @@ pub use route::{Administration, Route};
 /// Maximum time to retry a controller command, regardless of the client's timeout.
 const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// Gateway state shared by all connections.
 pub(crate) struct Shared {
     pub(crate) broker: BrokerHandle,
     pub(crate) groups: GroupsHandle,
@@ -68,7 +67,6 @@ impl BudgetOwner for Shared {
     }
 }
 
-/// The header, client and shared gateway state of one request.
 #[derive(Clone)]
 pub struct RequestContext {
     pub(crate) shared: Arc<Shared>,
@@ -142,7 +140,6 @@ impl RequestContext {
         self.arrived + Duration::from_millis(self.config().server.network.request_timeout_ms)
     }
 
-    /// Returns the [`Administration`] that the gateway was started with.
     pub fn admin(&self) -> &dyn Any {
         &*self.shared.admin
     }

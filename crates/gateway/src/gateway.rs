@@ -47,7 +47,6 @@ use socket::{set_buffer_sizes, set_tcp_options};
 
 /// Back-off after a failed `accept`, for example when file descriptors are exhausted.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// Back-off between attempts to listen on a socket.
 const LISTEN_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A bound socket on which the gateway accepts Kafka clients.
@@ -55,7 +54,6 @@ const LISTEN_BACKOFF: Duration = Duration::from_secs(1);
 pub struct GatewayListener {
     /// The upper-case listener name from the `listeners` config.
     pub name: String,
-    /// The listener's TLS and SASL configuration.
     pub security: Arc<ListenerSecurity>,
     /// A bound, non-blocking socket that is not listening yet.
     pub socket: std::net::TcpListener,
@@ -142,7 +140,6 @@ impl Gateway {
         Arc::clone(&self.shared.metrics)
     }
 
-    /// Returns the share sessions and share partitions of this broker.
     pub fn shares(&self) -> ShareHandle {
         self.shared.shares.clone()
     }

@@ -96,7 +96,6 @@ pub(crate) static ROUTES: &[Route] = routes! {
         [Read Group(group_id), each Create Topic | Cluster];
 };
 
-/// Dispatches one connection's requests to the API handlers.
 pub(crate) struct Handlers {
     shared: Arc<Shared>,
     peer: Arc<Peer>,

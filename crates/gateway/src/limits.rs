@@ -29,7 +29,6 @@ const RESERVED_MAX: usize = 1024;
 /// Kafka's default of `max.connections`, which stands for as many as the descriptors allow.
 const UNSET: usize = i32::MAX as usize;
 
-/// The open client connections of a broker.
 pub(crate) struct Connections {
     default_max: usize,
     logins_max: usize,

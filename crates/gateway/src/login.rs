@@ -48,7 +48,6 @@ pub(crate) struct LoginGate {
     revoked: Option<Arc<AtomicBool>>,
 }
 
-/// The data needed to verify a SASL message and to report the result.
 #[derive(Clone)]
 struct LoginContext {
     shared: Arc<Shared>,

@@ -23,15 +23,12 @@ use requests::ApiMetrics;
 pub use requests::{ApiSnapshot, LATENCY_BUCKETS_SECONDS, LatencyBuckets, Stage};
 
 pub(crate) trait BudgetOwner: Send + Sync {
-    /// Returns the usage of every limited resource.
     fn usage(&self) -> Vec<Usage>;
 }
 
-/// The gateway's live request and connection counters.
 #[derive(Debug)]
 pub struct GatewayMetrics {
     apis: Vec<(Api, ApiMetrics)>,
-    /// Number of listeners that are not accepting connections yet.
     listeners_pending: AtomicUsize,
     connections: BTreeMap<String, AtomicI64>,
     pub(crate) logins: LoginMetrics,
@@ -47,7 +44,6 @@ pub struct GatewayMetrics {
 }
 
 impl GatewayMetrics {
-    /// Creates zeroed metrics for the named listeners and the served APIs.
     pub(crate) fn new(
         listeners: Vec<String>,
         apis: impl IntoIterator<Item = Api>,
@@ -85,32 +81,25 @@ impl GatewayMetrics {
         shared.map(|shared| shared.usage()).unwrap_or_default()
     }
 
-    /// Returns whether all listeners are accepting connections.
     pub fn is_open(&self) -> bool {
         self.listeners_pending.load(Relaxed) == 0
     }
 }
 
-/// A snapshot of all gateway metrics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewaySnapshot {
     /// Metrics of each served API, sorted by API key.
     pub apis: Vec<ApiSnapshot>,
     /// Number of currently open client connections, by listener name.
     pub connections: Vec<(String, i64)>,
-    /// Numbers of TLS and SASL logins.
     pub logins: LoginCounts,
-    /// Number of connections accepted since startup.
     pub connections_opened: u64,
-    /// Number of connections rejected by a connection limit.
     pub connections_refused: u64,
     /// Number of malformed or unsupported requests that closed their connection.
     pub requests_refused: u64,
     /// Connections closed for being idle or stalled.
     pub idle_closed: u64,
-    /// Operations that the authorizer denied.
     pub denials: u64,
-    /// Throttling by kind of quota.
     pub throttles: Vec<ThrottleSnapshot>,
     /// The usage of the quotas that clients have recently used.
     pub clients: BTreeMap<QuotaClient, QuotaUsage>,

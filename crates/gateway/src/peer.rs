@@ -5,7 +5,6 @@ use std::{net::IpAddr, sync::Arc};
 use ottla_budget::Tenant;
 use ottla_security::Principal;
 
-/// The client at the other end of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// Name of the listener that the client connected to. Responses advertise addresses on this

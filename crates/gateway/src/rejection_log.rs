@@ -19,7 +19,6 @@ const WARNINGS_PER_WINDOW: usize = 16;
 /// version.
 type Source = (IpAddr, Option<(i16, i16)>);
 
-/// The rate-limited log of rejected requests.
 #[derive(Default)]
 pub(crate) struct RejectionLog(Mutex<RateLimit>);
 

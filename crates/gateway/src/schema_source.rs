@@ -7,7 +7,6 @@ use futures::future::BoxFuture;
 use ottla_config::SchemaValidation;
 use ottla_records::Record;
 
-/// A schema registry.
 pub trait SchemaSource: fmt::Debug + Send + Sync {
     /// Updates the cached schemas: with `current` to include every completed registration, and
     /// otherwise if that is due. The error says why the registry is unavailable.
@@ -35,7 +34,6 @@ pub struct BatchScope<'a> {
 /// Validates one record. The error is the message for the producer.
 pub type RecordCheck<'a> = Box<dyn FnMut(&Record<'_>) -> Result<(), String> + 'a>;
 
-/// The part of a record to validate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordPart {
     Key,

@@ -20,7 +20,6 @@ const OVER_LIMIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of over-limit connections kept open for protocol detection.
 const OVER_LIMIT_MAX: usize = 32;
 
-/// The protocol detected on a connection to the inter-broker listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Kafka,

@@ -9,7 +9,6 @@ pub struct BatchFacts {
     pub base: i64,
     /// The offset after the batch's last record.
     pub next: i64,
-    /// The epoch of the leader that appended the batch.
     pub leader_epoch: i32,
     /// The batch CRC, which does not cover the base offset and leader epoch.
     pub crc: u32,
@@ -21,7 +20,6 @@ pub struct BatchFacts {
 }
 
 impl BatchFacts {
-    /// Extracts the identity of a batch from its header.
     pub fn of(header: &BatchHeader) -> BatchFacts {
         BatchFacts {
             base: header.base_offset,
@@ -50,9 +48,6 @@ impl BatchFacts {
 }
 
 /// Parses the batches in `bytes` and appends their identities to `into`.
-///
-/// # Errors
-/// A batch is malformed.
 pub fn batch_facts(bytes: &[u8], into: &mut Vec<BatchFacts>) -> Result<(), BatchError> {
     for batch in batches(bytes) {
         let (header, _) = batch?;

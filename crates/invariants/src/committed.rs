@@ -35,7 +35,6 @@ impl Ledger {
     }
 }
 
-/// The committed batches of every partition.
 #[derive(Clone, Debug, Default)]
 pub struct Committed {
     ledgers: BTreeMap<PartitionId, Ledger>,

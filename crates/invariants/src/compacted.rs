@@ -23,14 +23,10 @@ pub struct RecordFacts {
     pub key: Option<u64>,
     /// Hash of the record's timestamp, value and headers.
     pub content: u64,
-    /// Whether the record value is null.
     pub is_tombstone: bool,
 }
 
 /// Appends the records of whole batches to `into`, without transaction markers.
-///
-/// # Errors
-/// A batch cannot be decoded.
 pub fn record_facts(bytes: &[u8], into: &mut Vec<RecordFacts>) -> Result<(), BatchError> {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     for batch in batches(bytes) {
@@ -61,9 +57,6 @@ pub struct CommittedRecords {
 
 impl CommittedRecords {
     /// Adds the next whole batches of the log.
-    ///
-    /// # Errors
-    /// A batch cannot be decoded.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), BatchError> {
         for batch in batches(bytes) {
             let (header, batch) = batch?;

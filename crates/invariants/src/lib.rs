@@ -29,7 +29,6 @@ pub use compacted::{
 pub use replica::{ReplicaFacts, check_batches, check_marks, check_pair, check_replica};
 pub use watch::Watch;
 
-/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The invariant's id in `docs/reference/reliability.md`.
@@ -39,7 +38,6 @@ pub struct Violation {
 }
 
 impl Violation {
-    /// Creates a violation of invariant `id`.
     pub fn new(id: &'static str, what: impl Into<String>) -> Violation {
         let what = what.into();
         Violation { id, what }

@@ -10,22 +10,15 @@ use crate::{BatchFacts, Violation};
 /// compared.
 #[derive(Clone, Debug)]
 pub struct ReplicaFacts<'a> {
-    /// The broker that hosts the replica.
     pub broker: BrokerId,
     pub partition: PartitionId,
-    /// Whether the replica is the leader.
     pub leads: bool,
-    /// The latest leader epoch in which the replica is leader or follower.
     pub leader_epoch: i32,
-    /// First offset still readable.
     pub log_start: i64,
     /// The last stable offset, or the high watermark if transaction state is unavailable.
     pub last_stable: i64,
-    /// First offset not known to be committed.
     pub high_watermark: i64,
-    /// The offset the next record gets.
     pub log_end: i64,
-    /// The offset below which all records are fsynced.
     pub flushed: i64,
     /// The replica's leader epoch cache, as `(epoch, start offset)` pairs.
     pub epochs: &'a [(i32, i64)],
@@ -39,7 +32,6 @@ impl ReplicaFacts<'_> {
     }
 }
 
-/// Runs all single-replica checks.
 pub fn check_replica(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     check_marks(replica, violations);
     check_batches(replica, violations);

@@ -9,7 +9,6 @@ use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_rpc::Connector;
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
-/// The broker settings that the controller link needs.
 #[derive(Clone, Debug)]
 pub struct LinkConfig {
     /// The broker's `node.id`.
@@ -22,7 +21,6 @@ pub struct LinkConfig {
     pub heartbeat_interval_ms: u64,
     /// The value of `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
-    /// The security protocols and credentials for connections to other nodes.
     pub connectors: Connectors,
 }
 
@@ -79,20 +77,16 @@ pub struct SessionState {
     pub unfenced: bool,
     /// Whether controlled shutdown is complete and the other brokers know the new leaders.
     pub may_shut_down: bool,
-    /// The raft term of the active controller.
     pub term: u64,
 }
 
-/// Counters of the controller link since the broker started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkStats {
-    /// The number of successful broker registrations.
     pub registrations: u64,
     /// The number of metadata streams that broke or could not be opened.
     pub metadata_errors: u64,
 }
 
-/// The reason why a controller request produced no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerError {
     /// No active controller responded.
@@ -106,7 +100,6 @@ pub enum ControllerError {
     TooLarge,
 }
 
-/// A voter or observer of the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
     pub node_id: BrokerId,
@@ -119,16 +112,11 @@ pub struct QuorumReplica {
     pub address: Option<ControllerAddress>,
 }
 
-/// The state of the controller quorum, as reported by its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumDescription {
-    /// The node id of the active controller.
     pub leader: BrokerId,
-    /// The current raft term.
     pub term: u64,
-    /// The index of the last committed raft entry.
     pub committed_index: u64,
-    /// The voting members of the quorum.
     pub voters: Vec<QuorumReplica>,
     /// The nodes that follow the metadata log without voting.
     pub observers: Vec<QuorumReplica>,

@@ -25,7 +25,6 @@ impl MetadataCache {
         self.image.load()
     }
 
-    /// Returns an owned reference to the current image.
     #[inline]
     pub fn load_full(&self) -> Arc<Image> {
         self.image.load_full()
@@ -54,7 +53,6 @@ impl MetadataCache {
         }
     }
 
-    /// Returns a cache that starts with `image`.
     pub fn new(image: Image) -> MetadataCache {
         MetadataCache {
             index: watch::Sender::new(image.index),

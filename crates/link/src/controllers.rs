@@ -70,7 +70,6 @@ pub(crate) enum CallError {
     TimedOut(String),
 }
 
-/// The result of sending a command once.
 enum Attempt {
     Applied(u64, Outcome),
     /// The command was not applied and can safely be sent to another controller.

@@ -37,7 +37,6 @@ use crate::{
     registration::OwnRegistration,
 };
 
-/// A cloneable handle on a broker's link to the controller quorum.
 #[derive(Clone)]
 pub struct Link {
     inner: Arc<Inner>,
@@ -117,7 +116,6 @@ impl Link {
         Link { inner }
     }
 
-    /// Returns the node id of the active controller, if known.
     pub fn active_controller(&self) -> Option<BrokerId> {
         self.inner.controllers.active().borrow().as_ref()?.0
     }
@@ -127,7 +125,6 @@ impl Link {
     }
 }
 
-/// Methods for registering the broker.
 impl Link {
     /// Ends the current registration, if any, and requests this one.
     pub fn register(&self, registration: Registration) {
@@ -219,12 +216,10 @@ impl Link {
         self.update_status(|status| status.ready = true);
     }
 
-    /// Requests a controlled shutdown.
     pub fn want_shutdown(&self) {
         self.update_status(|status| status.want_shutdown = true);
     }
 
-    /// Reports that a log directory has failed.
     pub fn report_offline_directory(&self, directory: Uuid) {
         self.update_status(|status| {
             if !status.offline_directories.contains(&directory) {
@@ -243,7 +238,6 @@ impl Link {
         self.update_status(|status| status.stalled = stalled);
     }
 
-    /// Returns the contents of the next heartbeat.
     #[must_use]
     pub fn heartbeat(&self) -> Beat {
         let status = self.inner.status.lock().clone();
@@ -285,14 +279,11 @@ impl Link {
     }
 }
 
-/// Methods for following the metadata log.
 impl Link {
-    /// Returns the connectors to other nodes.
     pub fn connectors(&self) -> &crate::api::Connectors {
         &self.inner.config.connectors
     }
 
-    /// Returns the cache that holds the current metadata image.
     #[inline]
     pub fn metadata(&self) -> &MetadataCache {
         &self.inner.metadata
@@ -363,9 +354,7 @@ impl Link {
     }
 }
 
-/// Methods for sending partition reports to the controller.
 impl Link {
-    /// Queues a partition's report for the controller.
     pub fn report(&self, report: Report) {
         self.inner.outbox.lock().push(report);
         self.inner.outbox_changed.notify_one();

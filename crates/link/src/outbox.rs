@@ -25,10 +25,8 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, PartitionId};
 pub(crate) const REQUEST_TIMEOUT_MS: u64 = 2_000;
 /// The delay before log reports are resent after a failed request.
 const LOG_RETRY_BACKOFF_MS: u64 = 200;
-/// The maximum number of ISR proposals in one command.
 const PROPOSALS_MAX: usize = 4_096;
 
-/// A message from a partition to the controller.
 #[derive(Clone, Debug)]
 pub enum Report {
     /// A leader's ISR change (KIP-497). The result arrives through [`crate::Host::on_isr_result`].
@@ -45,13 +43,9 @@ pub enum Report {
 /// A kind of [`Report`]. Reports of one kind are batched into one controller command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// Reports of leaders that lack committed records.
     StaleLeader,
-    /// Reports of damaged replicas.
     Damage,
-    /// Reports of log ends.
     Log,
-    /// ISR proposals.
     Isr,
 }
 
@@ -65,7 +59,6 @@ const SUBJECTS: [Subject; 4] = [
 /// The id that matches a controller response to its outbox request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestId {
-    /// The kind of report that the request carries.
     pub subject: Subject,
     sequence: u64,
 }
@@ -176,7 +169,6 @@ impl Outbox {
         }
     }
 
-    /// Returns the time at which the next request times out.
     pub(crate) fn next_deadline(&self) -> Option<MonotonicMs> {
         self.in_flight
             .values()

@@ -13,7 +13,6 @@ use uuid::Uuid;
 use ottla_metadata::{Image, Registration};
 use ottla_types::{BrokerEpoch, PartitionId};
 
-/// The stored broker epoch while the broker is not registered.
 const UNREGISTERED: i64 = -1;
 
 pub(crate) struct OwnRegistration {

@@ -51,10 +51,8 @@ pub struct ClusterState {
     image: Image,
 }
 
-/// The effects of applying one command.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
-    /// The response for the command's sender.
     pub outcome: Outcome,
     /// The resulting metadata records, which brokers must apply atomically.
     pub records: Vec<Record>,
@@ -87,7 +85,6 @@ impl ClusterState {
         Applied { outcome, records }
     }
 
-    /// Returns the metadata image that brokers see.
     pub fn image(&self) -> &Image {
         &self.image
     }

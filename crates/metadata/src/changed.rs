@@ -9,18 +9,13 @@ use crate::Record;
 pub struct Changed {
     /// Whether the whole image must be checked, for example after a snapshot.
     pub all: bool,
-    /// The partitions whose record changed.
     pub partitions: Vec<PartitionId>,
-    /// The topics that were deleted.
     pub removed_topics: Vec<TopicId>,
-    /// Whether any broker registration changed.
     pub brokers: bool,
-    /// Whether any dynamic config changed.
     pub configs: bool,
 }
 
 impl Changed {
-    /// Returns the parts of the image that `records` change.
     pub fn by(records: &[Record]) -> Changed {
         let mut changed = Changed::default();
         for record in records {

@@ -11,19 +11,14 @@ use crate::{ClusterState, Command, Image, Outcome, Record};
 /// The format version that [`encode`] writes.
 const VERSION: u8 = 1;
 
-/// An error from decoding a metadata value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The input is empty.
     #[error("the value is empty")]
     Empty,
-    /// The value has an unknown format version.
     #[error("format version {0} is not known, {VERSION} is")]
     UnknownVersion(u8),
-    /// The MessagePack body is invalid.
     #[error("the value is malformed: {0}")]
     Malformed(String),
-    /// Bytes are left over after the value.
     #[error("{0} bytes follow the value")]
     TrailingBytes(usize),
 }

@@ -23,7 +23,6 @@ use crate::{
 };
 pub use imports::{ImportTarget, StraySource};
 
-/// A request to change the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Command {
@@ -41,7 +40,6 @@ pub enum Command {
     /// existing cluster with the same id.
     Bootstrap {
         cluster_id: String,
-        /// Finalized feature levels.
         features: BTreeMap<String, i16>,
         /// A random id for this quorum; see [`crate::Image::formation_id`].
         formation_id: Uuid,
@@ -85,7 +83,6 @@ pub enum Command {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// The ids of the failed log directories.
         directories: Vec<Uuid>,
     },
     /// Records whether a broker's disk is full, and moves leaderships to brokers with free space
@@ -112,7 +109,6 @@ pub enum Command {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
         broker_epoch: BrokerEpoch,
-        /// The partitions whose replica on this broker is damaged.
         partitions: Vec<PartitionId>,
     },
     /// A follower holds committed records that its cleanly elected leader lacks.
@@ -125,17 +121,17 @@ pub enum Command {
         partitions: Vec<(PartitionId, LeaderEpoch)>,
     },
     /// Removes the registration of a fenced broker that holds no replicas.
-    UnregisterBroker { broker_id: BrokerId },
+    UnregisterBroker {
+        broker_id: BrokerId,
+    },
     /// Creates topics. Each topic succeeds or fails independently.
     CreateTopics {
-        /// One request per topic.
         topics: Vec<CreateTopic>,
         /// Whether to validate the request without applying it.
         validate_only: bool,
     },
     /// Deletes topics. Each topic succeeds or fails independently.
     DeleteTopics {
-        /// One request per topic.
         topics: Vec<DeleteTopic>,
     },
     /// Brings back a deleted topic that has not been purged, with the logs that brokers checked.
@@ -148,7 +144,6 @@ pub enum Command {
     DeclareInternalTopics(BrokerId, Vec<InternalTopicSpec>),
     /// Adds partitions to topics. Each topic succeeds or fails independently.
     CreatePartitions {
-        /// One request per topic.
         topics: Vec<CreatePartitions>,
         /// Whether to validate the request without applying it.
         validate_only: bool,
@@ -156,7 +151,6 @@ pub enum Command {
     /// Creates a topic or adds partitions, with stray directories as their initial logs. The
     /// outcome is that of [`Command::CreateTopics`] or [`Command::CreatePartitions`].
     ImportStrays {
-        /// The topic or partitions to create.
         target: ImportTarget,
         /// The stray directory to import for each new partition. Unlisted partitions start empty.
         sources: BTreeMap<PartitionIndex, StraySource>,
@@ -177,7 +171,6 @@ pub enum Command {
         /// The ISR changes. Each succeeds or fails independently.
         partitions: Vec<AlterPartition>,
     },
-    /// Changes the record of the controller quorum.
     Quorum(crate::QuorumCommand),
     /// Creates ACLs. Each succeeds or fails independently.
     CreateAcls(Vec<Acl>),
@@ -185,16 +178,12 @@ pub enum Command {
     DeleteAcls(Vec<AclFilter>),
     /// Changes client quotas. The gateway has already validated entities and values.
     AlterQuotas(Vec<QuotaAlteration>),
-    /// Runs preferred or unclean leader elections.
     ElectLeaders {
-        /// The election type and the partitions.
         request: ElectLeaders,
     },
     /// Starts or cancels partition reassignments (KIP-455). Each succeeds or fails independently.
     AlterPartitionReassignments {
-        /// One request per partition.
         reassignments: Vec<Reassignment>,
-        /// Whether a reassignment may change the replication factor.
         allow_replication_factor_change: bool,
     },
     /// Advances producer ids and leader epochs past those found in a starting broker's logs. Needed
@@ -300,7 +289,6 @@ pub struct CreateTopic {
     pub owner: String,
 }
 
-/// A topic by name or by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicRef {
     Name(String),
@@ -310,14 +298,12 @@ pub enum TopicRef {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteTopic {
-    /// The name or id of the topic.
     pub topic: TopicRef,
     /// How long the topic can be undeleted; `None` purges it at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<DeleteDelay>,
 }
 
-/// A request to add partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreatePartitions {
@@ -335,16 +321,13 @@ pub struct CreatePartitions {
 #[serde(deny_unknown_fields)]
 pub enum AlterConfigOp {
     Set(String),
-    /// Removes the dynamic value of the key.
     Delete,
-    /// Appends elements to a list-valued config.
     Append {
         /// The list to start from if the key has no dynamic value.
         base: String,
         /// The comma-separated list elements.
         value: String,
     },
-    /// Removes elements from a list-valued config.
     Subtract {
         /// The list to start from if the key has no dynamic value.
         base: String,
@@ -353,23 +336,18 @@ pub enum AlterConfigOp {
     },
 }
 
-/// The config changes for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigAlteration {
-    /// The topic, broker or group to configure.
     pub resource: ConfigResource,
     /// The config keys and their operations, in request order.
     pub ops: Vec<(String, AlterConfigOp)>,
 }
 
-/// A leader's proposed ISR for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AlterPartition {
-    /// The partition that this entry applies to.
     pub id: PartitionId,
-    /// The proposer's leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the leader last saw. The change applies only if it is still current
     ///
@@ -380,11 +358,9 @@ pub struct AlterPartition {
     pub recovered: bool,
 }
 
-/// A broker's report of where its log of one partition ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogReport {
-    /// The partition that this entry applies to.
     pub id: PartitionId,
     /// The leader epoch of the log's last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
@@ -402,11 +378,9 @@ pub enum ElectionKind {
     Unclean,
 }
 
-/// An election request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ElectLeaders {
-    /// The election type.
     pub kind: ElectionKind,
     /// The partitions by topic name; `None` for all.
     pub partitions: Option<Vec<(String, PartitionIndex)>>,
@@ -416,13 +390,11 @@ pub struct ElectLeaders {
 #[serde(deny_unknown_fields)]
 pub struct Reassignment {
     pub topic: String,
-    /// The partition that this entry applies to.
     pub partition: PartitionIndex,
     /// The target replicas; `None` cancels the reassignment in progress.
     pub replicas: Option<Vec<BrokerId>>,
 }
 
-/// The result of a successful topic creation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreatedTopic {
@@ -432,19 +404,15 @@ pub struct CreatedTopic {
     pub replication_factor: i16,
 }
 
-/// The result of applying a controller command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Outcome {
-    /// The command succeeded and returns no data.
     Done,
-    /// The whole command was rejected.
     Refused(CommandError),
-    /// The broker is registered under this epoch.
-    Registered { broker_epoch: BrokerEpoch },
-    /// The broker still leads this many partitions that cannot be moved.
+    Registered {
+        broker_epoch: BrokerEpoch,
+    },
     ShutdownPending {
-        /// The number of partitions that the broker still leads.
         leaderships: usize,
     },
     /// One creation result per topic, in request order.
@@ -463,7 +431,6 @@ pub enum Outcome {
     CreatedAcls(Vec<Result<(), CommandError>>),
     /// The deleted ACLs of each filter, in request order.
     DeletedAcls(Vec<Vec<Acl>>),
-    /// One election result per partition.
     Elections(Vec<(String, PartitionIndex, Result<(), CommandError>)>),
     /// One result per reassignment, in request order.
     Reassigned(Vec<Result<(), CommandError>>),
@@ -471,7 +438,6 @@ pub enum Outcome {
     ProducerIds {
         /// The first producer id of the block.
         first: ProducerId,
-        /// The number of producer ids in the block.
         count: i32,
     },
 }

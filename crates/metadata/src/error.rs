@@ -7,25 +7,16 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(deny_unknown_fields)]
 pub enum AlterPartitionError {
-    /// No such topic or partition.
     #[error("unknown partition")]
     UnknownPartition,
-    /// The sender's leader epoch is stale.
     #[error("leader epoch is now {current}")]
-    FencedLeaderEpoch {
-        /// The epoch in the controller's current partition state.
-        current: LeaderEpoch,
-    },
+    FencedLeaderEpoch { current: LeaderEpoch },
     /// The proposal builds on an old partition epoch.
     #[error("partition epoch is now {current}")]
-    InvalidUpdateVersion {
-        /// The epoch in the controller's current partition state.
-        current: PartitionEpoch,
-    },
+    InvalidUpdateVersion { current: PartitionEpoch },
     /// The proposer knows a newer epoch than this controller.
     #[error("this controller is behind")]
     ControllerBehind,
-    /// The proposal is not well formed.
     #[error("invalid isr: {0}")]
     Invalid(String),
     /// A proposed ISR member is fenced, is shutting down, or has a different broker epoch.
@@ -33,14 +24,11 @@ pub enum AlterPartitionError {
     IneligibleReplica(BrokerId),
 }
 
-/// The reason why a command, or one item of it, was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(deny_unknown_fields)]
 pub enum CommandError {
-    /// The sender's broker epoch is not the current one.
     #[error("the broker epoch is stale")]
     StaleBrokerEpoch,
-    /// The SCRAM credential to delete does not exist.
     #[error("the user has no credential for this mechanism")]
     UnknownCredential,
     #[error("broker {0} is not registered")]
@@ -55,7 +43,6 @@ pub enum CommandError {
          node its own node.id and an empty log directory"
     )]
     BrokerIsRunning {
-        /// The contested node id.
         broker_id: BrokerId,
         /// The running broker's epoch.
         broker_epoch: BrokerEpoch,
@@ -66,7 +53,6 @@ pub enum CommandError {
     /// sender retries with that epoch (C-8).
     #[error("the present registration is {present}")]
     RegisteredSince { present: BrokerEpoch },
-    /// The sender belongs to a different cluster.
     #[error(
         "the cluster id is {expected:?}, but this node's cluster.id or data directory names another"
     )]
@@ -89,15 +75,12 @@ pub enum CommandError {
          controller, or, to stay with these, start this broker with an empty log directory"
     )]
     OtherRecovery,
-    /// The registering broker does not support the finalized level.
     #[error(transparent)]
     UnsupportedLevel(UnsupportedLevel),
     #[error("this needs ottla.version {0}: upgrade every node, then run `ottla cluster upgrade`")]
     LevelNotFinalized(Level),
-    /// A feature cannot have the requested level.
     #[error("{0}")]
     InvalidUpdateVersion(String),
-    /// The node to add is already a voter.
     #[error("node {0} is already a voter")]
     DuplicateVoter(BrokerId),
     /// The node to remove is not a voter, has another directory id, or is the only voter.
@@ -111,28 +94,20 @@ pub enum CommandError {
     /// The topic name is invalid, or collides with another in metric names.
     #[error("{0}")]
     InvalidTopic(String),
-    /// The number of partitions is not legal.
     #[error("{0}")]
     InvalidPartitions(String),
-    /// The replication factor is not legal or cannot be met.
     #[error("{0}")]
     InvalidReplicationFactor(String),
-    /// The manual replica assignment is invalid.
     #[error("{0}")]
     InvalidReplicaAssignment(String),
-    /// A config key or value is invalid.
     #[error("{0}")]
     InvalidConfig(String),
-    /// The request is inconsistent or not allowed in the current state.
     #[error("{0}")]
     InvalidRequest(String),
-    /// The request violates a policy or limit.
     #[error("{0}")]
     PolicyViolation(String),
-    /// No such topic name or partition.
     #[error("unknown topic or partition")]
     UnknownTopicOrPartition,
-    /// No such topic id.
     #[error("unknown topic id")]
     UnknownTopicId,
     /// The partition already has a leader that satisfies the election request.
@@ -141,7 +116,6 @@ pub enum CommandError {
     /// The preferred replica is not alive and in sync.
     #[error("the preferred leader is not available")]
     PreferredLeaderNotAvailable,
-    /// The partition has no reassignment to cancel.
     #[error("no reassignment is in progress")]
     NoReassignmentInProgress,
     /// No live replica may lead.

@@ -31,14 +31,12 @@ pub struct TopicImage {
 pub struct Image {
     /// The index of the last applied metadata log entry; zero for an empty image.
     pub index: u64,
-    /// The cluster's id, once it has one.
     pub cluster_id: Option<String>,
     /// A random id generated when the controller quorum first formed. It distinguishes a quorum
     /// that was formed again under the same cluster id after losing all its disks.
     pub formation_id: Uuid,
     /// The recent controller activations, which identify how this image came about.
     pub history: History,
-    /// The voters and recoveries of the controller quorum.
     #[serde(default, skip_serializing_if = "QuorumRecord::is_empty")]
     pub quorum: QuorumRecord,
     pub topics: BTreeMap<TopicId, Arc<TopicImage>>,
@@ -52,18 +50,14 @@ pub struct Image {
     /// The internal topics by name, whether or not they exist (P-38).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub internal_topics: Arc<BTreeMap<String, InternalTopic>>,
-    /// All registered brokers by node id.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
     #[serde(default, skip_serializing_if = "Acls::is_empty")]
     pub acls: Acls,
     #[serde(default, skip_serializing_if = "Quotas::is_empty")]
     pub quotas: Quotas,
-    /// The dynamic configs of each resource.
     pub configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
-    /// The SCRAM credentials of all users.
     #[serde(default, skip_serializing_if = "ScramUsers::is_unused")]
     pub scram: Arc<ScramUsers>,
-    /// Finalized feature levels.
     pub features: BTreeMap<String, i16>,
     /// First producer id of the next block.
     pub next_producer_id: ProducerId,
@@ -203,18 +197,15 @@ impl Image {
         }
     }
 
-    /// Returns the SCRAM credentials of all users.
     pub fn scram(&self) -> &ScramUsers {
         &self.scram
     }
 
-    /// Looks up a topic by name.
     #[inline]
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topics.get(self.topic_ids.get(name)?)
     }
 
-    /// Returns the state of a partition, if it exists.
     #[inline]
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
         self.topics.get(&id.topic_id)?.partitions.get(&id.partition)

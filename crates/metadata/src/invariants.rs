@@ -9,7 +9,6 @@ use ottla_types::{BrokerId, PartitionId};
 use crate::{BrokerRecord, Image, PartitionRecord};
 
 impl Image {
-    /// Returns a description of each invariant that this image violates.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let mut found = Vec::new();

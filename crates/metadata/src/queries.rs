@@ -120,13 +120,11 @@ impl Image {
         records
     }
 
-    /// Looks up a topic's name by its id.
     #[inline]
     pub fn topic_name(&self, topic_id: TopicId) -> Option<&str> {
         self.topics.get(&topic_id).map(|topic| topic.name.as_str())
     }
 
-    /// Looks up a broker's registration.
     #[inline]
     pub fn broker(&self, broker_id: BrokerId) -> Option<&BrokerRecord> {
         self.brokers.get(&broker_id).map(AsRef::as_ref)
@@ -159,7 +157,6 @@ impl Image {
         })
     }
 
-    /// Iterates over the partitions that a broker leads.
     pub fn partitions_led_by(
         &self,
         broker_id: BrokerId,
@@ -168,7 +165,6 @@ impl Image {
             .filter(move |(_, record)| record.leader == Some(broker_id))
     }
 
-    /// Iterates over the partitions with a replica on a broker.
     pub fn partitions_of(
         &self,
         broker_id: BrokerId,
@@ -191,7 +187,6 @@ impl Image {
             .count()
     }
 
-    /// Counts the partitions with a reassignment in progress.
     pub fn reassigning_partitions(&self) -> usize {
         self.partitions()
             .filter(|(_, record)| record.is_reassigning())
@@ -210,7 +205,6 @@ impl Image {
         under.sum()
     }
 
-    /// Iterates over the fenced brokers.
     pub fn fenced_brokers(&self) -> impl Iterator<Item = &BrokerRecord> {
         self.brokers
             .values()

@@ -18,7 +18,6 @@ pub(crate) const ERA_BITS: u32 = 40;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ControllerAddress {
-    /// Host name or IP address.
     pub host: String,
     /// The port of the first listener in `controller.listener.names`.
     pub port: u16,
@@ -52,13 +51,11 @@ pub struct QuorumRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Recovery {
-    /// A random id.
     pub id: Uuid,
     /// The log index at which the metadata continued.
     pub index: u64,
 }
 
-/// A change of the [`QuorumRecord`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum QuorumCommand {
@@ -69,7 +66,6 @@ pub enum QuorumCommand {
         node_id: BrokerId,
         /// The directory that the node must have; `None` accepts any.
         directory_id: Option<Uuid>,
-        /// Where the other nodes reach the controller.
         address: ControllerAddress,
     },
     /// Requests that a node stops being a voter. Handled like [`QuorumCommand::AddVoter`].
@@ -84,7 +80,6 @@ pub enum QuorumCommand {
     /// Continues from the metadata of one controller, which may lack the latest changes. Applied at
     /// [`crate::Image::recovery_index`], and never proposed.
     Recover {
-        /// A random id for the [`Recovery`].
         id: Uuid,
         /// The node id of the surviving controller.
         survivor: BrokerId,

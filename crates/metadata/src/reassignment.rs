@@ -18,7 +18,6 @@ use crate::elections::{Electable, clear_elr_at_min_isr, elect, lead, sort_by_ass
 use crate::settings::TopicRules;
 
 impl PartitionRecord {
-    /// Returns whether a reassignment is in progress.
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
@@ -49,10 +48,8 @@ impl PartitionRecord {
     }
 }
 
-/// The reason why a reassignment cannot be cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CancelError {
-    /// No reassignment is in progress.
     NotReassigning,
     /// Only the replicas being added are available and known to have all committed records.
     WouldLoseData,

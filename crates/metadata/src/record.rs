@@ -26,9 +26,7 @@ pub enum Record {
     },
     /// A controller became active.
     History(crate::History),
-    /// The controller quorum's new state.
     Quorum(crate::QuorumRecord),
-    /// A topic was created.
     Topic {
         topic_id: TopicId,
         name: String,
@@ -44,7 +42,6 @@ pub enum Record {
     /// A topic was deleted, but brokers keep its logs. [`Record::Topic`] undeletes it.
     RetainTopic(RetainedTopic),
     RetainedPartition {
-        /// The partition that changed.
         id: PartitionId,
         /// The partition's complete new state.
         state: PartitionRecord,
@@ -53,26 +50,18 @@ pub enum Record {
     MissedMarker(PartitionId, MissedMarker),
     /// A topic was deleted for good, with its partitions and configs.
     RemoveTopic {
-        /// The id of the deleted topic.
         topic_id: TopicId,
     },
     Partition {
-        /// The partition that changed.
         id: PartitionId,
         /// The partition's complete new state.
         state: PartitionRecord,
     },
-    /// An ACL was created.
     Acl(Acl),
-    /// An ACL was deleted.
     RemoveAcl(Acl),
-    /// The client quotas of one entity changed.
     Quotas(QuotaAlteration),
-    /// A new or changed broker registration.
     Broker(BrokerRecord),
-    /// A broker is no longer registered.
     RemoveBroker {
-        /// The node id of the unregistered broker.
         broker_id: BrokerId,
     },
     /// A dynamic config was set, or removed with `None`.
@@ -86,7 +75,6 @@ pub enum Record {
     ScramUser(String, Option<ScramUser>),
     /// The key for the decoy salts of unknown SCRAM users.
     ScramDecoyKey(SecretBytes),
-    /// A block of producer ids was allocated.
     ProducerIds {
         /// The lowest producer id that is still unallocated.
         next: ProducerId,
@@ -95,7 +83,6 @@ pub enum Record {
     Feature {
         /// The feature name, for example `metadata.version`.
         name: String,
-        /// The finalized feature level.
         level: i16,
     },
 }
@@ -133,9 +120,7 @@ pub struct PartitionRecord {
     /// have their log. Meanwhile `last_known_elr` holds all replicas (P-37).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovered_isr: Vec<BrokerId>,
-    /// Replicas being added by a reassignment.
     pub adding_replicas: Vec<BrokerId>,
-    /// Replicas being removed by a reassignment.
     pub removing_replicas: Vec<BrokerId>,
     /// For each broker that a reassignment has ever removed, the leader epoch of its last removal:
     /// its evidence that it may delete its log (S-20). The entry stays if the broker is added again.
@@ -183,7 +168,6 @@ pub struct PartitionRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReportedLog {
-    /// The broker that holds the log.
     pub broker_id: BrokerId,
     /// The broker epoch in which the report was sent.
     pub broker_epoch: BrokerEpoch,
@@ -199,7 +183,6 @@ pub struct ReportedLog {
 pub type LogEnd = (Option<LeaderEpoch>, Offset);
 
 impl ReportedLog {
-    /// Returns where the log ends.
     pub fn end(&self) -> LogEnd {
         (self.last_epoch, self.log_end_offset)
     }
@@ -209,7 +192,6 @@ impl ReportedLog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AbsentLog {
-    /// The broker that owns the directory.
     pub broker_id: BrokerId,
     /// The directory ids of the broker's last registration on it.
     pub directory_ids: Vec<Uuid>,
@@ -223,30 +205,24 @@ pub struct AbsentLog {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecurityProtocol {
-    /// Neither encrypted nor authenticated.
     Plaintext,
     /// TLS without SASL.
     Ssl,
     /// SASL without TLS.
     SaslPlaintext,
-    /// SASL over TLS.
     SaslSsl,
 }
 
-/// One advertised address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Endpoint {
     /// The listener's name, upper case.
     pub listener: String,
-    /// Host name or address to connect to.
     pub host: String,
-    /// Port to connect to.
     pub port: u16,
     pub security: SecurityProtocol,
 }
 
-/// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BrokerRecord {
@@ -304,12 +280,10 @@ impl BrokerRecord {
     }
 }
 
-/// The resource that a dynamic config applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigResource {
     Topic(String),
     Broker(BrokerId),
-    /// The cluster-wide default for all brokers.
     ClusterDefault,
     /// The active controller's static configuration, which every dynamic config overrides.
     ControllerFile,
@@ -318,11 +292,9 @@ pub enum ConfigResource {
     Group(String),
 }
 
-/// Changes to the client quotas of one entity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaAlteration {
-    /// The user, client id or IP address.
     pub entity: QuotaEntity,
     /// The new limits. `None` removes a quota, and unlisted quotas are unchanged.
     pub values: BTreeMap<QuotaKind, Option<QuotaValue>>,
@@ -335,7 +307,6 @@ pub struct RetainedTopic {
     pub deletion: Deletion,
     /// The topic's name, which a new topic may have taken.
     pub name: String,
-    /// How long the logs are kept.
     pub delay: DeleteDelay,
     pub configs: BTreeMap<String, String>,
     /// Each partition's last state. A replica that loses data later leaves its ISR and ELR.

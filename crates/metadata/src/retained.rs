@@ -41,7 +41,6 @@ impl DeleteDelay {
 #[serde(deny_unknown_fields)]
 pub struct Deletion {
     pub index: u64,
-    /// The id of the deleted topic.
     pub topic_id: TopicId,
 }
 
@@ -61,11 +60,8 @@ pub struct IntactLogs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MissedMarker {
-    /// The producer id of the control batch.
     pub producer_id: ProducerId,
-    /// The producer epoch of the control batch.
     pub producer_epoch: ProducerEpoch,
-    /// True for a commit, false for an abort.
     pub commit: bool,
     /// The epoch of the coordinator that sent the marker (T-3).
     pub coordinator_epoch: LeaderEpoch,

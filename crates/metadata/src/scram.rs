@@ -8,10 +8,8 @@ use ottla_types::{ScramCredential, ScramMechanism, ScramUser};
 
 use crate::error::CommandError;
 
-/// A change to the credentials of one user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScramChange {
-    /// Creates or replaces a credential.
     Upsert(ScramMechanism, ScramCredential),
     /// Deletes a credential, which must exist.
     Delete(ScramMechanism),

@@ -33,7 +33,6 @@ pub enum Action {
     Fence(FenceReason),
     /// Unfence a ready broker, or rerun the leader elections that a reconnected broker could win.
     Unfence,
-    /// The broker has requested a controlled shutdown.
     BeginShutdown,
     /// Mark the log directories in [`Sessions::failed_directories`] as offline.
     FailDirectories,
@@ -52,7 +51,6 @@ pub enum FenceReason {
     Refused,
     /// The connection to the controller on the broker's node broke, and the broker is unreachable.
     Vanished,
-    /// No heartbeat arrived within the session timeout.
     SessionExpired,
 }
 
@@ -62,20 +60,16 @@ pub struct Due {
     pub broker_id: BrokerId,
     /// The broker epoch that the change applies to. A later registration is unaffected.
     pub broker_epoch: BrokerEpoch,
-    /// The state change to propose.
     pub action: Action,
 }
 
-/// The contents of a broker heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
     /// The index of the last metadata log entry that the broker has applied.
     pub metadata_index: u64,
     /// Whether the broker has recovered its logs and can serve.
     pub ready: bool,
-    /// The broker has requested a controlled shutdown.
     pub want_shutdown: bool,
-    /// Log directories that have failed.
     pub offline_directories: Vec<Uuid>,
     /// Whether the broker's disk is full or stalled.
     pub no_space: bool,
@@ -95,9 +89,7 @@ pub enum Dial {
 /// One TCP liveness probe of a broker's address.
 #[derive(Clone, Copy, Debug)]
 pub struct Probe {
-    /// The result of the connection attempt.
     pub answer: Dial,
-    /// The time at which the connection attempt began.
     pub began: Instant,
     /// Whether the connection to the controller on the same node broke and is still down.
     pub node_lost: bool,
@@ -192,7 +184,6 @@ impl Sessions {
         }
     }
 
-    /// Records that a broker's heartbeat stream closed.
     pub fn closed(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Instant) {
         if let Some(session) = self.current(id, epoch) {
             session.streams = session.streams.saturating_sub(1);
@@ -204,7 +195,6 @@ impl Sessions {
         }
     }
 
-    /// Records a broker's heartbeat.
     pub fn beat(&mut self, id: BrokerId, epoch: BrokerEpoch, beat: Beat, now: Instant) {
         if let Some(session) = self.current(id, epoch) {
             session.last_heartbeat = now;
@@ -212,7 +202,6 @@ impl Sessions {
         }
     }
 
-    /// Records the result of a TCP probe of a broker's address.
     pub fn probed(&mut self, id: BrokerId, epoch: BrokerEpoch, probe: Probe, now: Instant) {
         if let Some(session) = self.current(id, epoch)
             && session.streams == 0
@@ -258,7 +247,6 @@ impl Sessions {
         ))
     }
 
-    /// Returns whether the broker has an open heartbeat stream.
     pub fn has_stream(&self, id: BrokerId) -> bool {
         let session = self.brokers.get(&id);
         session.is_some_and(|session| session.streams > 0)

@@ -15,7 +15,6 @@ pub(crate) const UNCLEAN_LEADER_ELECTION_ENABLE: &str = "unclean.leader.election
 const FLUSH_MESSAGES: &str = "flush.messages";
 const LOG_FLUSH_INTERVAL_MESSAGES: &str = "log.flush.interval.messages";
 
-/// The replication configs in effect for one topic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TopicRules {
     min_insync_replicas: Option<usize>,
@@ -24,12 +23,10 @@ pub(crate) struct TopicRules {
 }
 
 impl TopicRules {
-    /// Returns the effective min ISR of a partition.
     pub(crate) fn min_isr_of(&self, record: &PartitionRecord) -> usize {
         self.min_isr(record.replication_factor())
     }
 
-    /// Returns the effective min ISR for a replication factor.
     pub(crate) fn min_isr(&self, replicas: usize) -> usize {
         let unset = if replicas >= 3 { 2 } else { 1 };
         self.min_insync_replicas

@@ -14,7 +14,6 @@ use crate::protocol::{Backlog, Position};
 
 /// The time that one query may spend on reads. The next query continues where it stopped.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
-/// The number of lookups per job of the I/O pool.
 const LOOKUPS_PER_JOB: usize = 16;
 
 /// The backlog of recently queried positions, each with the time of its last use.

@@ -12,7 +12,6 @@ use ottla_rpc::{
 use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag, Rates, TopicStats};
 use ottla_types::{Offset, PartitionId};
 
-/// An offset in a partition.
 pub(crate) type Position = (PartitionId, Offset);
 
 /// Why a broker sent no report. The reason is only logged.

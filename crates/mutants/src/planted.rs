@@ -86,7 +86,6 @@ impl Mutant {
     }
 }
 
-/// Returns whether this injected bug is enabled.
 pub fn active(mutant: Mutant) -> bool {
     let chosen = CHOSEN.load(Ordering::Relaxed);
     let chosen = if chosen == UNREAD { read() } else { chosen };

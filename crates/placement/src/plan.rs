@@ -9,12 +9,10 @@ use crate::{
     balance::{Choice, balance},
 };
 
-/// A partition to be placed.
 #[derive(Clone, Debug)]
 pub struct Partition {
     /// The current replicas, the preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// The number of replicas that it should have.
     pub replication_factor: usize,
 }
 
@@ -30,9 +28,6 @@ pub struct TooFewBrokers(pub usize);
 /// 3. The fewest replicas are copied.
 /// 4. The brokers are the preferred leaders of equally many partitions.
 /// 5. The fewest preferred leaders change.
-///
-/// # Errors
-/// See [`TooFewBrokers`].
 pub fn plan(
     brokers: &[Site<'_>],
     partitions: &[Partition],

@@ -38,7 +38,6 @@ impl<'a> Striping<'a> {
         self.active.len() + self.passive.len()
     }
 
-    /// Returns whether any broker is available as a leader.
     pub fn can_lead(&self) -> bool {
         !self.active.is_empty()
     }

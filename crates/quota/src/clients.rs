@@ -23,7 +23,6 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 /// One quota and the clients that share it. A name is empty if the quota does not depend on it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaClient {
-    /// The quantity that is limited.
     pub kind: QuotaKind,
     /// The principal's name, without `User:`.
     pub user: String,
@@ -39,7 +38,6 @@ pub struct QuotaUsage {
     /// The usage in the unit of the limit, times seconds.
     pub used: f64,
     pub throttles: u64,
-    /// Sum of the throttle times.
     pub throttle_time: Duration,
 }
 

@@ -23,7 +23,6 @@ pub use metrics::{QuotaMetrics, ThrottleSnapshot};
 /// The longest delay of a connection over its address's quota before it is closed (KIP-612).
 const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// The quota usage of all clients of this broker.
 pub struct QuotaManager {
     config: QuotaConfig,
     meters: Meters,

@@ -19,12 +19,10 @@ pub struct QuotaMetrics {
     pub(crate) clients: ClientMetrics,
 }
 
-/// A snapshot of the throttling that one kind of quota has caused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThrottleSnapshot {
     /// The quota's config key, such as `producer_byte_rate`.
     pub quota: &'static str,
-    /// Number of throttled requests or connections.
     pub count: u64,
     /// Sum of the throttle times in milliseconds.
     pub total_ms: u64,

@@ -24,12 +24,10 @@ const ZSTD_UNSIZED_BYTES_MAX: usize = ZSTD_BYTES_MAX / 3;
 /// A topic's `compression.type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Keep the codec that the producer chose.
     #[default]
     Producer,
     /// Store every batch with a fixed codec ([`Codec::None`] is `uncompressed`).
     Topic {
-        /// The codec to store batches with.
         codec: Codec,
         /// `compression.gzip.level` or `compression.zstd.level`; `None` selects the codec's
         /// default.

@@ -10,7 +10,6 @@ pub fn batches(bytes: &[u8]) -> Batches<'_> {
     Batches { rest: bytes }
 }
 
-/// The iterator returned by [`batches`].
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     rest: &'a [u8],

@@ -42,7 +42,6 @@ impl BatchBuilder {
         }
     }
 
-    /// Compresses the records with `codec`.
     #[must_use]
     pub fn codec(mut self, codec: Codec) -> BatchBuilder {
         self.codec = codec;
@@ -63,21 +62,18 @@ impl BatchBuilder {
         self
     }
 
-    /// Marks the batch as transactional.
     #[must_use]
     pub fn transactional(mut self) -> BatchBuilder {
         self.attributes = self.attributes.transactional();
         self
     }
 
-    /// Marks the batch as a control batch.
     #[must_use]
     pub fn control(mut self) -> BatchBuilder {
         self.attributes = self.attributes.control();
         self
     }
 
-    /// Sets the timestamp type.
     #[must_use]
     pub fn timestamp_type(mut self, timestamp_type: TimestampType) -> BatchBuilder {
         self.attributes = self.attributes.with_timestamp_type(timestamp_type);
@@ -130,7 +126,6 @@ impl BatchBuilder {
         self.record_count
     }
 
-    /// Returns the current size of the batch before compression.
     pub fn size_bytes(&self) -> usize {
         BATCH_OVERHEAD + self.records.len()
     }

@@ -30,7 +30,6 @@ pub struct KeyedRecord<'a> {
     pub offset: i64,
     /// The key; an empty key is an ordinary key.
     pub key: Option<&'a [u8]>,
-    /// Whether the value is null.
     pub is_tombstone: bool,
     create_time: i64,
     /// The encoded record, including its length prefix.

@@ -73,9 +73,6 @@ thread_local! {
 }
 
 /// Compresses the records of a batch as Kafka's own producer does.
-///
-/// # Errors
-/// The codec's library failed.
 pub fn compress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, BatchError> {
     let size_bytes = Some(bytes.len());
     let written = match codec {
@@ -91,7 +88,6 @@ pub fn compress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, BatchError> {
     })
 }
 
-/// A streaming compressor for any of the codecs.
 pub(crate) enum Encoder {
     None(Vec<u8>),
     Gzip(flate2::write::GzEncoder<Vec<u8>>),

@@ -13,9 +13,7 @@ const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {
-    /// The producer's transaction was aborted.
     Abort,
-    /// The producer's transaction was committed.
     Commit,
     /// Any other control type id. It has no meaning in a data partition and is skipped.
     Other(i16),
@@ -23,9 +21,6 @@ pub enum ControlType {
 
 /// Returns the control type, or `None` if `batch` is not a control batch or was emptied by Kafka's
 /// log cleaner.
-///
-/// # Errors
-/// The batch is malformed.
 pub fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
     let header = BatchHeader::parse(batch)?;
     if !header.attributes.is_control() || header.record_count == 0 {
@@ -51,19 +46,14 @@ pub fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
     }))
 }
 
-/// The contents of a transaction's commit or abort marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTransaction {
-    /// `true` for a commit, `false` for an abort.
     pub commit: bool,
     /// Epoch of the transaction coordinator that wrote the marker.
     pub coordinator_epoch: i32,
 }
 
 /// Parses a commit or abort marker. Returns `None` for any other batch.
-///
-/// # Errors
-/// The batch is malformed.
 pub fn end_transaction(batch: &[u8]) -> Result<Option<EndTransaction>, BatchError> {
     let commit = match control_type(batch)? {
         Some(ControlType::Commit) => true,

@@ -13,7 +13,6 @@ pub const BATCH_OVERHEAD: usize = 61;
 pub(crate) const LENGTH_PREFIX: usize = 12;
 /// Byte position of the magic field, the same in all message formats.
 pub(crate) const MAGIC_AT: usize = 16;
-/// Byte position of the CRC field.
 pub(crate) const CRC_AT: usize = 17;
 /// Position of the first byte covered by the CRC.
 pub(crate) const CRC_FROM: usize = 21;
@@ -44,46 +43,27 @@ pub enum BatchError {
         base_offset: i64,
         last_offset_delta: i32,
     },
-    /// The stored CRC does not match the batch contents.
     #[error("crc does not match")]
     Crc,
-    /// The attributes contain an unknown codec id.
     #[error("unknown compression codec {0}")]
     Codec(u8),
-    /// The records cannot be decompressed.
     #[error("decompress {codec}: {reason}")]
-    Decompress {
-        /// The batch's compression codec.
-        codec: Codec,
-        /// The decoder's error message.
-        reason: String,
-    },
+    Decompress { codec: Codec, reason: String },
     /// The decompressed records exceed the size limit.
     #[error("records decompress to more than {max_bytes} bytes")]
-    DecompressedTooLarge {
-        /// The limit on the decompressed size.
-        max_bytes: usize,
-    },
-    /// A record is malformed.
+    DecompressedTooLarge { max_bytes: usize },
     #[error("record {index}: {reason}")]
-    Record {
-        index: usize,
-        /// Description of the malformed field.
-        reason: &'static str,
-    },
+    Record { index: usize, reason: &'static str },
 }
 
-/// The compression codec of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Codec {
-    /// No compression.
     None,
     Gzip,
     /// Snappy, as a raw block or in the Java library's framing.
     Snappy,
     /// LZ4 frames.
     Lz4,
-    /// Zstandard.
     Zstd,
 }
 
@@ -120,14 +100,12 @@ impl std::fmt::Display for Codec {
 /// The source of a batch's timestamps (KIP-32).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer sets a timestamp on each record.
     #[default]
     CreateTime,
     /// The leader sets the time of the append. Every record takes the batch's `max_timestamp`.
     LogAppendTime,
 }
 
-/// The attribute bits of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes(pub u16);
 
@@ -139,9 +117,6 @@ impl Attributes {
     const DELETE_HORIZON: u16 = 1 << 6;
 
     /// Returns the compression codec.
-    ///
-    /// # Errors
-    /// The codec id is unknown.
     pub const fn codec(self) -> Result<Codec, BatchError> {
         match self.0 & Self::CODEC {
             0 => Ok(Codec::None),
@@ -168,7 +143,6 @@ impl Attributes {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
-    /// Returns whether this is a control batch, such as a transaction marker.
     pub const fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
@@ -184,13 +158,11 @@ impl Attributes {
         Attributes(self.0 & (Self::CODEC | Self::TRANSACTIONAL | Self::CONTROL))
     }
 
-    /// Returns the attributes with the codec replaced.
     #[must_use]
     pub const fn with_codec(self, codec: Codec) -> Attributes {
         Attributes(self.0 & !Self::CODEC | codec.id())
     }
 
-    /// Returns the attributes with the timestamp type replaced.
     #[must_use]
     pub const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Attributes {
         match timestamp_type {
@@ -199,24 +171,20 @@ impl Attributes {
         }
     }
 
-    /// Returns the attributes with the delete horizon flag set or cleared.
     pub(crate) const fn with_delete_horizon(self, is_set: bool) -> Attributes {
         Attributes(self.0 & !Self::DELETE_HORIZON | if is_set { Self::DELETE_HORIZON } else { 0 })
     }
 
-    /// Returns the attributes with the transactional flag cleared.
     #[must_use]
     pub const fn without_transactional(self) -> Attributes {
         Attributes(self.0 & !Self::TRANSACTIONAL)
     }
 
-    /// Returns the attributes with the transactional flag set.
     #[must_use]
     pub const fn transactional(self) -> Attributes {
         Attributes(self.0 | Self::TRANSACTIONAL)
     }
 
-    /// Returns the attributes with the control flag set.
     #[must_use]
     pub const fn control(self) -> Attributes {
         Attributes(self.0 | Self::CONTROL)
@@ -236,13 +204,11 @@ pub struct BatchHeader {
     pub magic: i8,
     /// CRC-32C of everything after this field.
     pub crc: u32,
-    /// The attribute bits.
     pub attributes: Attributes,
     /// The last offset minus the base offset.
     pub last_offset_delta: i32,
     /// Base for the records' timestamp deltas. It is also the delete horizon if that flag is set.
     pub base_timestamp: i64,
-    /// Largest record timestamp in the batch.
     pub max_timestamp: i64,
     /// Producer id; -1 if none.
     pub producer_id: i64,

@@ -18,13 +18,11 @@ pub enum FormatError {
     /// A length prefix is below -1, the value for null.
     #[error("a length is negative")]
     NegativeLength,
-    /// A string exceeds the protocol's maximum length.
     #[error("a string is longer than 32767 bytes")]
     StringTooLong,
     /// A string is invalid UTF-8, or a non-nullable string is null.
     #[error("a string is null or not utf-8")]
     InvalidString,
-    /// A field that is not nullable is null.
     #[error("a required field is null")]
     UnexpectedNull,
     /// The declared size of a tagged field differs from the size of its value.
@@ -33,7 +31,6 @@ pub enum FormatError {
     /// A tag number does not fit the `i32` in which decoded messages store tags.
     #[error("a tag number exceeds 2147483647")]
     TagNumber,
-    /// The message exceeds the limit on unknown tagged fields.
     #[error("too many tagged fields")]
     TooManyTags,
     /// The message has more array elements than are allowed for its size.

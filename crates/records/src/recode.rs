@@ -22,7 +22,6 @@ const VARINT_BYTES_MAX: usize = 10;
 /// Maximum number of bytes copied at a time. A Snappy block may be hundreds of megabytes.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The result of streaming through a batch's records.
 pub(crate) struct StreamOutcome {
     pub(crate) batch_summary: BatchSummary,
     /// The re-encoded records, if an encoder was given.
@@ -119,12 +118,9 @@ pub fn first_record_since(
     .map_err(|error| to_error(0, error.into()))?
 }
 
-/// An error that stops the streaming of records.
 enum StreamError {
     Malformed(&'static str),
-    /// The decompressed size limit was exceeded.
     TooLarge,
-    /// The codec's library failed.
     Codec(io::Error),
 }
 
@@ -151,7 +147,6 @@ enum OutputError {
 }
 
 impl Output {
-    /// Returns an output that discards everything.
     fn none() -> Output {
         Output {
             encoder: None,

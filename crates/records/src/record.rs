@@ -170,7 +170,6 @@ impl<'a> RecordIter<'a> {
         }
     }
 
-    /// Returns the bytes that have not been parsed yet.
     pub(crate) fn remaining(&self) -> &'a [u8] {
         self.rest
     }

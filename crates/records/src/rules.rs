@@ -40,7 +40,6 @@ pub struct ProduceRules {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
     pub batch_index: i32,
-    /// The reason the record was rejected.
     pub message: &'static str,
 }
 
@@ -50,7 +49,6 @@ pub enum InvalidBatch {
     /// The batch is corrupt, possibly from transmission, so a retry may succeed.
     #[error("corrupt batch: {0}")]
     Corrupt(#[source] BatchError),
-    /// The request version does not support the batch's codec.
     #[error("zstd needs version 7 of the produce request")]
     UnsupportedCompression,
     /// The batch exceeds the topic's `max.message.bytes`.
@@ -67,19 +65,14 @@ pub enum InvalidBatch {
     /// The CRC matches, but the codec rejects the records: a retry would send the same bytes.
     #[error("invalid batch: {0}")]
     Undecodable(#[source] BatchError),
-    /// The batch violates the record format.
     #[error("invalid batch: {0}")]
     Invalid(&'static str),
     /// Individual records are invalid, for example keyless records in a compacted topic.
     #[error("{} invalid records", records.len())]
-    InvalidRecords {
-        /// The rejected records.
-        records: Vec<RecordError>,
-    },
+    InvalidRecords { records: Vec<RecordError> },
     /// A timestamp is outside the topic's bounds, or the producer set `LogAppendTime`.
     #[error("invalid timestamp: {reason}")]
     InvalidTimestamp {
-        /// The timestamp rule that was violated.
         reason: &'static str,
         /// All rejected records, including those rejected for another reason.
         records: Vec<RecordError>,
@@ -96,7 +89,6 @@ impl InvalidBatch {
 /// Properties of a batch collected while validating its records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchSummary {
-    /// The largest record timestamp.
     pub(crate) max_timestamp: i64,
     /// Whether the offset deltas are 0, 1, 2, ….
     pub(crate) dense: bool,

@@ -5,11 +5,9 @@ use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM};
 /// A corrupt batch found in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadBatch {
-    /// Byte position of the batch in the stream.
     pub position: u64,
     /// The first offset that the corruption makes unreadable.
     pub offset: i64,
-    /// The kind of corruption.
     pub error: BatchError,
 }
 
@@ -43,7 +41,6 @@ struct Body {
 }
 
 impl StreamCheck {
-    /// Creates a checker for the segment that starts at `base_offset`.
     pub fn new(base_offset: i64) -> StreamCheck {
         StreamCheck {
             position: 0,

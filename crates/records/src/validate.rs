@@ -17,9 +17,6 @@ use crate::rules::{
 const RECORD_BYTES_MIN: usize = 7;
 
 /// Validates one batch from a produce request and returns its header.
-///
-/// # Errors
-/// Returns the first failed check.
 pub fn validate_client_batch(
     batch: &[u8],
     rules: &ProduceRules,

@@ -65,7 +65,6 @@ fn read_long_i64(bytes: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// Appends `value` to `out` as a zigzag varint.
 pub(crate) fn write_i64(out: &mut Vec<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
     while rest >= 0x80 {

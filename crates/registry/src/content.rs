@@ -36,11 +36,9 @@ pub struct Version {
 /// What a schema id stands for. Equality ignores the GUID and the digest.
 #[derive(Clone, Debug, Default)]
 pub struct Content {
-    /// The schema language.
     pub format: Format,
     /// The schema in canonical form.
     pub text: String,
-    /// The schemas that the text refers to.
     pub references: Vec<SchemaReference>,
     /// The identifier that serializers can send in a record header instead of the id.
     pub guid: Uuid,
@@ -50,7 +48,6 @@ pub struct Content {
     pub(crate) rule_set: Compact,
 }
 
-/// A dependency on another registered schema.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SchemaReference {
     /// The Avro type name, Protobuf import path or JSON Schema `$ref` that it resolves.

@@ -16,7 +16,6 @@ pub trait Host: Send + Sync {
     /// Returns the replication factor for a new registry topic if one is configured, or `None` while
     /// the brokers of a new cluster are still registering.
     fn replication_factor(&self) -> Option<Option<i16>>;
-    /// Returns the cluster id, once it is known.
     fn cluster_id(&self) -> Option<String>;
 }
 

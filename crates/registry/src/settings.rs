@@ -9,7 +9,6 @@ use serde_json::Value;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Level {
-    /// Nothing is checked.
     None,
     /// It can read the data of the latest version.
     #[default]
@@ -20,9 +19,7 @@ pub enum Level {
     Forward,
     /// All versions can read its data.
     ForwardTransitive,
-    /// Both `Backward` and `Forward`.
     Full,
-    /// Both `BackwardTransitive` and `ForwardTransitive`.
     FullTransitive,
 }
 

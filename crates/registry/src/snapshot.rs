@@ -39,7 +39,6 @@ impl Snapshot {
         self.state.versions(subject, false)
     }
 
-    /// Returns the effective compatibility level of a subject.
     pub fn compatibility(&self, subject: &str) -> Level {
         settings::parse(&self.state.config(subject, "compatibilityLevel")).unwrap_or_default()
     }

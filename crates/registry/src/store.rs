@@ -88,9 +88,7 @@ pub struct RegistryMetrics {
     pub skipped_records: u64,
     /// Whether writes are refused because another registry wrote the last record.
     pub foreign_writer: bool,
-    /// REST requests that succeeded.
     pub successes: u64,
-    /// REST requests that failed.
     pub failures: u64,
     /// Writes that were decided again because another node wrote first.
     pub conflicts: u64,

@@ -45,22 +45,17 @@ pub enum Effect {
         leader: Option<BrokerId>,
         leader_epoch: LeaderEpoch,
     },
-    /// The high watermark advanced to this offset.
     HighWatermark(Offset),
     /// Send this ISR change to the controller, and pass the response back to the replica.
     ProposeIsr(IsrProposal),
     /// The committed ISR expanded or shrank. Used only for logs and metrics.
     IsrChanged {
-        /// Replicas that joined the ISR.
         joined: Vec<BrokerId>,
-        /// Replicas that left the ISR.
         left: Vec<BrokerId>,
     },
     /// Subscribe to the leader's records, starting at the local log end offset.
     Subscribe {
-        /// The leader to subscribe to.
         leader: BrokerId,
-        /// The follower's current leader epoch.
         leader_epoch: LeaderEpoch,
         /// An increasing subscription id. The follower drops frames that carry an older id.
         subscription: u64,

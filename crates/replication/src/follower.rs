@@ -42,18 +42,16 @@ pub enum FrameAction {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
-    /// No replica stream to the leader is connected.
     Disconnected,
-    /// A subscription was sent to the leader.
     Subscribed {
-        /// Whether the leader has accepted the subscription.
         accepted: bool,
     },
     /// The subscription failed and is retried at `until`.
-    BackingOff { until: MonotonicMs },
+    BackingOff {
+        until: MonotonicMs,
+    },
 }
 
-/// The state of a follower replica during one leader epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
     leader: Option<BrokerId>,
@@ -76,17 +74,14 @@ impl Follower {
         }
     }
 
-    /// Returns the partition's leader, if it has one.
     pub fn leader(&self) -> Option<BrokerId> {
         self.leader
     }
 
-    /// Returns the leader epoch in which this replica follows.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// Returns the id of the latest subscription.
     pub fn subscription(&self) -> u64 {
         self.subscription
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch};
 
-/// The topic and broker settings that affect replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
     /// Whether a record counts as replicated after fsync, or once it is in the page cache.
@@ -30,7 +29,6 @@ pub struct Assignment {
     pub replicas: Vec<BrokerId>,
     /// Committed in-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// The partition's leader, if it has one.
     pub leader: Option<BrokerId>,
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch, which increases with every change to the partition's metadata.
@@ -56,13 +54,11 @@ pub struct FollowerReport {
     pub flushed_offset: Offset,
     /// The follower's persisted log start offset, or `None` if its release does not report one.
     pub log_start_offset: Option<Offset>,
-    /// Whether the follower's disk is full.
     pub no_space: bool,
     /// Whether the follower's disk has stopped completing flushes.
     pub stalled: bool,
 }
 
-/// Why the leader ignored a follower's progress report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportRejected {
     /// The report belongs to a different leader epoch (KIP-101, R-11).
@@ -71,21 +67,16 @@ pub enum ReportRejected {
     /// The leader has already seen a newer broker epoch from this follower (KIP-903).
     #[error("stale broker epoch")]
     StaleIncarnation,
-    /// The sender is not an assigned follower of the partition.
     #[error("not a replica")]
     NotAReplica,
     #[error("beyond the log end")]
     BeyondLogEnd,
 }
 
-/// The controller's response to an ISR proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum IsrResponse {
-    /// The controller committed the ISR change.
     Committed {
-        /// The partition epoch after the change.
         partition_epoch: PartitionEpoch,
-        /// The ISR after the change.
         isr: Vec<BrokerId>,
     },
     /// The controller rejected the proposal because it is malformed or a member is ineligible.
@@ -96,10 +87,8 @@ pub enum IsrResponse {
     Unknown,
 }
 
-/// The content of a replication frame sent by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FrameKind {
-    /// Record batches to append.
     Data {
         /// Offset of the first record.
         base_offset: Offset,
@@ -131,17 +120,12 @@ pub struct FrameHeader {
     pub subscription: u64,
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
-    /// The type of the frame's content.
     pub kind: FrameKind,
 }
 
-/// The start, flushed and end offsets of the local log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogMarks {
-    /// First offset still readable.
     pub log_start_offset: Offset,
-    /// All records below this offset are fsynced.
     pub flushed_offset: Offset,
-    /// The offset that the next appended record will get.
     pub log_end_offset: Offset,
 }

@@ -45,7 +45,6 @@ pub(crate) struct Isr {
     hold_until: MonotonicMs,
 }
 
-/// A committed change of ISR membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IsrDelta {
     pub(crate) joined: Vec<BrokerId>,
@@ -162,7 +161,6 @@ impl Isr {
         delta
     }
 
-    /// Handles the controller's rejection of the latest proposal attempt.
     pub(crate) fn on_rejected(
         &mut self,
         now: MonotonicMs,

@@ -35,9 +35,7 @@ struct Follower {
     incarnation: Option<BrokerEpoch>,
     /// The offsets that the follower reported in this leader epoch and broker epoch.
     stored: Option<Stored>,
-    /// Whether the follower's replica stream is connected.
     connected: bool,
-    /// Whether the follower's disk is full.
     no_space: bool,
     /// Whether the follower's disk has stopped completing flushes.
     stalled: bool,
@@ -51,7 +49,6 @@ struct Stored {
     log_start_offset: Option<Offset>,
 }
 
-/// The state of a leader replica during one leader epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
     local: BrokerId,
@@ -121,7 +118,6 @@ impl Leader {
         self.high_watermark
     }
 
-    /// Returns the committed ISR.
     pub fn isr(&self) -> Vec<BrokerId> {
         self.isr.committed().iter().copied().collect()
     }
@@ -135,7 +131,6 @@ impl Leader {
         &self.replicas
     }
 
-    /// Returns the partition epoch of the committed ISR.
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.isr.partition_epoch()
     }
@@ -158,7 +153,6 @@ impl Leader {
         self.isr.committed().len() >= self.min_isr()
     }
 
-    /// Returns a replica's broker registration from the committed metadata.
     pub fn registered(&self, broker: BrokerId) -> Option<Registered> {
         self.registered.get(&broker).copied()
     }
@@ -257,7 +251,6 @@ impl Leader {
         Ok(())
     }
 
-    /// Records that a follower's replica stream has closed.
     pub(crate) fn on_disconnected(
         &mut self,
         now: MonotonicMs,

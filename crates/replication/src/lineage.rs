@@ -12,7 +12,6 @@ use ottla_types::{LeaderEpoch, Offset};
 /// A leader epoch and the offset of its first record.
 pub type EpochStart = (LeaderEpoch, Offset);
 
-/// The result of comparing a follower's log with the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
     /// The follower's log is a prefix of the leader's.

@@ -13,7 +13,6 @@ use crate::{
     IsrResponse, Leader, LogMarks, ReportRejected, Settings, lineage::EpochStart,
 };
 
-/// A replica's current role, with the state that the role needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// The replica has no metadata yet, is no longer assigned, or its log has failed.
@@ -64,7 +63,6 @@ impl Replica {
         }
     }
 
-    /// Returns the last subscription id that this replica used.
     pub fn last_subscription(&self) -> u64 {
         self.subscription
     }
@@ -73,7 +71,6 @@ impl Replica {
         &self.role
     }
 
-    /// Returns the leader state if this replica is the leader.
     pub fn leader(&self) -> Option<&Leader> {
         match &self.role {
             Role::Leader(leader) => Some(leader),
@@ -81,7 +78,6 @@ impl Replica {
         }
     }
 
-    /// Returns the follower state if this replica is a follower.
     pub fn follower(&self) -> Option<&Follower> {
         match &self.role {
             Role::Follower(follower) => Some(follower),
@@ -282,7 +278,6 @@ impl Replica {
         outcome
     }
 
-    /// Records that a follower's replica stream has closed.
     pub fn on_follower_disconnected(
         &mut self,
         now: MonotonicMs,
@@ -322,7 +317,6 @@ impl Replica {
         }
     }
 
-    /// Records that the replica stream to `leader` has closed.
     pub fn on_link_down(&mut self, leader: BrokerId) {
         self.links.remove(&leader);
         if let Role::Follower(follower) = &mut self.role {

@@ -23,7 +23,6 @@ use ottla_security::{ClientSecurity, Stream};
 
 use crate::{connection::delegate_write, login};
 
-/// The timeout of the TLS handshake and the SASL login together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a whole connection attempt, which may include a request for an OAuth token.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,9 +65,6 @@ impl Connector {
     }
 
     /// Like [`Connector::connect`], but connects on the first call.
-    ///
-    /// # Errors
-    /// The address is invalid.
     pub fn connect_lazy(
         &self,
         address: &str,

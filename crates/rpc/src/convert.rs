@@ -22,7 +22,6 @@ pub fn uuid_bytes(uuid: Uuid) -> Bytes {
     Bytes::copy_from_slice(uuid.as_bytes())
 }
 
-/// Parses a topic id and a partition number into a partition id.
 pub fn partition_id(topic_id: &[u8], partition: i32) -> Result<PartitionId, Malformed> {
     let topic_id = TopicId::new(uuid(topic_id, "topic_id")?).ok_or(Malformed("topic_id"))?;
     let partition = PartitionIndex::new(partition).ok_or(Malformed("partition"))?;

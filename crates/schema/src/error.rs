@@ -4,7 +4,6 @@ use std::fmt::{self, Display};
 
 const MESSAGE_CHARS_MAX: usize = 400;
 
-/// Why a schema was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
     /// The text is malformed, or refers to something that is not defined.
@@ -20,7 +19,6 @@ pub enum SchemaError {
 pub struct PayloadError {
     /// The offending field, such as `legs[2].origin`. Empty for the payload as a whole.
     pub path: String,
-    /// What is wrong with the field.
     pub reason: String,
 }
 

@@ -8,15 +8,12 @@ use std::fmt;
 use crate::error::{PayloadError, PayloadResult, mismatch};
 use crate::input::Input;
 
-/// The record header that identifies the key's schema.
 pub const KEY_SCHEMA_ID_HEADER: &str = "__key_schema_id";
-/// The record header that identifies the value's schema.
 pub const VALUE_SCHEMA_ID_HEADER: &str = "__value_schema_id";
 
 const MAGIC_ID: u8 = 0;
 const MAGIC_GUID: u8 = 1;
 
-/// The identifier of a registered schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
     /// Unique within a registry context.

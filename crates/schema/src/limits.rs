@@ -4,7 +4,6 @@ use crate::error::SchemaError;
 
 /// The maximum size of a schema text together with all its transitive references.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of transitive references.
 pub const REFERENCES_MAX: usize = 256;
 /// The maximum nesting depth of a JSON text or a payload.
 pub(crate) const DEPTH_MAX: usize = 64;

@@ -127,7 +127,6 @@ impl Schema {
         self.heap_bytes
     }
 
-    /// The schema's language.
     pub fn format(&self) -> Format {
         match self.parsed {
             Parsed::Avro(_) => Format::Avro,

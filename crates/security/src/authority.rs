@@ -11,12 +11,10 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The longest validity that macOS accepts from a private authority.
 const VALID_DAYS: u32 = 825;
 
-/// A self-signed certificate authority.
 pub struct CertificateAuthority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate for server and client authentication, with its private key.
 pub struct IssuedCertificate {
-    /// The certificate in PEM format.
     pub certificate_pem: String,
     /// The unencrypted PKCS #8 key in PEM format.
     pub key_pem: String,
@@ -45,7 +43,6 @@ impl CertificateAuthority {
         issuer.map(CertificateAuthority).map_err(io::Error::other)
     }
 
-    /// Returns the authority's certificate in PEM format, for trust stores.
     pub fn certificate_pem(&self) -> String {
         self.0.pem()
     }

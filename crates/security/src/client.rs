@@ -81,7 +81,6 @@ impl ClientSecurity {
         self.protocol
     }
 
-    /// Returns the SASL client, if the protocol requires a login.
     pub fn sasl(&self) -> Option<&SaslClient> {
         self.sasl.as_deref()
     }

@@ -6,7 +6,6 @@
 pub struct SettingError {
     /// The config key, including its listener prefix.
     pub key: String,
-    /// Why the setting was rejected.
     pub reason: String,
 }
 
@@ -16,7 +15,6 @@ pub struct SettingError {
 pub struct AuthError {
     /// The unverified user name that the client claimed, if any.
     pub user: Option<String>,
-    /// Why the login failed.
     pub reason: String,
 }
 

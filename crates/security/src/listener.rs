@@ -18,7 +18,6 @@ use crate::{
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
-/// The TLS and SASL configuration of one listener.
 #[derive(Debug, Default)]
 pub struct ListenerSecurity {
     name: String,

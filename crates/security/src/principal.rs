@@ -38,10 +38,8 @@ impl fmt::Display for Principal {
     }
 }
 
-/// The result of a successful login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
-    /// The authenticated identity.
     pub principal: Principal,
     /// Time until the client must authenticate again (KIP-368); `None` is unlimited.
     pub lifetime: Option<Duration>,

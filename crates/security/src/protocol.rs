@@ -7,14 +7,11 @@ use ottla_types::ScramMechanism;
 /// Kafka's security protocol of a listener.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SecurityProtocol {
-    /// No encryption and no authentication.
     #[default]
     Plaintext,
-    /// TLS, optionally with client certificates.
     Ssl,
     /// SASL without encryption.
     SaslPlaintext,
-    /// SASL over TLS.
     SaslSsl,
 }
 
@@ -29,7 +26,6 @@ impl SecurityProtocol {
         }
     }
 
-    /// Returns whether connections are encrypted.
     pub const fn uses_tls(self) -> bool {
         matches!(self, Self::Ssl | Self::SaslSsl)
     }
@@ -57,7 +53,6 @@ impl fmt::Display for SecurityProtocol {
     }
 }
 
-/// A supported SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
     /// A user name and a clear-text password (RFC 4616).
@@ -69,7 +64,6 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// All supported mechanisms.
     pub const ALL: [Mechanism; 4] = [
         Self::Plain,
         Self::Scram(ScramMechanism::Sha256),

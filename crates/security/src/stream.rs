@@ -16,13 +16,11 @@ const READ_BYTES: usize = 96 * 1024;
 /// Maximum bytes of ciphertext that a connection buffers for writing.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// An established TLS connection.
 pub type TlsStream = tokio_rustls::TlsStream<BufferedSocket>;
 
 /// An established connection. TLS buffers writes, so callers must flush.
 #[derive(Debug)]
 pub enum Stream {
-    /// An unencrypted connection.
     Plain(TcpStream),
     Tls(Box<TlsStream>),
 }
@@ -36,7 +34,6 @@ impl Stream {
         Stream::Tls(Box::new(stream))
     }
 
-    /// Returns the underlying socket, for its addresses and options.
     pub fn tcp(&self) -> &TcpStream {
         match self {
             Stream::Plain(socket) => socket,

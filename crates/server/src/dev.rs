@@ -9,12 +9,10 @@ use ottla_config::{ConfigFile, Sources};
 
 use crate::exit::ExitReason;
 
-/// Options of `ottla dev`.
 #[derive(Clone)]
 pub struct DevOptions {
     /// Number of combined broker and controller nodes.
     pub brokers: u16,
-    /// Parent directory of the nodes' data directories.
     pub data_dir: PathBuf,
     /// Kafka port of the first node.
     pub port: u16,

@@ -8,7 +8,6 @@ pub enum ExitReason {
     /// A signal triggered a graceful shutdown, which completed.
     #[error("stopped")]
     Stopped,
-    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
     /// Startup failed while binding a listener, opening a directory or starting a role.
@@ -26,7 +25,6 @@ pub enum ExitReason {
 }
 
 impl ExitReason {
-    /// Returns the process exit code.
     pub fn code(&self) -> u8 {
         match self {
             ExitReason::Stopped => 0,

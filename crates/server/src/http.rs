@@ -24,7 +24,6 @@ use crate::http_auth::HttpClient;
 use connections::Watched;
 pub(crate) use connections::{Connection, Connections};
 
-/// Maximum number of open connections to the HTTP port.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// Time within which a client must send its request headers before it is disconnected.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);

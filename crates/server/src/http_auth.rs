@@ -37,7 +37,6 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 const HEADER_LIFETIME: Duration = Duration::from_secs(60);
 const UNAUTHORIZED: Refusal = (StatusCode::UNAUTHORIZED, "missing or invalid credentials");
 
-/// The access rules of the HTTP port.
 pub(crate) struct HttpAuth {
     pub(crate) listener: Arc<ListenerSecurity>,
     pub(crate) access: Arc<Access>,

@@ -19,16 +19,13 @@ pub(crate) struct BoundListeners {
     pub(crate) controllers: Vec<Bound>,
     /// Socket for metrics and health checks; `None` if HTTP is disabled.
     pub(crate) http: Option<TcpListener>,
-    /// Socket of the schema registry, if it is enabled.
     pub(crate) registry: Option<TcpListener>,
 }
 
-/// A named listener and its bound socket.
 pub(crate) struct Bound {
     pub(crate) name: String,
     pub(crate) protocol: SecurityProtocol,
     pub(crate) socket: TcpListener,
-    /// Advertised host and port, if any.
     pub(crate) advertised: Option<(String, u16)>,
 }
 
@@ -57,7 +54,6 @@ impl BoundListeners {
         })
     }
 
-    /// Returns the advertised host and port of the inter-broker listener.
     pub(crate) fn inter_broker_address(&self, config: &ServerConfig) -> Option<&(String, u16)> {
         let name = config.listeners.inter_broker.as_ref()?;
         let bound = self.clients.iter().find(|bound| bound.name == *name)?;

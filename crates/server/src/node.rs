@@ -49,7 +49,6 @@ const FAILED_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of accepted replication connections queued between the gateway and the broker.
 const FOLLOWERS_QUEUED_MAX: usize = 64;
 
-/// A running node.
 pub(crate) struct Node {
     config: Arc<ServerConfig>,
     peers: Peers,
@@ -374,7 +373,6 @@ impl Node {
     }
 }
 
-/// Formats a socket address for logging.
 fn format_address(address: std::io::Result<std::net::SocketAddr>) -> String {
     address.map_or_else(|error| error.to_string(), |address| address.to_string())
 }

@@ -16,7 +16,6 @@ use crate::{
     wiring,
 };
 
-/// The most topic names that the summary lists.
 const TOPICS_SHOWN_MAX: usize = 20;
 
 const NEXT_STEPS: &str = "\

@@ -20,7 +20,6 @@ use crate::{
 
 /// Node state exposed by the HTTP endpoints.
 pub(crate) trait NodeStatus: Send + Sync + 'static {
-    /// Returns the current statistics of the running roles.
     fn metrics(&self) -> NodeMetrics;
     /// Gathers the partition and group metrics of all brokers, or returns why it cannot.
     fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>>;

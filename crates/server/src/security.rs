@@ -12,16 +12,13 @@ use tracing::warn;
 
 use crate::exit::ExitReason;
 
-/// The JAAS login module for SCRAM.
 pub(crate) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 /// The security of a node's listeners and of its connections to other nodes.
 #[derive(Default)]
 pub(crate) struct NodeSecurity {
     listeners: BTreeMap<String, Arc<ListenerSecurity>>,
-    /// Settings for connecting to brokers.
     pub(crate) inter_broker: ClientSecurity,
-    /// Settings for connecting to controllers.
     pub(crate) controller: ClientSecurity,
     /// `ottla.scram.initial.users`.
     pub(crate) initial_users: BTreeMap<String, ScramUser>,

@@ -5,7 +5,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::ExitReason;
 
-/// Streams of the SIGTERM and SIGINT signals.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -23,7 +22,6 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",

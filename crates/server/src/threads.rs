@@ -7,7 +7,6 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::ExitReason;
 
-/// The data and control runtimes.
 pub(crate) struct Runtimes {
     /// Runs client connections and replication.
     pub(crate) data: Runtime,

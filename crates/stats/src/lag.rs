@@ -20,7 +20,6 @@ impl Sum for Lag {
     }
 }
 
-/// A group's total lag at one time.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LagSample {
     /// Unix milliseconds on the group's coordinator.
@@ -29,7 +28,6 @@ pub struct LagSample {
     pub lag: Lag,
 }
 
-/// A group's position in one partition.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionLag {
     pub topic: Arc<str>,
@@ -52,7 +50,6 @@ pub struct GroupLag {
     pub topics: Vec<Arc<str>>,
     /// The sum over the partitions whose lag is known.
     pub lag: Lag,
-    /// The number of partitions whose lag is unknown.
     pub unknown_partitions: usize,
     /// The partitions with a committed offset, sorted by topic and index.
     pub partitions: Vec<PartitionLag>,

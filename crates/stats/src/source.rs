@@ -7,7 +7,6 @@ use crate::{
     traffic::{ThroughputSample, TopicStats},
 };
 
-/// The combined responses of the live brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gathered<T> {
     /// The data of the brokers that responded.

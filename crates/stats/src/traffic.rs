@@ -2,13 +2,11 @@
 
 use std::ops::AddAssign;
 
-/// The time between two throughput samples.
 pub const THROUGHPUT_INTERVAL_MS: i64 = 2_000;
 
 /// Client traffic per second, without replication.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rates {
-    /// Records produced per second.
     pub records_in: f64,
     /// Bytes produced per second, as stored.
     pub bytes_in: f64,

@@ -14,10 +14,8 @@ use parking_lot::RwLock;
 
 use ottla_types::{Offset, ProducerId};
 
-/// An aborted transaction that wrote records to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// The producer that wrote the transaction.
     pub producer_id: ProducerId,
     pub first_offset: Offset,
     /// Offset of the abort marker.

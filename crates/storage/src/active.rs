@@ -51,7 +51,6 @@ pub(crate) struct Pending {
     pub(crate) batches: usize,
 }
 
-/// The writable state of a log's newest segment.
 #[derive(Debug)]
 pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
@@ -133,7 +132,6 @@ impl ActiveSegment {
         }
     }
 
-    /// Releases unused preallocated space.
     fn release_preallocated(&mut self) {
         if std::mem::take(&mut self.allocated) {
             let result = self.segment.file.set_size(self.end.position);

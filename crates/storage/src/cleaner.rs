@@ -54,7 +54,6 @@ pub struct CleanPlan {
     pub(crate) new_horizon: WallClockMs,
 }
 
-/// Memory and disk limits for one compaction pass.
 #[derive(Clone, Copy, Debug)]
 pub struct CleanLimits {
     /// Memory for the key map. Keys beyond it are left for the next pass.
@@ -65,23 +64,18 @@ pub struct CleanLimits {
     pub free_bytes_min: u64,
 }
 
-/// The result of one step of a compaction pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleanStep {
-    /// More steps follow.
     Continue,
     /// A segment is ready: the pass waits for [`crate::Log::apply_cleaning`].
     Swap,
-    /// The pass is complete.
     Done,
 }
 
-/// Progress counters of a compaction pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanStats {
     /// Bytes read; the dirty range is read twice.
     pub read_bytes: u64,
-    /// Bytes written to new segments.
     pub written_bytes: u64,
     pub removed_records: u64,
 }
@@ -180,7 +174,6 @@ impl CleanPass {
         Ok(CleanStep::Continue)
     }
 
-    /// Returns the progress counters.
     pub fn stats(&self) -> CleanStats {
         self.stats
     }
@@ -362,7 +355,6 @@ impl CleanPass {
         }
     }
 
-    /// Moves the cursor past a batch.
     fn advance<'a>(
         &mut self,
         batch: Result<(BatchHeader, &'a [u8]), BatchError>,

@@ -14,7 +14,6 @@ pub struct LogConfig {
     pub segment_ms: u64,
     /// Maximum jitter subtracted from `segment_ms`, so that logs do not all roll at the same time.
     pub segment_jitter_ms: u64,
-    /// Number of log bytes between two index entries.
     pub index_interval_bytes: u32,
     /// Maximum index size. The segment rolls when an index is full.
     pub segment_index_bytes: u32,
@@ -47,7 +46,6 @@ pub struct LogConfig {
     pub file_delete_delay_ms: u64,
 }
 
-/// Settings that control when a compacted log is cleaned.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CompactionConfig {
     /// `min.cleanable.dirty.ratio`, from 0 to 1: a pass starts when the dirty share exceeds it.
@@ -97,7 +95,6 @@ impl LogConfig {
     }
 }
 
-/// The settings of a log directory's write-ahead journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalConfig {
     /// Size of each journal file, a multiple of 4096.
@@ -114,7 +111,6 @@ pub struct JournalConfig {
 }
 
 impl JournalConfig {
-    /// Returns the default settings for a journal of at most `bytes` on disk.
     pub fn with_size(bytes: usize) -> JournalConfig {
         const FILE_BYTES: usize = 4 << 20;
         JournalConfig {

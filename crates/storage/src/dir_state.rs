@@ -23,7 +23,6 @@ use crate::error::DiskError;
 use crate::files::{Access, CachedFiles, Files, is_no_space, is_too_many_files, write_bytes_at};
 use crate::names;
 
-/// Linux errno for an I/O error.
 const EIO: i32 = 5;
 /// Linux errno for a read-only file system, the usual result of a device failure.
 const EROFS: i32 = 30;
@@ -74,7 +73,6 @@ pub(crate) struct ClampedOffsets {
     pub(crate) counts_flushed_only: Option<bool>,
 }
 
-/// The shared state of one log directory.
 #[derive(Debug)]
 pub(crate) struct DirState {
     pub(crate) files: Arc<dyn Files>,
@@ -113,7 +111,6 @@ impl DirState {
         self.generations.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns an error if the log directory has failed.
     pub(crate) fn ensure_online(&self) -> Result<(), DiskError> {
         if self.failed() {
             Err(DiskError::DirectoryFailed)
@@ -228,7 +225,6 @@ impl DirState {
         written
     }
 
-    /// Fsyncs the directory entries of `dir`.
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), DiskError> {
         self.check_sync("sync", dir, self.files.sync_dir(dir))
     }
@@ -263,7 +259,6 @@ impl DirState {
         mark
     }
 
-    /// Unregisters a deleted log.
     pub(crate) fn deregister(&self, topic: &str, partition: PartitionIndex) {
         self.marks.lock().remove(&(topic.to_owned(), partition));
     }

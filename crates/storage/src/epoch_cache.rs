@@ -15,7 +15,6 @@ pub struct EpochEntry {
     pub start_offset: Offset,
 }
 
-/// The leader epochs of one log and their start offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochCache {
     entries: Vec<EpochEntry>,
@@ -31,12 +30,10 @@ impl EpochCache {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Returns the oldest entry.
     pub fn first(&self) -> Option<EpochEntry> {
         self.entries.first().copied()
     }
 
-    /// Returns the leader epoch of the record at `offset`.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self
             .entries
@@ -123,7 +120,6 @@ impl EpochCache {
         true
     }
 
-    /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();
     }

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use ottla_records::BatchError;
 use ottla_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, UnsupportedLevel};
 
-/// A failed file system operation.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// The disk is full. Nothing changed, and the operation can be retried once there is space
@@ -23,11 +22,8 @@ pub enum DiskError {
     /// Any other I/O error. After a failed write or fsync, the log directory is offline (S-6).
     #[error("{operation} {}", path.display())]
     Io {
-        /// The name of the failed operation.
         operation: &'static str,
-        /// The affected file or directory.
         path: PathBuf,
-        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -108,10 +104,8 @@ impl From<DiskError> for AppendError {
     }
 }
 
-/// Why a log could not be opened or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// A file system operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error(transparent)]
@@ -119,7 +113,6 @@ pub enum LogError {
     /// The directory belongs to another topic of the same name.
     #[error("the directory belongs to topic id {found:?}, not to {expected}")]
     TopicIdMismatch {
-        /// The topic id that the caller requested.
         expected: TopicId,
         /// The topic id on disk, if it is readable.
         found: Option<TopicId>,
@@ -127,7 +120,6 @@ pub enum LogError {
     /// The topic name is invalid and unsafe to use in a path.
     #[error("{0:?} is not a valid topic name")]
     TopicName(String),
-    /// The offset is beyond the log end offset.
     #[error("offset {offset} is outside the log, which ends at {log_end_offset}")]
     OffsetOutOfRange {
         offset: Offset,
@@ -135,10 +127,7 @@ pub enum LogError {
     },
     /// Stored data is corrupt (P-28).
     #[error("the log is damaged at offset {offset}")]
-    Corrupt {
-        /// The offset at which the corruption was found.
-        offset: Offset,
-    },
+    Corrupt { offset: Offset },
 }
 
 impl LogError {
@@ -155,16 +144,13 @@ impl LogError {
     }
 }
 
-/// A failed read from a log.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The offset is not in the log.
     #[error("offset {offset} is outside {log_start_offset}..{log_end_offset}")]
     OutOfRange {
         offset: Offset,
         /// The first readable offset.
         log_start_offset: Offset,
-        /// Offset that the next record will get.
         log_end_offset: Offset,
     },
     /// The batch at this offset is corrupt and must not be served (P-28).
@@ -176,55 +162,40 @@ pub enum ReadError {
     /// Concurrent truncation invalidated the read. It can be retried.
     #[error("the log was truncated during the read")]
     Truncated,
-    /// A file system operation failed.
     #[error("read the log")]
     Io(#[source] io::Error),
 }
 
-/// Why a compaction pass ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// The log was truncated, trimmed, reconfigured, found damaged or deleted during the pass.
     #[error("the log changed during compaction")]
     Interrupted,
-    /// The compacted segment or the `cleaner-marks` file cannot be written.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The log cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
     /// A batch has the right CRC, but malformed records.
     #[error("the batch at offset {offset} cannot be decoded: {source}")]
-    Undecodable {
-        /// The batch's base offset.
-        offset: Offset,
-        /// The parse error.
-        source: BatchError,
-    },
+    Undecodable { offset: Offset, source: BatchError },
 
     /// Delete horizons or recompression made a segment grow beyond what its index can address.
     #[error("the compacted segment would exceed 2 GiB")]
     SegmentTooLarge,
 }
 
-/// Why a log directory could not be opened or written.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDirError {
-    /// A file system operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Another process holds the directory's lock (S-10).
     #[error("{} is locked by another process", path.display())]
-    Locked {
-        /// The lock file.
-        path: PathBuf,
-    },
+    Locked { path: PathBuf },
     /// `meta.properties` cannot be read.
     #[error("{}: {reason}", path.display())]
     Meta {
         /// The path of `meta.properties`.
         path: PathBuf,
-        /// The parse error.
         reason: String,
     },
     /// The directory belongs to another node (S-10).

@@ -23,23 +23,19 @@ const SLICES_MAX: usize = 1024;
 /// The unit of direct I/O, and of salvaging the readable data around a bad sector.
 pub(crate) const PAGE_BYTES: usize = 4096;
 
-/// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// Open an existing file read-only.
     Read,
-    /// Open an existing file for reading and writing.
     ReadWrite,
     /// Like `ReadWrite`, but bypass the page cache where the file system supports it. Addresses,
     /// positions and lengths must be multiples of 4096.
     Direct,
-    /// Open for reading and writing, creating the file if it is missing.
     Create,
     /// Open for reading and writing, creating the file or truncating it to zero length.
     Replace,
 }
 
-/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The file name, without its parent path.
@@ -48,75 +44,42 @@ pub struct Entry {
     pub is_directory: bool,
 }
 
-/// Free and total space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     /// Bytes that an unprivileged process may still write.
     pub usable_bytes: u64,
-    /// Size of the file system.
     pub total_bytes: u64,
 }
 
 /// A guard that holds a file lock until it is dropped.
 pub trait Lock: Send + Sync + fmt::Debug {}
 
-/// The file system operations that storage uses.
 pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// Opens a file. Symbolic links are not followed.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;
     /// Returns a read-only handle to the file that is at `path` now. It may take no descriptor, and
     /// report no error, until it is first used.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn open_lazily(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.open(path, Access::Read)
     }
     /// Opens a file for reading directly from disk, bypassing the page cache where the file system
     /// supports it.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.open(path, Access::Read)
     }
     /// Creates a directory and its missing parents.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
     /// Lists a directory's entries in unspecified order.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn list(&self, path: &Path) -> io::Result<Vec<Entry>>;
     /// Renames a file or a directory, replacing a file of the new name.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory recursively.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Fsyncs a directory, making its entries durable.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Returns the free and total space of the file system that contains `path`.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
     /// Takes the exclusive lock of a file, created if missing; does not wait for it.
     ///
@@ -127,7 +90,6 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     fn open_files_max(&self) -> usize;
     /// Returns the kernel's boot id, which changes on every reboot, if it is available.
     fn boot_id(&self) -> Option<String>;
-    /// Returns a new random UUID.
     fn new_id(&self) -> Uuid {
         Uuid::new_v4()
     }
@@ -136,9 +98,6 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
 /// An open file. All access is by position, so that readers and the writer share it.
 pub trait File: fmt::Debug + Send + Sync {
     /// Reads into `buffer` at `position` and returns the number of bytes read, like `pread`.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
     /// Writes up to 1024 `slices` at `position` and returns the number of bytes written, like
     /// `pwritev`.
@@ -147,14 +106,8 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Returns the underlying I/O error. Some bytes may still have been written.
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<usize>;
     /// Returns the file size in bytes.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn size(&self) -> io::Result<u64>;
     /// Truncates or extends the file.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn set_size(&self, size: u64) -> io::Result<()>;
     /// Preallocates disk space for the first `bytes` of the file without changing its size.
     ///
@@ -173,9 +126,6 @@ pub trait File: fmt::Debug + Send + Sync {
     /// makes nothing durable, and leaves write errors for that sync to report.
     fn start_writeback(&self) {}
     /// Returns the modification time in milliseconds since the Unix epoch.
-    ///
-    /// # Errors
-    /// Returns the underlying I/O error.
     fn modified_ms(&self) -> io::Result<i64>;
     /// Returns the file descriptor for `sendfile`, or `None` for an in-memory file.
     ///
@@ -230,7 +180,6 @@ pub(crate) fn is_unreadable(error: &io::Error) -> bool {
         .is_some_and(|number| ERRNOS.contains(&number))
 }
 
-/// Writes all of `slices` at `position`.
 pub(crate) fn write_all_at(
     file: &dyn File,
     mut slices: &mut [IoSlice<'_>],
@@ -253,7 +202,6 @@ pub(crate) fn write_all_at(
     Ok(())
 }
 
-/// Writes `bytes` at `position`.
 pub(crate) fn write_bytes_at(file: &dyn File, bytes: &[u8], position: u64) -> io::Result<()> {
     write_all_at(file, &mut [IoSlice::new(bytes)], position)
 }

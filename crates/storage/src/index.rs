@@ -17,9 +17,7 @@ use crate::memory_index::MemoryIndex;
 use crate::names;
 use crate::scan::{HeaderScan, LOOKUP_CHUNK, ScanError};
 
-/// Size of an entry of `.index`.
 pub(crate) const OFFSET_ENTRY: usize = 8;
-/// Size of an entry of `.timeindex`.
 pub(crate) const TIME_ENTRY: usize = 12;
 
 /// Maximum size of an index file that is loaded into memory. It allows one entry per batch in a
@@ -79,7 +77,6 @@ impl TimeEntry {
     }
 }
 
-/// The indexes of the active segment.
 #[derive(Debug)]
 pub(crate) struct MemoryIndexes {
     offsets: MemoryIndex<1>,

@@ -35,12 +35,10 @@ pub(crate) use link::Link;
 /// Entries are written in blocks of at most this size, which bounds the write buffer.
 const BLOCK_BYTES_MAX: usize = 1 << 20;
 
-/// Sizes and counters of a journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalStats {
     /// Disk space of the journal's files.
     pub size_bytes: u64,
-    /// Blocks written.
     pub writes: u64,
     /// Bytes written in blocks, including padding.
     pub written_bytes: u64,
@@ -48,7 +46,6 @@ pub struct JournalStats {
     pub overflows: u64,
 }
 
-/// The journal of one log directory.
 #[derive(Debug)]
 pub(crate) struct Journal {
     dir: Arc<DirState>,
@@ -71,7 +68,6 @@ struct State {
     /// Whether the last file in `used` accepts more blocks.
     is_appending: bool,
     free: Vec<JournalFile>,
-    /// Number of files created.
     file_count: usize,
     next_sequence: u64,
     /// Files with a lower sequence number are erased regardless of their age.

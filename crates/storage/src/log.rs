@@ -118,7 +118,6 @@ impl Log {
         self.id
     }
 
-    /// Returns the partition directory.
     pub fn path(&self) -> &Path {
         &self.dir
     }
@@ -139,12 +138,10 @@ impl Log {
         self.log_start_offset
     }
 
-    /// Returns the offset that the next appended record will get.
     pub fn log_end_offset(&self) -> Offset {
         self.active.end().offset
     }
 
-    /// Returns the offset below which all records are durable.
     pub fn flushed_offset(&self) -> Offset {
         self.flushed_offset
     }
@@ -155,7 +152,6 @@ impl Log {
         self.generation
     }
 
-    /// Returns the total size of all segments.
     pub fn size_bytes(&self) -> u64 {
         self.sealed
             .iter()
@@ -249,7 +245,6 @@ impl Log {
         self.holds_early_rolls = is_held;
     }
 
-    /// Returns a handle for reading the log from any thread.
     pub fn reader(&self) -> LogReader {
         LogReader::new(Arc::clone(&self.shared))
     }
@@ -354,7 +349,6 @@ impl Log {
         self.unsnapshotted_bytes >= self.config.producer_snapshot_bytes.max(min_appended_bytes)
     }
 
-    /// Publishes the current segment list to readers.
     fn publish_segments(&self) {
         let active = Arc::clone(&self.active.segment);
         let segments = self.sealed.iter().cloned().chain([active]).collect();
@@ -368,7 +362,6 @@ impl Log {
             .store(self.log_start_offset.get(), Ordering::Release);
     }
 
-    /// Returns the base offset of the oldest segment.
     fn first_base_offset(&self) -> Offset {
         self.sealed
             .first()

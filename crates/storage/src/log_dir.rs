@@ -57,7 +57,6 @@ pub struct OpenedDir {
     pub cluster_id: Option<String>,
     /// Identifies the bootstrap of the controller quorum that assigned this directory's partitions.
     pub formation_id: Option<Uuid>,
-    /// Whether the previous process shut down cleanly.
     pub clean_shutdown: bool,
     /// The broker epoch in the clean-shutdown marker.
     pub previous_broker_epoch: Option<BrokerEpoch>,
@@ -69,7 +68,6 @@ pub struct OpenedDir {
     pub boot_id_changed: bool,
 }
 
-/// An open, exclusively locked log directory.
 #[derive(Debug)]
 pub struct LogDir {
     state: Arc<DirState>,
@@ -167,9 +165,6 @@ impl LogDir {
     }
 
     /// Returns the free and total space of the directory's file system.
-    ///
-    /// # Errors
-    /// The file system cannot be queried.
     pub fn space(&self) -> Result<DiskSpace, LogDirError> {
         let path = self.path();
         Ok(self

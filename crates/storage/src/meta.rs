@@ -136,7 +136,6 @@ pub(crate) fn encode_boot(boot_id: &str) -> Vec<u8> {
     ottla_format::BOOT.seal(boot_id.as_bytes())
 }
 
-/// Parses the boot id file.
 pub(crate) fn decode_boot(bytes: &[u8]) -> Option<String> {
     ottla_format::BOOT.open_text(bytes).ok().map(str::to_owned)
 }

@@ -43,9 +43,7 @@ const FUTURE_DIR: &str = "-future";
 const STRAY_DIR: &str = "-stray";
 const RETAINED_DIR: &str = "-retained";
 
-/// Maximum length of a file name in bytes.
 const FILE_NAME_MAX: usize = 255;
-/// Number of digits of the base offset in a segment file name.
 const DIGITS: usize = 20;
 
 /// Formats a segment file name: `<offset, 20 digits>.<suffix>`.
@@ -89,7 +87,6 @@ pub(crate) fn log_active_file(partition: PartitionIndex, base_offset: Option<Off
     format!("{LOG_ACTIVE_PREFIX}{partition}{}", base.unwrap_or_default())
 }
 
-/// Parses the name that [`log_active_file`] formats.
 pub(crate) fn parse_log_active_file(name: &str) -> Option<(PartitionIndex, Option<Offset>)> {
     let mut numbers = name.strip_prefix(LOG_ACTIVE_PREFIX)?.split('-');
     let partition = PartitionIndex(numbers.next()?.parse().ok()?);
@@ -109,7 +106,6 @@ pub(crate) fn partition_dir(topic: &str, partition: PartitionIndex) -> String {
     format!("{topic}-{partition}")
 }
 
-/// Parses `<topic>-<partition>`.
 pub(crate) fn parse_partition_dir(name: &str) -> Option<(&str, PartitionIndex)> {
     let (topic, partition) = name.rsplit_once('-')?;
     let number: i32 = partition.parse().ok()?;
@@ -156,7 +152,6 @@ fn former_dir(topic: &str, partition: PartitionIndex, unique: &str, end: &str) -
     format!("{}{suffix}", topic.get(..topic_len).unwrap_or(topic))
 }
 
-/// Returns whether `name` is a partition directory marked for deletion.
 pub(crate) fn is_deleted_dir(name: &str) -> bool {
     parse_former_dir(name, DELETED_DIR).is_some()
 }
@@ -182,7 +177,6 @@ pub(crate) fn is_inactive_dir(name: &str) -> bool {
     is_deleted_dir(name) || name.ends_with(FUTURE_DIR) || name.ends_with(STRAY_DIR)
 }
 
-/// Returns the name of a journal file in the log directory.
 pub(crate) fn journal_file(id: u64, number: usize) -> String {
     format!("{JOURNAL_PREFIX}{id:016x}.{number}")
 }

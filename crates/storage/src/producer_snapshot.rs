@@ -85,7 +85,6 @@ pub(crate) fn decode_kafka(bytes: &[u8]) -> Option<Producers> {
     Some(producers)
 }
 
-/// Encodes a `.producers` file.
 pub(crate) fn encode(producers: &Producers, manifest: &Manifest) -> Vec<u8> {
     let mut body = Vec::with_capacity(4 + producers.len() * (ENTRY + BATCH));
     body.put_u32(u32::try_from(producers.len()).unwrap_or(u32::MAX));

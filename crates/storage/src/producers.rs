@@ -61,9 +61,7 @@ pub(crate) struct Producer {
     pub(crate) epoch: i16,
     /// Coordinator epoch of the last transaction marker, or -1 if there was none.
     pub(crate) coordinator_epoch: i32,
-    /// Offset of the producer's last transaction marker.
     pub(crate) last_marker: Option<i64>,
-    /// First offset of the producer's open transaction in this partition.
     pub(crate) open_transaction: Option<i64>,
     /// Timestamp of the producer's last batch. Informational only: expiration does not use it.
     pub(crate) last_timestamp: i64,
@@ -184,10 +182,8 @@ impl Producer {
     }
 }
 
-/// The result of checking a batch against its producer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequenceVerdict {
-    /// The batch is new and may be appended.
     New,
     /// The batch is already in the log. Respond with success and its original offsets.
     Duplicate {
@@ -200,11 +196,11 @@ pub enum SequenceVerdict {
     },
     /// The sequence number leaves a gap, or is older than the last five batches.
     OutOfOrder {
-        /// The next expected sequence number.
         expected: i32,
     },
-    /// The producer has been fenced by a newer producer epoch.
-    FencedEpoch { current: ProducerEpoch },
+    FencedEpoch {
+        current: ProducerEpoch,
+    },
     /// The batch is non-transactional, but the producer has an open transaction in this partition.
     TransactionOpen,
 }
@@ -219,9 +215,7 @@ pub struct ActiveProducer {
     pub last_timestamp: i64,
     /// Coordinator epoch of the last transaction marker.
     pub coordinator_epoch: Option<i32>,
-    /// Offset of the last transaction marker.
     pub last_marker_offset: Option<Offset>,
-    /// First offset of the producer's open transaction.
     pub transaction_start_offset: Option<Offset>,
 }
 
@@ -307,14 +301,12 @@ impl Producers {
         self.unstable.complete(ended, marker.commit)
     }
 
-    /// Sets the offset of a known producer's last marker.
     pub(crate) fn set_last_marker(&mut self, id: i64, offset: i64) {
         if let Some(producer) = self.producers.get_mut(&id) {
             producer.last_marker = Some(offset);
         }
     }
 
-    /// Sets the time since which a known producer has been idle.
     pub(crate) fn set_idle_at(&mut self, id: i64, at: i64) {
         if let Some(producer) = self.producers.get_mut(&id) {
             producer.idle_at = at;

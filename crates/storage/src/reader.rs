@@ -64,7 +64,6 @@ impl Snapshot {
         segment.filter(|segment| Arc::ptr_eq(&segment.file, file))
     }
 
-    /// Returns the index of the segment that contains `offset`.
     pub(crate) fn index_of(&self, offset: Offset) -> usize {
         self.segments
             .partition_point(|segment| segment.base_offset <= offset)
@@ -72,7 +71,6 @@ impl Snapshot {
     }
 }
 
-/// State shared between a log and its readers.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) snapshot: ArcSwap<Snapshot>,
@@ -89,7 +87,6 @@ pub(crate) struct Shared {
     pub(crate) aborted: AbortedIndex,
 }
 
-/// A cheap handle for reading one log.
 #[derive(Clone, Debug)]
 pub struct LogReader {
     shared: Arc<Shared>,
@@ -104,7 +101,6 @@ pub struct LogSlice {
     is_newest: bool,
     /// Byte position of the first batch in the file.
     pub position: u64,
-    /// Total size of the batches in bytes.
     pub len: usize,
     pub first_offset: Offset,
     /// Offset after the last record: where the next read begins.
@@ -118,7 +114,6 @@ impl LogSlice {
         self.is_newest
     }
 
-    /// Returns whether the slice contains no batches.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -194,12 +189,10 @@ impl LogReader {
         Offset::saturating(self.shared.log_start_offset.load(Ordering::Acquire))
     }
 
-    /// Returns the offset that the next appended record will get.
     pub fn log_end_offset(&self) -> Offset {
         self.shared.snapshot.load().log_end_offset()
     }
 
-    /// Returns the total size of all segments.
     pub fn size_bytes(&self) -> u64 {
         self.shared
             .snapshot
@@ -344,10 +337,8 @@ impl LogReader {
     }
 }
 
-/// The failure of one read attempt.
 enum AttemptError {
     Done(ReadError),
-    /// A corrupt batch at a known location.
     Corrupt(CorruptBatch),
     Scan(ScanError),
 }

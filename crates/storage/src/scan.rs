@@ -18,19 +18,18 @@ pub(crate) const SCAN_CHUNK: usize = 256 * 1024;
 /// Position in a batch of the first byte covered by the CRC.
 const CRC_FROM: u64 = 21;
 
-/// An error from scanning a segment.
 #[derive(Debug)]
 pub(crate) enum ScanError {
-    /// The file cannot be read.
     Io(io::Error),
     /// There is no valid batch at `position`.
-    Bad { position: u64, error: Corruption },
+    Bad {
+        position: u64,
+        error: Corruption,
+    },
 }
 
-/// The reason a stored batch is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Corruption {
-    /// The bytes do not form a valid batch.
     #[error(transparent)]
     Batch(#[from] BatchError),
     /// The disk returned a media error.
@@ -90,7 +89,6 @@ impl LocatedBatch {
     }
 }
 
-/// Iterates over the batch headers between two positions of a segment file.
 #[derive(Debug)]
 pub(crate) struct HeaderScan<'a> {
     file: &'a dyn File,

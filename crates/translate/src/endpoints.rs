@@ -3,7 +3,6 @@
 use ottla_metadata::{BrokerRecord, Endpoint, Image};
 use ottla_types::BrokerId;
 
-/// Returns a broker's advertised endpoint on `listener`.
 pub fn endpoint<'a>(broker: &'a BrokerRecord, listener: &str) -> Option<&'a Endpoint> {
     broker
         .endpoints

@@ -78,7 +78,6 @@ pub fn produce_in(image: &Image, id: PartitionId, error: &ProduceError) -> Error
     }
 }
 
-/// Returns the leader hint of a produce error, if it has one.
 pub fn produce_hint(error: &ProduceError) -> LeaderHint {
     let ProduceError::NotServed(error) = error else {
         return None;
@@ -121,7 +120,6 @@ pub fn fetch(error: &FetchError) -> ErrorCode {
     }
 }
 
-/// Returns the leader hint of a fetch error, if it has one.
 pub fn fetch_hint(error: &FetchError) -> LeaderHint {
     let FetchError::NotServed(error) = error else {
         return None;

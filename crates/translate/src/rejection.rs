@@ -7,7 +7,6 @@ use ottla_wire::ErrorCode;
 /// The error message of a denial. Only the audit log has the reason.
 pub const DENIED: &str = "authorization failed";
 
-/// The error code and message for a rejected request or item.
 pub type Rejection = (ErrorCode, String);
 
 /// Returns an `Err` with the given Kafka error code and message.
@@ -15,12 +14,10 @@ pub fn reject<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Rejec
     Err((code, message.into()))
 }
 
-/// Returns the rejection for an authorization error code.
 pub fn denial(code: ErrorCode) -> Rejection {
     (code, DENIED.to_owned())
 }
 
-/// Returns the keys that occur more than once.
 pub fn find_duplicates<K: Ord + Clone>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
     let mut seen = BTreeSet::new();
     keys.filter(|key| !seen.insert(key.clone())).collect()

@@ -2,7 +2,6 @@
 
 pub use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
 
-/// The internal topic that stores group metadata and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The reserved name of Kafka's KRaft metadata log. Ottla never creates a topic with this name.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";

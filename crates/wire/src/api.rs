@@ -13,10 +13,8 @@ use crate::{
 /// the admin service, because others may print or mishandle keys that they do not know.
 pub const CLIENT_SOFTWARE_NAME: &str = "ottla-client";
 
-/// The request of a client API.
 pub trait Request: Message {
     const API: Api;
-    /// The message that the broker responds with.
     type Response: Message;
 }
 
@@ -41,7 +39,6 @@ macro_rules! apis {
             /// All client APIs, sorted by key.
             pub const ALL: &[Api] = &[$(Api::$api),*];
 
-            /// Returns the client API with this key, if there is one.
             pub const fn from_key(key: i16) -> Option<Api> {
                 match key {
                     $($key => Some(Api::$api),)*
@@ -80,7 +77,6 @@ struct Spec {
 }
 
 impl Api {
-    /// Returns the API key used in request headers.
     pub const fn key(self) -> i16 {
         self as i16
     }
@@ -126,10 +122,8 @@ impl Api {
 
 /// An operation that is generic over the request type, for an [`Api`] chosen at run time.
 pub trait ApiVisitor {
-    /// The result type of the visitor's operation.
     type Output;
 
-    /// Runs the operation for request type `R`.
     fn visit<R: Request>(self) -> Self::Output;
 }
 

@@ -26,7 +26,6 @@ pub struct RequestFrame {
     tail: Vec<Bytes>,
 }
 
-/// The reason the client cannot encode a request or decode a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientCodecError {
     /// The request sets a field that does not exist in the negotiated version.
@@ -91,7 +90,6 @@ impl RequestFrame {
         Ok(RequestFrame { head, tail })
     }
 
-    /// Sets the correlation id that the broker echoes in its response.
     pub fn set_correlation_id(&mut self, correlation_id: i32) {
         let field = self.head.get_mut(CORRELATION_ID_POSITION..);
         if let Some(field) = field.and_then(|rest| rest.first_chunk_mut::<4>()) {

@@ -11,13 +11,11 @@ pub(crate) const INLINE_BYTES_MAX: usize = 2 * 1024;
 /// One piece of an encoded frame. The chunks of a frame are written to the socket in order.
 #[derive(Debug)]
 pub enum Chunk<F> {
-    /// Frame bytes held in memory.
     Bytes(Bytes),
     /// A file range, which the gateway sends with `sendfile`.
     File {
         /// The caller's handle to the file range.
         slice: F,
-        /// Length of the file range in bytes.
         bytes: usize,
     },
 }

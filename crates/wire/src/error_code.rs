@@ -16,7 +16,6 @@ macro_rules! error_codes {
             /// All Kafka error codes in numeric order.
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$variant),*];
 
-            /// Returns the numeric error code used on the wire.
             pub const fn code(self) -> i16 {
                 match self {
                     $(ErrorCode::$variant => $code,)*

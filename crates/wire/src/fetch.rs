@@ -37,9 +37,7 @@ pub struct FetchTopicResponse<F> {
 
 #[derive(Debug)]
 pub struct FetchPartitionResponse<F> {
-    /// The partition's index within its topic.
     pub partition_index: i32,
-    /// The partition-level error, or `NONE` on success.
     pub error_code: ErrorCode,
     /// The partition's high watermark, or -1 on error.
     pub high_watermark: i64,
@@ -80,32 +78,19 @@ pub struct CurrentLeader {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEndpoint {
     pub node_id: i32,
-    /// The broker's advertised host name.
     pub host: StrBytes,
-    /// The broker's advertised port.
     pub port: i32,
-    /// The broker's rack, if configured.
     pub rack: Option<StrBytes>,
 }
 
-/// The record batches returned for one partition, in memory or in a file.
 #[derive(Debug)]
 pub enum Records<F> {
-    /// The fetch returned no records for the partition.
     Empty,
-    /// Record batches held in memory.
     Memory(Bytes),
-    /// Record batches in a log segment file.
-    File {
-        /// The caller's handle to the file range.
-        slice: F,
-        /// Length of the file range in bytes.
-        bytes: usize,
-    },
+    File { slice: F, bytes: usize },
 }
 
 impl<F> Records<F> {
-    /// Returns the size of the record batches in bytes.
     pub fn len(&self) -> usize {
         match self {
             Records::Empty => 0,
@@ -114,7 +99,6 @@ impl<F> Records<F> {
         }
     }
 
-    /// Returns whether there are no record batches.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

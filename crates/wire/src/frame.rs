@@ -12,20 +12,12 @@ const READ_BYTES_FIRST: usize = 256 * 1024;
 /// An invalid frame length, after which the connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The frame's length prefix is negative.
     #[error("frame length {0} is negative")]
     Negative(i32),
-    /// The frame's length prefix exceeds the configured maximum.
     #[error("frame of {bytes} bytes is over the limit of {limit_bytes}")]
-    TooLarge {
-        /// The declared frame size in bytes.
-        bytes: usize,
-        /// The maximum allowed frame size in bytes.
-        limit_bytes: usize,
-    },
+    TooLarge { bytes: usize, limit_bytes: usize },
 }
 
-/// The result of trying to take one frame from a read buffer.
 #[derive(Debug)]
 pub enum Frame {
     /// A complete frame without its length prefix, split off the buffer without copying.

@@ -10,19 +10,15 @@ use crate::{
 /// Longer client ids are truncated to this many bytes before they are logged or stored.
 const CLIENT_ID_BYTES_MAX: usize = 256;
 
-/// A decoded request header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
     pub api: Api,
-    /// The API version of the request and its response.
     pub version: i16,
-    /// The correlation id to echo in the response.
     pub correlation_id: i32,
     /// The client's `client.id`, truncated to 256 bytes.
     pub client_id: Option<String>,
 }
 
-/// The reason a request header is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// The header is truncated, or contains an invalid length or client id.
@@ -36,7 +32,6 @@ pub enum HeaderError {
     #[error("ApiVersions {api_version} is not served")]
     UnsupportedApiVersions {
         api_version: i16,
-        /// The correlation id to echo in the response.
         correlation_id: i32,
     },
 }

@@ -25,7 +25,6 @@ pub trait Message: Value + Default + Debug {
     fn visit_errors(&mut self, visit: &mut dyn FnMut(&mut i16));
 }
 
-/// The reason a message cannot be encoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMessage {
     /// The message has no such version.
@@ -39,7 +38,6 @@ pub enum InvalidMessage {
     StringTooLong(usize),
 }
 
-/// The reason a message cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// A value, a length or an element count is invalid or exceeds a limit.
@@ -50,7 +48,6 @@ pub enum DecodeError {
     Version(i16),
 }
 
-/// The versions and the schema of a message type.
 pub struct MessageSpec {
     pub(crate) versions: Versions,
     pub(crate) first_flexible: i16,
@@ -128,14 +125,11 @@ pub(crate) fn decode<M: Message>(layout: Layout, body: Bytes) -> Result<M, Decod
 /// An inclusive range of API versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The lowest API version in the range.
     pub min: i16,
-    /// The highest API version in the range.
     pub max: i16,
 }
 
 impl Versions {
-    /// Returns whether `version` is in the range.
     pub const fn contains(self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }

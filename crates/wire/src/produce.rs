@@ -60,7 +60,6 @@ impl TopicKey {
 
 #[derive(Debug)]
 pub struct ProducePartition {
-    /// The partition's index within its topic.
     pub index: i32,
     /// The unvalidated record bytes, or `None` if the field was null.
     pub records: Option<BytesMut>,

@@ -11,16 +11,13 @@ use crate::{
 /// Initial buffer capacity, large enough to encode most responses without reallocating.
 const RESPONSE_BYTES: usize = 256;
 
-/// The reason a response cannot be encoded.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
     /// The response sets a field that does not exist in the requested version.
     #[error("{} {version}: {reason}", .api.name())]
     Invalid {
         api: Api,
-        /// The API version that the client requested.
         version: i16,
-        /// The encoder's error message.
         reason: String,
     },
     /// The response exceeds the protocol's maximum frame size.

@@ -19,7 +19,6 @@ impl Field {
     }
 }
 
-/// The wire encoding of a field.
 #[derive(Debug)]
 pub(crate) enum Kind {
     /// A number, boolean or UUID of this many bytes.

@@ -18,7 +18,6 @@ pub type ShareFailure = Option<(ErrorCode, String)>;
 /// A ShareFetch response of version 1 or 2. `F` is the caller's handle to a file range.
 #[derive(Debug)]
 pub struct ShareFetchResponse<F> {
-    /// The top-level error, such as a share session error.
     pub error: ShareFailure,
     /// How long the acquired records are locked.
     pub acquisition_lock_timeout_ms: i32,
@@ -28,13 +27,10 @@ pub struct ShareFetchResponse<F> {
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// One partition of a ShareFetch response.
 #[derive(Debug)]
 pub struct SharePartitionResponse<F> {
-    /// The partition's index within its topic.
     pub partition_index: i32,
     pub fetch_error: ShareFailure,
-    /// The error of the acknowledgements.
     pub acknowledge_error: ShareFailure,
     /// The partition's leader after a leadership error; otherwise zeros, as in Kafka.
     pub current_leader: CurrentLeader,

@@ -10,7 +10,6 @@ use bytestring::ByteString;
 pub struct StrBytes(ByteString);
 
 impl StrBytes {
-    /// Returns the empty string.
     pub const fn new() -> StrBytes {
         StrBytes(ByteString::new())
     }
@@ -30,7 +29,6 @@ impl StrBytes {
         bytes.try_into().map(StrBytes)
     }
 
-    /// Returns the text.
     #[inline]
     pub fn as_str(&self) -> &str {
         &self.0

@@ -17,7 +17,6 @@ pub(crate) type TaggedFields = BTreeMap<i32, Bytes>;
 
 /// A primitive, array or struct of the Kafka protocol.
 pub trait Value {
-    /// Appends the value.
     fn write(&self, out: &mut Encoder);
     /// Overwrites a default value with the next value of the input.
     fn read(&mut self, input: &mut Decoder);
@@ -25,7 +24,6 @@ pub trait Value {
 
 /// A value that may be null. The provided methods are for structs, which have a presence byte.
 pub trait Nullable: Value + Default {
-    /// Appends a value or null.
     fn write_nullable(value: Option<&Self>, out: &mut Encoder) {
         out.writer.buf.put_i8(if value.is_some() { 1 } else { -1 });
         if let Some(value) = value {
@@ -33,7 +31,6 @@ pub trait Nullable: Value + Default {
         }
     }
 
-    /// Reads a value or null.
     fn read_nullable(input: &mut Decoder) -> Option<Self> {
         let is_present = input.take(|reader| Ok(reader.buf.try_get_i8()? == 1));
         let mut value = is_present.then(Self::default)?;
@@ -42,7 +39,6 @@ pub trait Nullable: Value + Default {
     }
 }
 
-/// The state of encoding one message.
 pub struct Encoder {
     pub(crate) writer: Writer<Infallible>,
     pub(crate) version: i16,

@@ -29,7 +29,6 @@ use ottla_wire::{
 use super::resource;
 use crate::controller_call::{Call, execute, missing_result};
 
-/// Returns the ACL resource that protects a config resource.
 pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
     match kind {
         resource::TOPIC => Resource::topic(name),
@@ -92,7 +91,6 @@ pub(super) fn value<V: ToString>(key: &str, value: Option<&V>) -> Result<String,
     }
 }
 
-/// Validates a config key and value for the given resource.
 pub(super) fn check(
     cx: &RequestContext,
     resource: &ConfigResource,
@@ -151,7 +149,6 @@ fn check_dead_letter_topics(cx: &RequestContext, value: &str) -> Result<(), Reje
     Ok(())
 }
 
-/// Validates a config value and returns the operation that sets it.
 pub(super) fn set(
     cx: &RequestContext,
     resource: &ConfigResource,

@@ -117,7 +117,6 @@ fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEnt
     ))
 }
 
-/// Returns this broker's log levels as config entries.
 fn loggers(cx: &RequestContext, name: &str) -> Result<Vec<ConfigEntry>, Rejection> {
     check_local_broker(cx, name)?;
     let levels = Admin::of(cx).loggers.levels();

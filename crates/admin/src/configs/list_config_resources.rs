@@ -14,7 +14,6 @@ use ottla_wire::{
 
 use super::resource;
 
-/// The resource types that ListConfigResources supports.
 const LISTED: [i8; 5] = [
     resource::TOPIC,
     resource::BROKER,
@@ -48,7 +47,6 @@ pub(crate) async fn handle(
     response.with_config_resources(rows.collect())
 }
 
-/// Returns the names of all resources of one type in the metadata image.
 fn names(image: &Image, kind: i8) -> Vec<String> {
     match kind {
         resource::TOPIC => image.topic_ids.keys().cloned().collect(),

@@ -87,7 +87,6 @@ pub(crate) async fn handle(
     AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
-/// Validates a user name and a mechanism number.
 fn check(name: &str, mechanism: i8) -> Result<ScramMechanism, Rejection> {
     if !(1..=FIELD_BYTES_MAX).contains(&name.len()) {
         return reject(

@@ -77,7 +77,6 @@ impl Parts {
         })
     }
 
-    /// Takes the broker from `Starting` to `Running`.
     pub(super) async fn start_up(
         self: Arc<Self>,
         recovery: impl Future<Output = Option<Recovered>>,

@@ -35,7 +35,6 @@ impl Flushes {
         })
     }
 
-    /// Records the end of a flush and frees its tracking slot.
     pub(crate) fn end(&self, slot: Option<usize>) {
         if let Some(slot) = slot {
             self.started_ms[slot].store(IDLE, Ordering::Relaxed);

@@ -18,31 +18,25 @@ use crate::{
     view::PartitionHandle,
 };
 
-/// The published state of one replica.
 pub struct ReplicaSnapshot {
     pub id: PartitionId,
     /// Identifies the replica instance. It changes if the replica is deleted and created again.
     pub identity: Weak<dyn Any + Send + Sync>,
-    /// Whether the replica is the leader.
     pub leads: bool,
     /// Whether the replica is offline because of a storage error.
     pub failed: bool,
-    /// The latest leader epoch known to the replica.
     pub leader_epoch: LeaderEpoch,
     /// The first offset that is still readable.
     pub log_start_offset: Offset,
     /// The first offset not known to be committed.
     pub high_watermark: Offset,
-    /// The offset below which `read_committed` consumers may read.
     pub last_stable_offset: Offset,
-    /// The offset of the next appended record.
     pub log_end_offset: Offset,
     /// The offset below which all records are flushed to disk.
     pub flushed_offset: Offset,
     pub epochs: Arc<[EpochStart]>,
     /// The committed ISR, if this replica is the leader.
     pub isr: Arc<[BrokerId]>,
-    /// The partition epoch of `isr`.
     pub partition_epoch: PartitionEpoch,
     /// A reader of the log; `None` if the replica is offline.
     pub reader: Option<LogReader>,
@@ -82,17 +76,11 @@ impl DrivenBroker {
     ///
     /// Unlike [`crate::BrokerHandle::fetch`], this always verifies checksums, because the simulated
     /// disk has no page cache that would keep serving a recent batch after it is corrupted on disk.
-    ///
-    /// # Errors
-    /// See [`FetchError`].
     pub fn fetch(&self, partition: &FetchPartition) -> Result<FetchedPartition, FetchError> {
         self.fetch_isolated(partition, Isolation::ReadUncommitted)
     }
 
     /// Like [`DrivenBroker::fetch`], with the given isolation level.
-    ///
-    /// # Errors
-    /// See [`FetchError`].
     pub fn fetch_isolated(
         &self,
         partition: &FetchPartition,

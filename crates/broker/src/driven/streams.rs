@@ -15,15 +15,10 @@ pub struct Downlink {
     kind: u32,
 }
 
-/// The result of polling a leader's replica stream for output.
 pub enum ToSend {
-    /// A message to send now.
     Message(LeaderMessage),
-    /// A message will be due at the given time.
     Later(Instant),
-    /// No output is pending.
     Nothing,
-    /// The leader has closed the stream.
     Closed,
 }
 
@@ -39,7 +34,6 @@ impl Downlink {
         }
     }
 
-    /// Delivers a follower's message to the leader.
     pub fn receive(&self, message: FollowerMessage) {
         self.streams.receive(&self.lane, message);
     }

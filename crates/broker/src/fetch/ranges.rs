@@ -20,7 +20,6 @@ use crate::{
 /// A snapshot of a log that this broker leads.
 #[derive(Clone)]
 pub struct LeaderLog {
-    /// The leader epoch of the snapshot.
     pub leader_epoch: LeaderEpoch,
     /// The log start offset up to the high watermark, or up to the last stable offset.
     pub readable: Range<Offset>,

@@ -31,11 +31,8 @@ pub(super) struct Read {
     pub(super) has_more: bool,
 }
 
-/// The offsets and size limits of a fetch request.
 pub(super) struct ReadLimits {
-    /// The fetch offset and byte limit of each partition.
     pub(super) partitions: Vec<(Offset, usize)>,
-    /// The byte limit for all partitions together.
     pub(super) max_bytes: usize,
     pub(super) isolation: Isolation,
 }
@@ -54,7 +51,6 @@ impl ReadLimits {
 /// How fetched records are read from their segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadMode {
-    /// Copy the records into memory.
     Copied,
     /// Load the records into the page cache and return file ranges for `sendfile`.
     Ranges,

@@ -22,7 +22,6 @@ pub(crate) struct Outbound {
     pub(crate) closed: bool,
 }
 
-/// The follower's send queue for one replica stream.
 #[derive(Default)]
 pub(crate) struct SendQueue {
     /// Whether this is the live stream, which also carries acknowledgements.

@@ -23,7 +23,6 @@ use crate::{
     settings::Settings,
 };
 
-/// A produced batch queued for its shard.
 pub(crate) struct ProduceInput {
     pub(crate) id: PartitionId,
     pub(crate) batch: BytesMut,
@@ -39,7 +38,6 @@ impl ProduceInput {
     }
 }
 
-/// A follower's acknowledgement of replicated records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AckInput {
     pub(crate) id: PartitionId,
@@ -60,7 +58,6 @@ pub(crate) struct SubscribeInput {
     pub(crate) lane: Arc<Lane>,
 }
 
-/// A replication frame received from a leader.
 pub(crate) struct FrameInput {
     pub(crate) id: PartitionId,
     pub(crate) leader: BrokerId,
@@ -75,7 +72,6 @@ pub(crate) struct FrameInput {
     pub(crate) credit: CreditGuard,
 }
 
-/// An opened and recovered log, ready to be handed to its shard.
 pub(crate) struct RecoveredLog {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
@@ -106,7 +102,6 @@ pub(crate) struct DeleteRecordsInput {
     pub(crate) reply: oneshot::Sender<Result<Offset, DeleteRecordsError>>,
 }
 
-/// The result of checkpointing a partition's log start offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogStartPersisted {
     pub(crate) id: PartitionId,
@@ -141,7 +136,6 @@ pub(crate) enum Confirmation {
 
 /// A message to a shard, other than a produced batch or a follower's acknowledgement.
 pub(crate) enum Input {
-    /// Take ownership of logs that were recovered at startup.
     Adopt {
         disk: usize,
         logs: Vec<RecoveredLog>,
@@ -152,16 +146,12 @@ pub(crate) enum Input {
         id: PartitionId,
         topic: Arc<str>,
     },
-    /// The cluster metadata changed.
     Image {
         settings: Arc<Settings>,
         changed: Arc<Changed>,
     },
-    /// Replication frames arrived from a leader.
     Frames(Vec<FrameInput>),
-    /// A follower subscribes to a partition.
     Subscribe(SubscribeInput),
-    /// A follower cancels its subscription to a partition.
     Unsubscribe {
         id: PartitionId,
         follower: BrokerId,
@@ -177,17 +167,13 @@ pub(crate) enum Input {
         id: PartitionId,
         follower: BrokerId,
     },
-    /// A catch-up read for a follower completed.
     ChunkRead(ChunkRead),
-    /// The replica stream to a leader connected.
     LinkUp {
         leader: BrokerId,
     },
-    /// The replica stream to a leader closed.
     LinkDown {
         leader: BrokerId,
     },
-    /// A log flush completed.
     Flushed {
         id: PartitionId,
         done: Box<FlushDone>,
@@ -218,9 +204,7 @@ pub(crate) enum Input {
         id: PartitionId,
         reply: oneshot::Sender<Option<Vec<ActiveProducer>>>,
     },
-    /// The partition may start a compaction pass.
     CleanAdmitted(PartitionId),
-    /// The cleaner pool completed a step of a compaction pass.
     CleanStep(Box<RunningPass>, Result<CleanStep, CleanError>),
     /// A disk became full or stalled, or recovered.
     SpaceChanged,

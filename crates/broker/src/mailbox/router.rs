@@ -6,7 +6,6 @@ use ottla_types::PartitionId;
 
 use super::{Input, Mailbox};
 
-/// The mailboxes of all shards, addressable by partition.
 pub(crate) struct Router {
     mailboxes: Vec<Arc<Mailbox>>,
 }

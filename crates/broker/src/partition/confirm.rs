@@ -21,7 +21,6 @@ use super::Partition;
 
 type Reply = oneshot::Sender<Confirmation>;
 
-/// The pending leadership confirmation requests of one partition.
 #[derive(Default)]
 pub(super) struct Confirmations {
     /// Number of the latest confirmation round. It keeps increasing across leader epochs.

@@ -23,10 +23,8 @@ use super::{Now, Partition};
 /// Interval between repeated reports of the same corruption to the controller.
 const REPORT_MS: u64 = 2_000;
 
-/// The progress of a replica's repair after log corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
-    /// No repair is in progress.
     Healthy,
     /// Truncating the corrupt segments failed. The follower retries before it subscribes again.
     TruncationDue,
@@ -34,7 +32,6 @@ pub(super) enum Health {
     Refilling,
 }
 
-/// The reporting state of unrepaired log corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DamageState {
     next_report: MonotonicMs,

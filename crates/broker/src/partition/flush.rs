@@ -8,7 +8,6 @@ use crate::{env::Env, journal::submit_flush};
 
 use super::{Now, Partition};
 
-/// The flush progress of one log.
 #[derive(Default)]
 pub(super) struct FlushState {
     /// The log generation for which a flush is in flight, if any.

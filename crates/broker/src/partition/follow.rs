@@ -16,7 +16,6 @@ use super::{Health, Now, Partition, log_marks};
 /// Delay before a follower resubscribes after a full disk or another transient storage error.
 const NO_SPACE_BACK_OFF_MS: u64 = 1_000;
 
-/// The state that a replica keeps about its leader while it is a follower.
 #[derive(Default)]
 pub(super) struct FollowerState {
     /// The leader whose replica stream this partition holds a reference on.

@@ -24,7 +24,6 @@ use super::{
     session::{Session, State},
 };
 
-/// The outcome of handling a follower's subscription.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum SubscribeOutcome {
     /// The subscription was accepted, rejected or ignored as stale.
@@ -49,7 +48,6 @@ impl Partition {
         self.changes.readable = true;
     }
 
-    /// Handles a follower's request to stream records from its log end offset.
     pub(crate) fn on_subscribe(
         &mut self,
         env: &Env,

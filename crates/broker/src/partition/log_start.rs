@@ -79,7 +79,6 @@ impl LogStart {
         }
     }
 
-    /// Fails all pending DeleteRecords requests.
     pub(super) fn reject(&mut self, error: &DeleteRecordsError) {
         for deletion in self.deletions.drain(..) {
             let _ = deletion.reply.send(Err(error.clone()));

@@ -27,7 +27,6 @@ use super::{
 /// Size at which the batches collected in a round are written with one vectored write.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// The produce requests in progress on one partition.
 #[derive(Default)]
 pub(super) struct Produces {
     /// Batches to append in this shard round, in arrival order.

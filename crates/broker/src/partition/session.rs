@@ -22,7 +22,6 @@ pub(super) const CHUNK_BYTES: usize = 1 << 20;
 /// Maximum bytes of new appends buffered for a follower while its catch-up read is in flight.
 const PENDING_BYTES_MAX: usize = 4 << 20;
 
-/// The sending state of a follower's session.
 pub(super) enum State {
     /// The follower is caught up, and each append is sent to it immediately.
     Live,
@@ -42,14 +41,12 @@ pub(super) enum State {
     Waiting,
 }
 
-/// One follower's subscription to this partition.
 pub(super) struct Session {
     pub(super) incarnation: BrokerEpoch,
     pub(super) subscription: u64,
     /// The live replica stream on which the subscription arrived.
     pub(super) lane: Arc<Lane>,
     pub(super) state: State,
-    /// The next offset to send to the follower.
     pub(super) next: Offset,
     /// The end offset and size of each frame that the follower has not acknowledged.
     outstanding: VecDeque<(Offset, usize)>,

@@ -16,7 +16,6 @@ pub struct Call {
 }
 
 impl Call {
-    /// Returns the stream's handshake message.
     pub(crate) fn hello(&self) -> &Hello {
         &self.hello
     }
@@ -64,12 +63,10 @@ impl Fetchers {
 }
 
 impl Uplink {
-    /// Takes the next message for the leader.
     pub fn take(&self) -> Option<FollowerMessage> {
         self.session.out.take()
     }
 
-    /// Delivers a leader's message to the follower.
     pub fn receive(&self, message: LeaderMessage) {
         let (leader, out) = (self.session.link.leader, &self.session.out);
         self.fetchers.receive(leader, out, message);

@@ -78,7 +78,6 @@ impl Shard {
         self.purge_deleted();
     }
 
-    /// Takes ownership of an opened log and creates its partition.
     pub(super) fn adopt(&mut self, disk: usize, recovered: RecoveredLog) {
         let id = recovered.id;
         let settings = Arc::clone(self.settings.of(&recovered.topic));

@@ -19,7 +19,6 @@ use crate::{
 /// shard.
 const STEPS_PER_JOB: usize = 8;
 
-/// The compaction state of a shard.
 #[derive(Default)]
 pub(super) struct Cleaning {
     last_scan: MonotonicMs,

@@ -19,7 +19,6 @@ use crate::{
 /// Delay before retrying a log that failed to open with a persistent disk error.
 const REOPEN_MS: u64 = 30_000;
 
-/// The result of opening or creating a log.
 type Opened = Result<(Log, Recovery), LogError>;
 
 impl Shard {

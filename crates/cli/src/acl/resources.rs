@@ -36,7 +36,6 @@ impl Resources {
             .collect()
     }
 
-    /// Returns the resources, or a usage error if there are none.
     pub(super) fn required(&self) -> Outcome<Vec<Resource<'_>>> {
         const MISSING: &str = "name a resource: --topic, --group, --transactional-id or --cluster";
         Some(self.all())

@@ -16,7 +16,6 @@ use crate::{
 /// Fraction of records that may remain unsent without a warning. The last few are always late.
 const MISSED_MAX: f64 = 0.01;
 
-/// A benchmark report together with the parameters of the run.
 #[derive(Serialize)]
 pub(super) struct Summary<'a> {
     workload: String,
@@ -97,7 +96,6 @@ impl<'a> Summary<'a> {
         columns.print()
     }
 
-    /// Returns a one-line description of the benchmark parameters.
     fn title(&self) -> String {
         let rate = match self.rate {
             Some(rate) => format!("target {rate} records/s"),
@@ -149,7 +147,6 @@ impl<'a> Summary<'a> {
     }
 }
 
-/// Returns an enum value's name on the command line.
 fn name(value: impl ValueEnum) -> String {
     let possible = value.to_possible_value();
     possible.map_or_else(String::new, |possible| possible.get_name().to_owned())

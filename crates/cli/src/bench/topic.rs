@@ -16,7 +16,6 @@ use crate::{
 /// Maximum attempts to delete the temporary topic, which can time out during a controller election.
 const DELETE_ATTEMPTS: u32 = 5;
 
-/// Returns a name that no other benchmark run uses.
 pub(super) fn unique_name() -> String {
     format!("ottla-bench-{}-{}", wall_clock_ms(), std::process::id())
 }

@@ -13,7 +13,6 @@ use crate::{
     text::to_base64,
 };
 
-/// Output options for consumed records.
 #[derive(Debug)]
 pub(super) struct RecordFormat {
     output: Output,

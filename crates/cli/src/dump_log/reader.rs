@@ -72,7 +72,6 @@ impl Reader {
     }
 }
 
-/// Opens a file, mapping a missing file to the "not found" exit code.
 pub(super) fn open(path: &Path) -> Outcome<File> {
     File::open(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Failure::not_found("no such file"),

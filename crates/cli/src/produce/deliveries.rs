@@ -10,7 +10,6 @@ const PRINTED_FAILURES_MAX: u64 = 5;
 
 /// A record that the producer has accepted and whose delivery is pending.
 pub(super) struct InFlight {
-    /// Input file and line of the record, for error messages.
     pub(super) location: String,
     pub(super) bytes: u64,
     pub(super) delivery: Delivery,

@@ -24,13 +24,11 @@ const BUFFER_BYTES: usize = 256 * 1024;
 const ENCODED_FACTOR: usize = 6;
 const ENCODED_EXTRA: usize = 64 * 1024;
 
-/// An input line and its location, for error messages.
 pub(super) struct Line {
     pub(super) location: String,
     pub(super) bytes: Bytes,
 }
 
-/// A group of input lines, or the error that stopped reading.
 pub(super) type Chunk = Result<Lines, Failure>;
 
 pub(super) struct Lines {

@@ -14,7 +14,6 @@ use crate::{
     time::parse_timestamp,
 };
 
-/// Options for converting an input line to a record.
 #[derive(Debug)]
 pub(super) struct LineParser {
     topic: Arc<str>,
@@ -56,7 +55,6 @@ impl LineParser {
         })
     }
 
-    /// Parses one input line into a record.
     pub(super) fn record(&self, line: &Bytes) -> Result<ProducerRecord, String> {
         let mut record = ProducerRecord::to(Arc::clone(&self.topic));
         record.partition = self.partition;

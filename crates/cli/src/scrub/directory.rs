@@ -22,7 +22,6 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// Number of digits of the base offset in a segment's file name.
 const DIGITS: usize = 20;
 
-/// A segment file to verify.
 struct Segment {
     path: PathBuf,
     base_offset: i64,
@@ -38,7 +37,6 @@ struct Report {
     segments: usize,
     bytes: u64,
     batches: u64,
-    /// Corrupt batches.
     damaged: Vec<Finding>,
     /// Partial batches at the end of active segments, which the broker truncates at startup.
     torn: Vec<Finding>,

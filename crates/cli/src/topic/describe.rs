@@ -97,7 +97,6 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
     Ok(())
 }
 
-/// Returns the topic-level config overrides of each topic.
 async fn config_overrides(
     session: &Session,
     topics: &BTreeMap<Arc<str>, Topic>,

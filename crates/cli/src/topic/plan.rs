@@ -24,7 +24,6 @@ struct Placement {
     replicas: Vec<i32>,
 }
 
-/// Serializes a reassignment plan as JSON.
 pub(crate) fn encode(placements: &BTreeMap<TopicPartition, Vec<BrokerId>>) -> Outcome<String> {
     let plan = Plan {
         version: 1,
@@ -42,7 +41,6 @@ pub(crate) fn encode(placements: &BTreeMap<TopicPartition, Vec<BrokerId>>) -> Ou
     Ok(format!("{text}\n"))
 }
 
-/// Reads a reassignment plan from a JSON file.
 pub(crate) fn read(path: &Path) -> Outcome<Vec<(TopicPartition, Vec<BrokerId>)>> {
     let context = |error: std::io::Error| {
         Failure::usage(error.to_string()).context(format!("read {}", path.display()))

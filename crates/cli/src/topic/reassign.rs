@@ -31,7 +31,6 @@ Examples:
   ottla topic reassign verify --file plan.json
   ottla topic reassign cancel orders:0";
 
-/// Interval between polls while waiting for reassignments to finish.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]

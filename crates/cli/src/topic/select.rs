@@ -20,7 +20,6 @@ use crate::{
     session::Session,
 };
 
-/// Maximum number of topics per describe request.
 const TOPICS_PER_REQUEST: usize = 500;
 
 /// How long to retry before reporting a topic as missing. A new topic takes time to reach every
@@ -238,7 +237,6 @@ pub(crate) async fn compacted(
     Ok(compacted.map(|(name, _)| name).collect())
 }
 
-/// Returns the value of config `key` for each topic.
 async fn config_values(
     session: &Session,
     topics: &BTreeMap<Arc<str>, Topic>,

@@ -213,7 +213,6 @@ pub(crate) async fn describe(session: &Session, arguments: &DescribeArguments) -
     })
 }
 
-/// Prints `rows` in the session's output format.
 fn print<Row: Serialize, const COLUMNS: usize>(
     session: &Session,
     rows: &[Row],

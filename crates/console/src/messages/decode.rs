@@ -18,7 +18,6 @@ const SCHEMAS_MAX: usize = 256;
 /// Maximum memory of the remembered schemas, which the registry's cache may have evicted.
 const SCHEMAS_BYTES_MAX: usize = 16 << 20;
 
-/// The key or the value of a record.
 #[derive(Clone, Copy)]
 pub(super) enum Part {
     Key,
@@ -65,7 +64,6 @@ impl Encoding {
     }
 }
 
-/// A key, value or header value as text.
 pub(super) struct Decoded<'a> {
     pub(super) encoding: Encoding,
     pub(super) text: Cow<'a, str>,
@@ -184,7 +182,6 @@ impl Decoder {
         }
     }
 
-    /// Returns the error of a registry that was needed but unavailable.
     pub(super) fn registry_error(&self) -> Option<&PageError> {
         self.snapshot.get()?.as_ref().err()
     }

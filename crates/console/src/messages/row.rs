@@ -24,7 +24,6 @@ pub(super) struct Row {
     pub(super) headers_omitted: usize,
 }
 
-/// A key, value or header value.
 pub(super) struct Cell {
     pub(super) encoding: Encoding,
     pub(super) size_bytes: usize,

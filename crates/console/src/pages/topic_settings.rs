@@ -36,7 +36,6 @@ pub(super) async fn new(cx: Context, Query(params): Query<Params>) -> Result<Res
     })
 }
 
-/// Creates a topic, or shows the form again with its values and the error.
 pub(super) async fn create(cx: Context, Form(params): Form<Params>) -> Result<Response, PageError> {
     let created = async { Ok::<_, PageError>(cx.admin().create_topic(new_topic(&params)?).await?) };
     let Err(error) = created.await else {

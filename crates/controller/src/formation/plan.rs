@@ -17,7 +17,6 @@ use crate::raft::{QuorumState, ReplicaKey};
 /// A learner this close to the end of the log has caught up.
 const CAUGHT_UP_ENTRIES: u64 = 16;
 
-/// One raft membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Removes a voter whose node has come back with an empty disk, or with an earlier one.

@@ -37,7 +37,6 @@ pub(crate) struct Disk {
     _thread: Arc<Joined>,
 }
 
-/// A thread that is joined on drop.
 struct Joined(Option<thread::JoinHandle<()>>);
 
 impl Drop for Joined {
@@ -86,7 +85,6 @@ impl Disk {
         })
     }
 
-    /// Returns the node id and directory id of the store.
     pub(crate) fn identity(&self) -> Identity {
         self.identity
     }

@@ -35,7 +35,6 @@ pub(super) struct Report {
     generations: Generations,
 }
 
-/// Why this voter does not support a candidate.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Abstention {
     #[error("this controller is still contacting the other voters")]

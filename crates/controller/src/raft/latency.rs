@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 
 /// The latency that the fixed timeouts already cover.
 const COVERED: Duration = Duration::from_millis(50);
-/// The maximum extension of any timeout.
 const EXTENSION_MAX: Duration = Duration::from_millis(2_500);
 /// The number of consecutive slow operations that an extension covers.
 const OPERATIONS: u32 = 4;

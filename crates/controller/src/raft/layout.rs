@@ -50,7 +50,6 @@ pub(crate) struct SnapshotHead {
     pub(crate) crc32c: u32,
 }
 
-/// The error for a stored value that cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} in the controller's store: {reason}")]
 pub(crate) struct BadValue {

@@ -16,7 +16,6 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 /// slow network.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// The storage of the raft log, the vote and the committed index.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     disk: Disk,

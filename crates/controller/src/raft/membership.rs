@@ -36,7 +36,6 @@ impl Quorum {
             .await
     }
 
-    /// Promotes a learner to a voter.
     pub(crate) async fn promote(&self, key: ReplicaKey) -> Result<(), ProposeError> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([key])), true)
             .await

@@ -9,7 +9,6 @@ use tonic::Status;
 
 use super::types::{Snapshot, SnapshotMeta, Vote};
 
-/// Bytes of one snapshot chunk on the wire.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Largest snapshot that a follower buffers.
 const SNAPSHOT_BYTES_MAX: usize = 2 << 30;

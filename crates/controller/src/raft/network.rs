@@ -28,7 +28,6 @@ const BACKOFF: Duration = Duration::from_millis(100);
 
 type CallError = RPCError<TypeConfig>;
 
-/// The factory of openraft's connections to other controllers.
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) peers: Arc<Peers>,

@@ -38,7 +38,6 @@ use crate::{
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// The reason why a raft proposal returned no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProposeError {
     /// This node is not the leader. If the entry was already appended, it may still be committed.
@@ -48,15 +47,12 @@ pub(crate) enum ProposeError {
     /// it.
     #[error("the leader changed")]
     Discarded,
-    /// A membership change is not possible now.
     #[error("membership change: {0}")]
     Membership(String),
-    /// Raft has stopped.
     #[error("{0}")]
     Stopped(String),
 }
 
-/// Why raft could not start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum QuorumStartError {
     #[error(transparent)]
@@ -69,7 +65,6 @@ pub(crate) enum QuorumStartError {
     Raft(String),
 }
 
-/// This controller's running raft node.
 pub(crate) struct Quorum {
     pub(super) raft: Raft,
     pub(super) disk: Disk,
@@ -106,7 +101,6 @@ impl Shared {
     }
 }
 
-/// Opens the raft store, which holds this node's identity.
 pub(crate) async fn open_disk(path: &Path, node_id: BrokerId) -> Result<Disk, StoreError> {
     Disk::open(path, node_id).await
 }
@@ -173,12 +167,10 @@ impl Quorum {
         self.me
     }
 
-    /// Returns this node's current view of the quorum.
     pub(crate) fn state(&self) -> Arc<QuorumState> {
         self.shared.state()
     }
 
-    /// Returns a receiver of this node's view of the quorum.
     pub(crate) fn changes(&self) -> watch::Receiver<Arc<QuorumState>> {
         self.shared.state.clone()
     }
@@ -357,7 +349,6 @@ impl Quorum {
         matches!(waited, Ok(Ok(state)) if state.term == term)
     }
 
-    /// Stops raft and closes the store.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not stop cleanly");

@@ -12,7 +12,6 @@ use ottla_types::BrokerId;
 
 use super::types::{Address, LogId, ReplicaKey, TypeConfig};
 
-/// A controller's raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The node replicates without voting, or is not a member.
@@ -25,7 +24,6 @@ pub(crate) enum Role {
     Stopped,
 }
 
-/// One controller's view of the raft quorum.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QuorumState {
     pub(crate) role: Role,
@@ -50,12 +48,10 @@ pub(crate) struct QuorumState {
     pub(crate) addresses: BTreeMap<BrokerId, Address>,
     /// On the leader, the last index that each member is known to have replicated.
     pub(crate) matched: BTreeMap<ReplicaKey, Option<u64>>,
-    /// The fatal error that stopped this controller, if any.
     pub(crate) failure: Option<String>,
 }
 
 impl QuorumState {
-    /// Builds the state from openraft's metrics and the previous state.
     pub(super) fn of(metrics: &RaftMetrics<TypeConfig>, before: &QuorumState) -> QuorumState {
         let membership = metrics.membership_config.membership();
         let acked = metrics
@@ -98,12 +94,10 @@ impl QuorumState {
         }
     }
 
-    /// Returns whether `key` is in any voter set.
     pub(crate) fn is_voter(&self, key: ReplicaKey) -> bool {
         self.voters.iter().any(|set| set.contains(&key))
     }
 
-    /// Returns the union of the voter sets.
     pub(crate) fn all_voters(&self) -> BTreeSet<ReplicaKey> {
         self.voters.iter().flatten().copied().collect()
     }

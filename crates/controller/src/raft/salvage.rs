@@ -31,7 +31,6 @@ use crate::cluster::Cluster;
 /// and dashboards, because the two histories never exchange raft messages.
 const MISSED_TERMS_MAX: u64 = 100_000;
 
-/// The contents of a stopped controller's store.
 pub(crate) struct Salvage {
     pub(crate) me: ReplicaKey,
     /// The metadata as of the last log entry.

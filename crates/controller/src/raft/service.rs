@@ -38,7 +38,6 @@ use crate::{contact::Contact, peers::Peers};
 /// How long to wait for the process at a caller's address. The caller waits twice as long.
 const CALL_BACK_LIMIT: Duration = Duration::from_millis(250);
 
-/// The gRPC service between controllers.
 pub(crate) struct RaftService {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) peers: Arc<Peers>,
@@ -47,7 +46,6 @@ pub(crate) struct RaftService {
     pub(crate) data_dir: PathBuf,
     /// A leader is considered deposed if no majority has acknowledged it for this long.
     pub(crate) quorum_limit: Duration,
-    /// Deadline of one snapshot chunk.
     pub(crate) snapshot_timeout: Duration,
     /// Cancelled when this controller begins to stop and must not accept a leadership transfer.
     pub(crate) resigning: CancellationToken,
@@ -177,7 +175,6 @@ fn log_directory_id(directory: &Path) -> Option<Uuid> {
     Some(id?.trim().parse::<TopicId>().ok()?.uuid())
 }
 
-/// Returns the error status for a request with the wrong cluster id.
 pub(crate) fn other_cluster(own: &str) -> Status {
     Status::failed_precondition(format!("the cluster id is {own:?}"))
 }

@@ -26,7 +26,6 @@ use super::types::{
 };
 use crate::cluster::Cluster;
 
-/// The last applied log id and raft membership.
 #[derive(Clone, Default)]
 struct Position {
     last_applied: Option<LogId>,
@@ -43,7 +42,6 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Loads the last snapshot, if there is one.
     pub(crate) async fn open(
         disk: Disk,
         cluster: Arc<Cluster>,

@@ -36,22 +36,16 @@ use super::layout::{
 use super::sequence::{SEQUENCE_FILE, SequenceFile};
 use super::types::{LogId, Vote};
 
-/// An error from the controller's raft store.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum StoreError {
-    /// The store's directory cannot be created.
     #[error("create {path}: {reason}")]
     Directory { path: String, reason: String },
-    /// RocksDB returned an error.
     #[error("rocksdb: {0}")]
     Database(#[from] rocksdb::Error),
-    /// A stored value cannot be decoded.
     #[error(transparent)]
     BadValue(#[from] BadValue),
-    /// A required entry, chunk or column family is missing.
     #[error("the controller's store lacks {0}")]
     Missing(&'static str),
-    /// The store belongs to another node.
     #[error("the controller's store belongs to node {found}, this is node {expected}")]
     OtherNode { found: BrokerId, expected: BrokerId },
     /// The store has lost writes that it had acknowledged (S-26).
@@ -61,7 +55,6 @@ pub(crate) enum StoreError {
          restore a backup. Removing {SEQUENCE_FILE} from the store accepts the loss"
     )]
     LostWrites(String),
-    /// An earlier write failed.
     #[error("the controller's store has failed: {0}")]
     Failed(String),
     #[error("the controller's store is closed")]
@@ -81,7 +74,6 @@ pub(crate) struct LogBounds {
     pub(crate) last: Option<LogId>,
 }
 
-/// An open raft store.
 pub(crate) struct Store {
     db: DB,
     path: PathBuf,
@@ -100,7 +92,6 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Opens or creates the store of `node_id`.
     pub(crate) fn open(path: &Path, node_id: BrokerId) -> Result<Store, StoreError> {
         let directory = |error: std::io::Error| StoreError::Directory {
             path: path.display().to_string(),
@@ -291,7 +282,6 @@ impl Store {
         self.snapshot.as_ref()
     }
 
-    /// Allocates the number of a new snapshot.
     pub(crate) fn next_snapshot_number(&mut self) -> u64 {
         self.snapshot_number = self.snapshot_number.saturating_add(1);
         self.snapshot_number
@@ -315,7 +305,6 @@ impl Store {
         self.write(batch)
     }
 
-    /// Reads one chunk of the current snapshot or of one being written.
     pub(crate) fn snapshot_chunk(&self, number: u64, chunk: u32) -> Result<Vec<u8>, StoreError> {
         let key = layout::chunk_key(number, chunk);
         let found = self.db.get_cf(self.family(SNAPSHOT)?, key)?;

@@ -62,7 +62,6 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// The result of applying a raft log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Decision {
     /// The command's outcome; `None` for entries that carry none.
@@ -70,7 +69,6 @@ pub(crate) struct Decision {
 }
 
 openraft::declare_raft_types!(
-    /// The type parameters for openraft.
     pub(crate) TypeConfig:
         D = Proposal,
         R = Decision,

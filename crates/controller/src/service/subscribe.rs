@@ -85,7 +85,6 @@ impl ControllerService {
         Box::pin(ReceiverStream::new(receiver))
     }
 
-    /// Sends metadata updates until the broker disconnects.
     async fn push_updates(&self, updates: &Sender, mut at: u64) {
         let mut index = self.cluster.index_changes();
         let mut first = true;

@@ -139,7 +139,6 @@ impl Call<Coordinator> for CommitRequest {
 
 /// Commits offsets in a transaction. They stay pending until the transaction's marker (G-7).
 pub struct TxnCommit {
-    /// The group, the member and the offsets.
     pub request: CommitRequest,
     /// The transaction, which must include the group's offsets partition.
     pub transaction: WriteTransaction,
@@ -208,7 +207,6 @@ impl Call<Coordinator> for TopicHeartbeat {
 pub struct StreamsHeartbeat {
     /// The fields that all group types have, without the owned units.
     pub member: MemberHeartbeat,
-    /// The topology and the tasks.
     pub request: StreamsRequest,
 }
 
@@ -288,7 +286,6 @@ impl Call<Coordinator> for DeleteGroup {
 /// Deletes a group's committed offsets for topics that no member subscribes to (KIP-496).
 pub struct DeleteOffsets {
     pub group_id: String,
-    /// The topic names and partitions whose offsets are deleted.
     pub topics: Vec<(String, Vec<PartitionIndex>)>,
 }
 

@@ -4,7 +4,6 @@ use ottla_coordinator::{ConsumerRules, GroupRules};
 
 use crate::config::{RuntimeConfig, TopicSpec};
 
-/// The internal topic that stores group metadata and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Configuration of the group coordinator; the defaults are Kafka's.
@@ -40,7 +39,6 @@ pub struct GroupsConfig {
     pub offsets_batch_bytes_max: usize,
     /// `ottla.state.bytes.max`.
     pub state_bytes_max: usize,
-    /// Minimum interval between two checkpoints of one offsets partition.
     pub checkpoint_interval_ms: u64,
     /// Minimum number of new records that justifies a checkpoint.
     pub checkpoint_records_min: i64,

@@ -22,21 +22,13 @@ use super::{config::GroupsConfig, topics::ImageTopics};
 /// Counts of the groups and offsets that this broker coordinates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupMetrics {
-    /// Number of classic groups in any state.
     pub groups: usize,
-    /// Number of groups in state `PreparingRebalance`.
     pub preparing_rebalance: usize,
-    /// Number of groups in state `CompletingRebalance`.
     pub completing_rebalance: usize,
-    /// Number of groups in state `Stable`.
     pub stable: usize,
-    /// Number of groups in state `Dead`.
     pub dead: usize,
-    /// Number of groups in state `Empty`.
     pub empty: usize,
-    /// Number of committed offsets.
     pub offsets: usize,
-    /// Number of consumer, share and streams groups, by type and state.
     pub by_state: BTreeMap<(GroupType, &'static str), usize>,
 }
 

@@ -79,7 +79,6 @@ impl Call<Coordinator> for AlterShareOffsets {
 /// Deletes the state of topics in a share group without members, and returns those that had any.
 pub struct DeleteShareOffsets {
     pub group_id: String,
-    /// The topics whose state is deleted.
     pub topics: BTreeSet<TopicId>,
 }
 

@@ -23,9 +23,7 @@ pub(crate) struct ReplayedState<S> {
     matches_log: bool,
     /// The log's purged offset when the replay from the log start began; zero after a checkpoint.
     purged_offset: Offset,
-    /// The checkpoint that is being encoded.
     pub(crate) draft: Option<Draft>,
-    /// The offset of the latest checkpoint.
     pub(crate) checkpoint_offset: Offset,
     /// The earliest time for the next checkpoint.
     pub(crate) checkpoint_after: MonotonicMs,

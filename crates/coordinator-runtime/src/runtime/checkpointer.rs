@@ -17,7 +17,6 @@ use crate::{
 pub(super) enum Checkpointer {
     /// No checkpoint is due before this time.
     Idle(MonotonicMs),
-    /// This partition's checkpoint is being encoded, one slice per step.
     Encoding(PartitionId),
     /// The driver is writing a checkpoint file.
     Writing,

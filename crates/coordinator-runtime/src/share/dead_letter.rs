@@ -126,7 +126,6 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// The dead letters of one share partition.
 struct Source {
     log: LeaderLog,
     topic: String,

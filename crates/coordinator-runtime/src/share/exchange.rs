@@ -28,7 +28,6 @@ pub struct ShareRequest {
     pub fetch: Option<FetchLimits>,
 }
 
-/// The limits of a fetch, for all of its partitions together.
 #[derive(Clone, Copy)]
 pub struct FetchLimits {
     pub acquire: AcquireLimit,
@@ -40,9 +39,7 @@ pub struct FetchLimits {
 
 #[derive(Debug, Default)]
 pub struct PartitionOutcome {
-    /// The result of the acknowledgements, if there were any.
     pub acknowledged: Option<Result<(), PartitionError>>,
-    /// The acquired records or the fetch error, if there is either.
     pub fetched: Option<Result<Delivery, PartitionError>>,
 }
 
@@ -55,7 +52,6 @@ pub struct Delivery {
     pub acquired: Vec<Acquired>,
 }
 
-/// Why a partition's acknowledgements or fetch failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionError {
     /// This broker cannot serve the log.

@@ -55,9 +55,6 @@ impl ShareHandle {
     }
 
     /// Opens, continues or closes a session. Pass the result to [`ShareHandle::exchange`].
-    ///
-    /// # Errors
-    /// See [`ShareSessions::update`].
     pub fn update_session(
         &self,
         update: &SessionUpdate,
@@ -123,7 +120,6 @@ impl ShareHandle {
         self.sessions.lock().usage()
     }
 
-    /// Returns the current counters and gauges.
     pub fn metrics(&self) -> ShareMetrics {
         let (sessions, session_partitions) = self.sessions.lock().counts();
         let counters = *self.env.counters.lock();

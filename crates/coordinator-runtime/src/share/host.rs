@@ -32,7 +32,6 @@ pub enum OffsetReset {
     ByDuration(i64),
 }
 
-/// The effective configs of a share group.
 #[derive(Clone, Debug)]
 pub struct ShareConfig {
     /// The rules for topics without a dead-letter topic.
@@ -67,7 +66,6 @@ pub trait ShareHost: Send + Sync + 'static {
     fn call(&self, broker: BrokerId, request: PeerRequest) -> BoxFuture<'_, Option<PeerReply>>;
 }
 
-/// A call between brokers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// To a group coordinator: load or store share partitions.
@@ -78,7 +76,6 @@ pub enum PeerRequest {
     Append(PartitionId, Bytes),
 }
 
-/// The reply to a successful [`PeerRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PeerReply {
     /// One result for each item.

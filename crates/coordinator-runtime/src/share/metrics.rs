@@ -9,13 +9,11 @@ pub struct ShareCounters {
     pub redelivered: u64,
     /// Applied acknowledgements, indexed by `AckType`: gap, accept, release, reject, renew.
     pub acknowledged: [u64; 5],
-    /// Records copied to dead-letter topics.
     pub dead_letters: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShareMetrics {
-    /// The totals.
     pub counters: ShareCounters,
     pub sessions: usize,
     pub session_partitions: usize,

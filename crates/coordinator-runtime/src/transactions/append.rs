@@ -50,7 +50,6 @@ pub fn missed_markers_command(markers: &[Marker]) -> Command {
     )
 }
 
-/// Converts the result of a marker's append.
 pub fn marker_result(result: &Result<Produced, ProduceError>) -> MarkerResult {
     match result {
         // A partition accepts a newer producer epoch only when the older transaction has ended.

@@ -4,7 +4,6 @@ use ottla_coordinator::transaction::TxnRules;
 
 use crate::config::{RuntimeConfig, TopicSpec};
 
-/// The internal topic that stores the state of transactional ids.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// How long a state record or a marker waits for replication before it is written again.
@@ -13,7 +12,6 @@ pub(super) const WRITE_TIMEOUT_MS: u64 = 5_000;
 /// Configuration of the transaction coordinator; the defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionsConfig {
-    /// The limits on transactions and transactional ids.
     pub rules: TxnRules,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
     pub expiry_interval_ms: u64,
@@ -29,7 +27,6 @@ pub struct TransactionsConfig {
     pub brokers_expected: usize,
     /// `ottla.state.bytes.max`.
     pub state_bytes_max: usize,
-    /// Minimum interval between two checkpoints of one partition.
     pub checkpoint_interval_ms: u64,
     /// Minimum number of new records that justifies a checkpoint.
     pub checkpoint_records_min: i64,

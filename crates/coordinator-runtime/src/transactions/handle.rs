@@ -19,7 +19,6 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before the coordinator is called again, unless the metadata changes earlier.
 const VERIFY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// A cloneable handle to the transaction services of one broker.
 #[derive(Clone)]
 pub struct TransactionsHandle {
     pub(super) coordinator: Handle<TxnCoordinator>,

@@ -21,10 +21,8 @@ use crate::{
 
 use super::config::TransactionsConfig;
 
-/// Gauges of the transactions that this broker coordinates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionMetrics {
-    /// Number of transactional ids in any state.
     pub transactional_ids: usize,
     /// Number of ongoing or prepared transactions.
     pub open: usize,

@@ -22,14 +22,12 @@ use super::{
     messages::{decode_add, decode_markers, encode_markers},
 };
 
-/// The running transaction coordinator of one broker.
 pub struct Transactions {
     service: Service<TxnCoordinator>,
     peers: Arc<PeerStreams>,
 }
 
 impl Transactions {
-    /// Starts the coordinator on the current tokio runtime.
     #[must_use]
     pub fn start(broker: BrokerHandle, config: TransactionsConfig) -> Transactions {
         let peers = Arc::new(PeerStreams::new(broker));
@@ -44,7 +42,6 @@ impl Transactions {
         Transactions { service, peers }
     }
 
-    /// Returns a handle for request handlers.
     pub fn handle(&self) -> TransactionsHandle {
         TransactionsHandle {
             coordinator: self.service.handle(),

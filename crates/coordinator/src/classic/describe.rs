@@ -40,7 +40,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns whether the group's protocol type is `consumer`.
     pub(crate) fn is_consumer_group(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }

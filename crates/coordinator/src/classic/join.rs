@@ -136,7 +136,6 @@ impl ClassicGroup {
         self.rebalance_or_complete(step);
     }
 
-    /// Handles a JoinGroup request from an existing member.
     fn rejoin(
         &mut self,
         step: &mut Step<'_>,

@@ -8,7 +8,6 @@ use ottla_types::MonotonicMs;
 
 use crate::{GroupError, JoinRequest, MemberMetadata, Protocol, ReplyToken, outbox::Outbox};
 
-/// A group member with its session and its parked requests.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) member_id: String,
@@ -23,9 +22,7 @@ pub(super) struct Member {
     /// The size of the member's last assignment if the group record was too large to store;
     /// otherwise zero.
     pub(super) rejected_assignment_bytes: usize,
-    /// The member's parked JoinGroup request.
     pub(super) awaiting_join: Option<ReplyToken>,
-    /// The member's parked SyncGroup request.
     pub(super) awaiting_sync: Option<ReplyToken>,
     pub(super) session_deadline: MonotonicMs,
     /// Whether the member still waits for its first JoinGroup response.
@@ -106,7 +103,6 @@ impl Member {
         }
     }
 
-    /// Updates the member's timeouts and protocols from a JoinGroup request.
     pub(super) fn update(&mut self, request: &JoinRequest) {
         self.session_timeout_ms = request.session_timeout_ms;
         self.rebalance_timeout_ms = request
@@ -121,7 +117,6 @@ impl Member {
         positive_ms(self.rebalance_timeout_ms).max(1)
     }
 
-    /// Restarts the member's session timeout.
     pub(super) fn renew_session(&mut self, now: MonotonicMs) {
         self.session_deadline = now.plus_ms(positive_ms(self.session_timeout_ms));
     }
@@ -133,7 +128,6 @@ impl Member {
         self.session_deadline <= now && (self.is_new || !parked)
     }
 
-    /// Returns the member's subscription metadata for the given protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         let named = self
             .protocols
@@ -171,7 +165,6 @@ impl Member {
         }
     }
 
-    /// Fails the member's parked requests with the given error.
     pub(super) fn fail(&mut self, error: &GroupError, out: &mut Outbox) {
         if let Some(token) = self.awaiting_join.take() {
             out.join(token, Err(error.clone()));

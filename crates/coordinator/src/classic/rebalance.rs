@@ -8,7 +8,6 @@ use crate::{GenerationId, GroupError, outbox::Purpose};
 
 use super::{ClassicGroup, GroupState, Now, Step};
 
-/// The timer that ends the join phase of a rebalance.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JoinTimer {
     /// The initial rebalance delay of a previously empty group, extended while new members keep
@@ -181,7 +180,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns the names of the protocols that every member supports.
     pub(super) fn common_protocols(&self) -> BTreeSet<&str> {
         let mut members = self.members.values();
         let first = members.next().into_iter();
@@ -212,7 +210,6 @@ impl ClassicGroup {
         best.map(|(name, _)| name.to_owned())
     }
 
-    /// Handles the result of writing a new generation's record.
     pub(crate) fn on_generation_persisted(
         &mut self,
         step: &mut Step<'_>,

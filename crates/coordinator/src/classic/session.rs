@@ -30,7 +30,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns the group's earliest timer deadline.
     pub(crate) fn next_deadline(&self) -> Option<MonotonicMs> {
         let sessions = self.members.values().map(|member| member.session_deadline);
         sessions

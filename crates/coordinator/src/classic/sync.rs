@@ -89,7 +89,6 @@ impl ClassicGroup {
         self.assigning = Some(assignments);
     }
 
-    /// Handles the result of writing the assignment record.
     pub(crate) fn on_assignment_persisted(
         &mut self,
         step: &mut Step<'_>,

@@ -57,7 +57,6 @@ fn classic_members(value: &GroupMetadataValue) -> usize {
 }
 
 impl CommittedGroup {
-    /// Accounts for a record that is about to be applied.
     pub(super) fn update_cost(&mut self, record: &OffsetsRecord) {
         let group_id = record.group_id();
         let [old, new] = match record {

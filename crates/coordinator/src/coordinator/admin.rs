@@ -14,7 +14,6 @@ use crate::{
 use super::{Coordinator, Topics, check_group_id};
 
 impl Coordinator {
-    /// Lists all groups except those being deleted.
     pub fn list(&self) -> impl Iterator<Item = GroupListing> {
         self.list_after(None)
     }

@@ -120,7 +120,6 @@ impl Coordinator {
         self.reschedule_or_remove(&request.group_id);
     }
 
-    /// Handles a Heartbeat request, extending the member's session.
     pub fn heartbeat(&mut self, now: Now, request: &HeartbeatRequest) -> Result<(), GroupError> {
         check_group_id(&request.group_id)?;
         let group = self
@@ -134,7 +133,6 @@ impl Coordinator {
         result
     }
 
-    /// Handles a LeaveGroup request and returns one result per member.
     pub fn leave(
         &mut self,
         now: Now,

@@ -132,7 +132,6 @@ impl Coordinator {
         Some(membership)
     }
 
-    /// Returns all consumer, share and streams groups.
     pub fn memberships(&self) -> impl Iterator<Item = &Membership> {
         self.groups.values().filter_map(Group::membership)
     }
@@ -147,7 +146,6 @@ impl Coordinator {
         }
     }
 
-    /// Handles JoinGroup for a group of another type.
     pub(super) fn join_other_type(
         &mut self,
         now: Now,

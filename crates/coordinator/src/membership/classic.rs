@@ -153,7 +153,6 @@ impl Membership {
         names.find(|name| common.contains(name))
     }
 
-    /// Handles JoinGroup for `member_id`, which is the request's or a new one.
     pub(crate) fn classic_join(
         &mut self,
         now: Now,
@@ -232,7 +231,6 @@ impl Membership {
         })
     }
 
-    /// Handles SyncGroup.
     pub(crate) fn classic_sync(
         &mut self,
         now: Now,
@@ -270,7 +268,6 @@ impl Membership {
         })
     }
 
-    /// Handles Heartbeat.
     pub(crate) fn classic_heartbeat(
         &mut self,
         now: Now,

@@ -17,11 +17,9 @@ pub struct MemberSettings {
     pub size_max: usize,
 }
 
-/// The part of a heartbeat that all group types have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberHeartbeat {
     pub group_id: String,
-    /// The type of group that the API serves.
     pub group_type: GroupType,
     /// The member id, which the client chooses.
     pub member_id: String,
@@ -43,7 +41,6 @@ pub struct MemberHeartbeat {
     pub owned: Option<Units>,
     /// Whether the request repeats all fields, as after an error, and so asks for the assignment.
     pub is_full: bool,
-    /// The group's effective configs.
     pub settings: MemberSettings,
 }
 
@@ -62,24 +59,17 @@ pub struct Pattern {
 /// Changes to what a consumer or share consumer reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
-    /// The topics subscribed to by name.
     pub topics: Option<Arc<BTreeSet<String>>>,
-    /// The topics subscribed to by regular expression.
     pub pattern: Option<Pattern>,
-    /// The preferred assignor.
     pub assignor: Option<Assignor>,
 }
 
-/// A ConsumerGroupHeartbeat or ShareGroupHeartbeat request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicHeartbeat {
-    /// The member and what it owns.
     pub member: MemberHeartbeat,
-    /// What the member wants to read.
     pub subscription: Subscription,
 }
 
-/// A successful heartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assigned {
     /// The member epoch, or the epoch of a request to leave.

@@ -35,13 +35,11 @@ pub struct Profile {
     pub session_timeout_ms: u64,
     /// How long the member may take to revoke units.
     pub rebalance_timeout_ms: u64,
-    /// The topics that the member subscribes to by name.
     pub topics: Arc<BTreeSet<String>>,
     /// The subscribed regular expression; empty for none.
     pub regex: String,
     /// The topics that match `regex` and that the member may describe.
     pub matches: Arc<BTreeSet<String>>,
-    /// The assignor that the member prefers.
     pub assignor: Option<Assignor>,
     /// Set if the member of a consumer group uses the classic protocol.
     pub classic: Option<ClassicProfile>,
@@ -97,7 +95,6 @@ impl Holding {
     }
 }
 
-/// A member of a consumer, share or streams group.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
     /// What the member declared about itself.

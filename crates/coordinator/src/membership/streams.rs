@@ -44,14 +44,11 @@ pub struct StreamsRequest {
     pub initial_delay_ms: u64,
 }
 
-/// A successful StreamsGroupHeartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsAssigned {
-    /// The member's epoch and tasks.
     pub assigned: Assigned,
     /// The conditions that hold for the group.
     pub statuses: Vec<Status>,
-    /// The topology that the tasks refer to.
     pub topology: Arc<Topology>,
     /// The partition counts with which the caller creates missing internal topics.
     pub layout: Arc<Layout>,

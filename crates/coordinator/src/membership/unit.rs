@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::TopicId;
 
-/// How a member holds a partition or task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
     /// As its only owner.
@@ -20,7 +19,6 @@ pub enum Role {
 /// A partition or a streams task, in one role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Unit {
-    /// How the unit is held.
     pub role: Role,
     /// The topic id, or the index of the subtopology.
     pub source: u128,

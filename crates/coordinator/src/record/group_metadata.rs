@@ -27,7 +27,6 @@ pub struct GroupMetadataValue {
     pub leader: Option<String>,
     /// When the group entered its current state; absent before schema version 2.
     pub current_state_timestamp: Option<WallClockMs>,
-    /// The members of this generation.
     pub members: Vec<MemberMetadata>,
 }
 
@@ -38,15 +37,12 @@ pub struct MemberMetadata {
     pub group_instance_id: Option<String>,
     /// The member's `client.id`.
     pub client_id: String,
-    /// The address from which the member connected.
     pub client_host: String,
     /// How long the coordinator waits for this member to rejoin in a rebalance.
     pub rebalance_timeout_ms: i32,
     /// How long the member may go without a heartbeat.
     pub session_timeout_ms: i32,
-    /// The member's subscription metadata for the selected protocol.
     pub subscription: Bytes,
-    /// The member's encoded assignment.
     pub assignment: Bytes,
 }
 

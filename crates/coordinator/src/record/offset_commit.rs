@@ -19,9 +19,7 @@ pub struct OffsetCommitValue {
     pub offset: i64,
     /// The leader epoch of the last consumed record; not stored if `expire_timestamp` is set.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The metadata string that the client attached to the commit.
     pub metadata: String,
-    /// The wall-clock time of the commit.
     pub commit_timestamp: WallClockMs,
     /// The expiry time, if the commit request set its own retention.
     pub expire_timestamp: Option<WallClockMs>,

@@ -23,16 +23,13 @@ pub struct ShareRules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionId(pub u64);
 
-/// A consumer's verdict on a delivered offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckType {
     /// The offset has no data record.
     Gap,
-    /// The record was processed.
     Accept,
     /// The record should be delivered again.
     Release,
-    /// The record cannot be processed.
     Reject,
     /// The record is still being processed, so its lock restarts (KIP-1222).
     Renew,
@@ -41,7 +38,6 @@ pub enum AckType {
 /// Consecutive offsets with the same acknowledgement.
 pub type AckBatch = (Range<Offset>, AckType);
 
-/// A record batch that was read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBatch {
     /// The batch's offsets, including those removed by compaction.
@@ -50,7 +46,6 @@ pub struct LogBatch {
     pub is_deliverable: bool,
 }
 
-/// The number of records that a fetch may acquire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquireLimit {
     /// The number of offsets; at least one.
@@ -62,13 +57,11 @@ pub struct AcquireLimit {
 /// Consecutive offsets that a fetch has locked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acquired {
-    /// The locked offsets.
     pub offsets: Range<Offset>,
     /// The number of deliveries, including this one.
     pub delivery_count: u8,
 }
 
-/// The reason why a record goes to the dead-letter topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeadLetterCause {
     Rejected,
@@ -82,11 +75,9 @@ pub struct DeadLetters {
     /// The offsets in the source partition.
     pub offsets: Range<Offset>,
     pub delivery_count: u8,
-    /// Why the records failed.
     pub cause: DeadLetterCause,
 }
 
-/// An error of ShareFetch or ShareAcknowledge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShareError {
     /// The request is malformed. Nothing changed.
@@ -98,7 +89,6 @@ pub enum ShareError {
     /// The session was closed, or its connection broke.
     #[error("the share session does not exist")]
     SessionNotFound,
-    /// The request does not have the session's next epoch.
     #[error("the share session epoch is not the expected one")]
     InvalidSessionEpoch,
     /// The broker has too many sessions, or too many partitions in sessions.

@@ -137,7 +137,6 @@ impl ShareLeader {
         }
     }
 
-    /// Applies changed group configs.
     pub fn set_rules(&mut self, rules_of: impl Fn(PartitionId) -> ShareRules) {
         for (id, entry) in &mut self.entries {
             match &mut entry.phase {
@@ -201,7 +200,6 @@ impl ShareLeader {
         }
     }
 
-    /// Returns whether a partition waits for the next round.
     pub fn needs_sync(&self) -> bool {
         !self.unsynced.is_empty()
     }
@@ -244,7 +242,6 @@ impl ShareLeader {
         (entry.synced_round, entry.synced_at) = (self.round, now);
     }
 
-    /// Returns the loaded partitions.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionId, &SharePartition)> {
         self.entries
             .iter()
@@ -254,7 +251,6 @@ impl ShareLeader {
             })
     }
 
-    /// Returns whether no partition is open.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -16,21 +16,18 @@ const SESSION_BYTES: usize = 640;
 /// A partition id in a B-tree node, which may be half empty.
 const PARTITION_BYTES: usize = 48;
 
-/// The id of a client connection, unique within a broker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionId(pub u64);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionKey {
     pub member_id: String,
-    /// The share group.
     pub group_id: String,
 }
 
 /// The session fields of a ShareFetch or ShareAcknowledge request.
 #[derive(Debug)]
 pub struct SessionUpdate {
-    /// The requesting member.
     pub key: SessionKey,
     /// Who is charged for the session from now on.
     pub tenant: Tenant,
@@ -43,7 +40,6 @@ pub struct SessionUpdate {
     pub forgotten: Vec<PartitionId>,
 }
 
-/// A session after an update.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SessionView {
     /// The owner of the session's locks.

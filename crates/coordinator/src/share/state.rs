@@ -54,7 +54,6 @@ pub struct SyncShareState {
     pub items: Vec<(PartitionId, SyncItem)>,
 }
 
-/// The operation on one partition of a [`SyncShareState`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SyncItem {
     /// Fences earlier leader epochs and returns the state. A new state starts at the given offset,
@@ -64,7 +63,6 @@ pub enum SyncItem {
     Store(ShareState),
 }
 
-/// The result of a [`SyncItem`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncResult {
     /// The caller owns this committed state.
@@ -75,11 +73,9 @@ pub enum SyncResult {
     Fenced,
 }
 
-/// The record that stores a [`ShareState`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareRecord {
     pub group_id: String,
-    /// The consumed partition.
     pub partition: PartitionId,
     /// The state; `None` for a tombstone.
     pub value: Option<ShareState>,

@@ -43,22 +43,17 @@ pub struct InitProducer {
 pub struct AddPartitions {
     /// The producer's `transactional.id`.
     pub transactional_id: String,
-    /// The producer that sent the request.
     pub producer: Producer,
-    /// The partitions to add or verify.
     pub partitions: Vec<PartitionId>,
     /// Whether to only check that the partitions were added earlier (KIP-890 part 1).
     pub verify_only: bool,
 }
 
-/// Commits or aborts a producer's transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndTxn {
     /// The producer's `transactional.id`.
     pub transactional_id: String,
-    /// The producer that sent the request.
     pub producer: Producer,
-    /// True to commit, false to abort.
     pub commit: bool,
     /// Whether the client uses transaction version 2, in which every transaction has its own epoch.
     pub bump_epoch: bool,
@@ -87,14 +82,12 @@ impl TxnRequest {
     }
 }
 
-/// A successful response of the transaction coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnReply {
     /// The id and epoch for the producer's next transaction.
     Producer(Producer),
     /// The requested partitions that are not in the transaction. Empty unless `verify_only` is set.
     Missing(Vec<PartitionId>),
-    /// The state of a transactional id.
     Metadata(TxnMetadata),
 }
 
@@ -111,7 +104,6 @@ pub enum TxnError {
     /// A partition is not in the coordinator's metadata, which may lag behind the client's.
     #[error("the transaction coordinator does not know the partition")]
     UnknownPartition,
-    /// The transactional id is empty or too long.
     #[error("the transactional id is empty or too long")]
     InvalidTransactionalId,
     /// The timeout is not positive or exceeds `transaction.max.timeout.ms`.
@@ -120,7 +112,6 @@ pub enum TxnError {
     /// The transactional id is unknown or belongs to another producer id.
     #[error("the producer id is not assigned to the transactional id")]
     InvalidProducerIdMapping,
-    /// The request's producer epoch is not the current one.
     #[error("the producer is fenced")]
     ProducerFenced,
     /// No transaction is open, or it already ended with the opposite outcome.
@@ -132,13 +123,11 @@ pub enum TxnError {
     /// The owner has used its share of the coordinator's memory. Nothing was added.
     #[error("the client has used its share of the transaction coordinator's memory")]
     OverLimit,
-    /// The transactional id to describe does not exist.
     #[error("no such transactional id")]
     NotFound,
 }
 
 impl TxnError {
-    /// Returns whether the same request may succeed later.
     pub fn is_retriable(self) -> bool {
         matches!(
             self,
@@ -147,16 +136,12 @@ impl TxnError {
     }
 }
 
-/// A commit or abort marker for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// The partition to append the marker to.
     pub partition: PartitionId,
     /// The partition's leader epoch. A leader in any other epoch rejects the marker.
     pub leader_epoch: LeaderEpoch,
-    /// The producer id and epoch of the control batch.
     pub producer: Producer,
-    /// True for a commit, false for an abort.
     pub commit: bool,
     /// The leader epoch of the coordinator's partition of `__transaction_state` (T-3).
     pub coordinator_epoch: LeaderEpoch,
@@ -165,7 +150,6 @@ pub struct Marker {
     pub sequence: u64,
 }
 
-/// The outcome of one attempt to write a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MarkerResult {
     /// The transaction has ended on the partition.
@@ -181,20 +165,16 @@ pub enum TxnOutbound {
     Markers(BrokerId, Vec<Marker>),
     /// Store these markers of deleted partitions in the metadata, for an undelete (P-39).
     MissedMarkers(Vec<Marker>),
-    /// Allocate a producer id.
     ProducerId,
 }
 
-/// The result of a [`TxnOutbound`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnCompletion {
-    /// The outcome of each marker.
     Markers(Vec<(Marker, MarkerResult)>),
     /// The allocated producer id, or `None` if the controller was unavailable.
     ProducerId(Option<ProducerId>),
 }
 
-/// The destination of a partition's markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     pub partition: PartitionId,
@@ -205,9 +185,7 @@ pub struct Route {
 
 /// The cluster metadata that the transaction coordinator reads.
 pub trait Cluster {
-    /// Returns the name of the partition's topic, if the partition exists.
     fn topic_name(&self, partition: PartitionId) -> Option<&str>;
-    /// Returns the partition's leader, if the partition exists.
     fn route(&self, topic: &str, partition: PartitionIndex) -> Option<Route>;
     /// Returns a deleted partition of this name that may be undeleted and has no marker of this
     /// producer yet.

@@ -58,7 +58,6 @@ impl TxnCoordinator {
         self.rules.batch_bytes_max = bytes;
     }
 
-    /// Applies a committed record.
     pub fn apply(&mut self, record: TxnRecord) {
         let (id, mut value) = (record.transactional_id, record.value);
         if let Some(txn) = &mut value {
@@ -200,12 +199,10 @@ impl TxnCoordinator {
         }
     }
 
-    /// Returns the earliest timer deadline.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         self.timers.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Fires all timers that are due.
     pub fn on_time(&mut self, now: Now, cluster: &dyn Cluster) {
         let later = self
             .timers

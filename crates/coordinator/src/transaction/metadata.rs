@@ -7,7 +7,6 @@ use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, WallClockMs};
 
 use crate::memory::{Cost, entry, heap};
 
-/// A producer id together with one of its epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Producer {
     pub id: ProducerId,
@@ -50,7 +49,6 @@ impl Producer {
 pub enum TxnState {
     /// The producer is initialized and has not started a transaction.
     Empty = 0,
-    /// A transaction is open.
     Ongoing = 1,
     /// The commit is decided, and its markers are being written.
     PrepareCommit = 2,
@@ -116,11 +114,9 @@ pub struct TxnMetadata {
     pub next_producer_id: Option<ProducerId>,
     /// The producer's `transaction.timeout.ms`.
     pub timeout_ms: i32,
-    /// The state of the latest transaction.
     pub state: TxnState,
     /// The partitions of the open transaction, by topic name.
     pub partitions: BTreeMap<String, BTreeSet<PartitionIndex>>,
-    /// The start time of the latest transaction.
     pub started_at: Option<WallClockMs>,
     /// The time of the last change, from which the transactional id's expiry is computed.
     pub updated_at: WallClockMs,

@@ -34,7 +34,6 @@ pub struct TxnRecord {
 }
 
 impl TxnRecord {
-    /// Encodes the record's key and value for the log.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(4 + self.transactional_id.len());
         key.put_i16(KEY_TYPE);

@@ -28,7 +28,6 @@ pub(super) enum Decision {
     AwaitProducerId,
 }
 
-/// The inputs of a decision, other than the request.
 pub(super) struct Decider<'a> {
     pub(super) rules: TxnRules,
     pub(super) cluster: &'a dyn Cluster,

@@ -55,7 +55,6 @@ struct Pool {
     charge_max: usize,
 }
 
-/// A future that yields a lease once the tenant's turn has come.
 pub(super) type PendingLease = BoxFuture<'static, Lease>;
 
 impl Pool {
@@ -134,7 +133,6 @@ impl MemoryPermit {
 /// in and is not charged here: see `limits.rs`.
 pub(super) struct ConnectionMemory {
     budget: Arc<MemoryBudget>,
-    /// The permit of the frame that is being received.
     incoming: MemoryPermit,
     unsent: Option<Lease>,
     /// Set while the oldest request waits for memory for its response.

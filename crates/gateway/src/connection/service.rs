@@ -12,7 +12,6 @@ use crate::outbox::FileSlice;
 
 /// Handles the request frames of one connection.
 pub(crate) trait Service: Send {
-    /// The type that represents a file range in a response.
     type File: FileSlice;
 
     /// Returns who is charged for the connection's requests, or `None` before the login.
@@ -58,7 +57,6 @@ pub(crate) trait Service: Send {
     fn call(&mut self, frame: BytesMut, decoded_bytes: usize) -> Call<Self::File>;
 }
 
-/// The result of passing a request frame to a [`Service`].
 pub enum Call<F> {
     /// The request is admitted. The future is polled after all earlier requests have completed.
     Admitted(BoxFuture<'static, Response<F>>),
@@ -79,7 +77,6 @@ pub struct Admitted<F> {
     pub(crate) permit: MemoryPermit,
 }
 
-/// The data that the connection writes in response to one request.
 pub enum Response<F> {
     /// No response is sent, as for a Produce request with acks=0.
     Nothing,

@@ -25,7 +25,6 @@ pub(super) struct RequestTimer {
 }
 
 impl RequestTimer {
-    /// Starts timing a request that is dispatched now.
     pub(super) fn new(received: Instant, now: Instant) -> RequestTimer {
         RequestTimer {
             api: None,

@@ -86,7 +86,6 @@ impl Routes {
 
 /// The administrative half of the protocol, which `ottla-admin` implements.
 pub trait Administration: Any + Send + Sync {
-    /// Returns its rows of the route table.
     fn routes(&self) -> Vec<&'static Route>;
 
     /// Runs once the broker is live, before a listener opens.

@@ -6,7 +6,6 @@ use ottla_wire::{ErrorCode, Request, messages};
 
 /// A request whose route requires a permission before the handler runs.
 pub(super) trait Deny: Request {
-    /// Returns the response that reports the authorization error `code`.
     fn deny(self, version: i16, code: ErrorCode) -> Self::Response;
 }
 

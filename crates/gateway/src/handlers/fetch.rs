@@ -33,7 +33,6 @@ use crate::{
 
 /// The replica id of a debugging consumer.
 const DEBUG_REPLICA: i32 = -2;
-/// The replica id of an ordinary consumer.
 const CONSUMER: i32 = -1;
 
 pub(super) fn admit(cx: RequestContext, body: BytesMut) -> Result<Call<File>, DecodeError> {
@@ -128,7 +127,6 @@ fn reader(cx: &RequestContext, request: &FetchRequest) -> Result<Reader, ErrorCo
 ///
 const LARGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The size limits, deadline and isolation level of a Fetch request.
 struct Limits {
     max_bytes: usize,
     min_bytes: usize,

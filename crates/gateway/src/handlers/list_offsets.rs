@@ -25,7 +25,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Kafka's debugging replica id, which may query the log start and end offsets of a follower.
 const DEBUG_REPLICA: i32 = -2;
 
-/// The parameters shared by all offset lookups of one request.
 struct Lookups<'a> {
     cx: &'a RequestContext,
     isolation: Isolation,

@@ -292,7 +292,6 @@ fn error_row(requested: &MetadataRequestTopic, error: ErrorCode) -> MetadataResp
     }
 }
 
-/// Builds the metadata of one topic for the given API version and listener.
 fn describe(
     image: &Image,
     topic: &TopicImage,

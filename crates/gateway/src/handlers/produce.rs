@@ -37,9 +37,7 @@ enum Stage {
     Resolve,
     /// Checks each batch. Waits for a blocking thread if there is much to decompress.
     Validate,
-    /// Waits for the checks of records against the schema registry.
     CheckSchemas,
-    /// Waits for the coordinator of transactional batches.
     VerifyTransaction,
 }
 
@@ -50,7 +48,6 @@ const STAGES: &[Stage] = &[
     Stage::VerifyTransaction,
 ];
 
-/// A Produce request on its way through the stages.
 struct Produce {
     /// [`Stage::Resolve`] turns its topics into `topics` and `entries`.
     request: ProduceRequest,

@@ -2,10 +2,8 @@
 
 use parking_lot::Mutex;
 
-/// The numbers of login attempts since startup, by result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoginCounts {
-    /// Connections that authenticated.
     pub succeeded: u64,
     /// Connections that failed the TLS handshake or the SASL login.
     pub failed: u64,
@@ -17,7 +15,6 @@ pub struct LoginCounts {
     pub expired: u64,
 }
 
-/// The live login counters.
 #[derive(Debug, Default)]
 pub(crate) struct LoginMetrics(Mutex<LoginCounts>);
 

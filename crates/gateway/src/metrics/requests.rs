@@ -49,7 +49,6 @@ pub(crate) struct ApiMetrics {
 pub struct ApiSnapshot {
     /// Kafka's name for the API, such as `Produce`.
     pub api: &'static str,
-    /// Number of completed requests.
     pub requests: u64,
     /// Number of error codes returned. One response can contain several.
     pub errors: u64,

@@ -16,7 +16,6 @@ impl Link {
         clock.time(now, wall)
     }
 
-    /// Returns the clock reading for the next heartbeat.
     pub fn clock_reading(&self) -> ClockReading {
         let (now, wall) = self.inner.host.clocks();
         self.inner.clock.load().reading(now, wall)

@@ -30,9 +30,6 @@ impl Link {
     }
 
     /// Spawns the thread that talks to the controllers until `shutdown`. Call it at most once.
-    ///
-    /// # Errors
-    /// The thread or its runtime could not be created.
     pub fn start(&self, shutdown: CancellationToken) -> std::io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -57,9 +54,6 @@ impl Link {
 
     /// Sends a command to the active controller, retrying until the deadline. Returns its commit
     /// index and outcome.
-    ///
-    /// # Errors
-    /// No outcome is known; see [`ControllerError`].
     pub async fn execute(
         &self,
         command: Command,

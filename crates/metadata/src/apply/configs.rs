@@ -21,7 +21,6 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 
-/// A resource's configs after pending changes, and the keys that changed.
 struct Altered {
     values: BTreeMap<String, String>,
     changed: BTreeMap<String, Option<String>>,
@@ -195,7 +194,6 @@ impl Altered {
     }
 }
 
-/// Splits a comma-separated config value into its elements.
 fn elements(list: &str) -> Vec<&str> {
     list.split(',')
         .map(str::trim)

@@ -9,7 +9,6 @@ use super::{Draft, Occurrences};
 use crate::elections::{Electable, startable};
 use crate::{CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record};
 
-/// The maximum number of partitions that one request may create.
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
 /// Rejects a request that would create too many partitions in total.

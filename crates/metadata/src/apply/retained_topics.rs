@@ -21,7 +21,6 @@ use crate::{
     Outcome, PartitionRecord, Record, Registration, RetainedTopic,
 };
 
-/// Limits on what the image retains.
 const RETAINED_TOPICS_MAX: usize = 1_000;
 const RETAINED_PARTITIONS_MAX: usize = 50_000;
 /// Each retained topic of a name costs the transactions on that name a metadata write.

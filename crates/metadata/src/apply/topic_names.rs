@@ -34,7 +34,6 @@ impl MetricNames {
         }
     }
 
-    /// Records the name of a newly created topic.
     pub(super) fn add(&mut self, name: &str) {
         if let (Some(taken), Some(own)) = (&mut self.taken, in_metrics(name)) {
             taken.insert(own, name.to_owned());

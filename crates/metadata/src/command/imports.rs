@@ -7,7 +7,6 @@ use ottla_types::{BrokerId, LeaderEpoch, TopicId};
 
 use super::{CreatePartitions, CreateTopic};
 
-/// The topic or partitions that an import of stray directories creates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImportTarget {
     Topic(CreateTopic),
@@ -19,11 +18,9 @@ pub enum ImportTarget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StraySource {
-    /// The broker that holds the stray directory.
     pub broker_id: BrokerId,
     /// The unique id in the stray directory's name.
     pub stray_id: Uuid,
-    /// The id of the topic that the stray log belonged to, if known.
     pub topic_id: Option<TopicId>,
     /// The leader epoch of the stray log's last batch; zero for an empty log.
     pub last_epoch: LeaderEpoch,

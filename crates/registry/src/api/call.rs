@@ -24,7 +24,6 @@ use crate::{
 /// Maximum size of a list in a response.
 const LISTED_BYTES_MAX: usize = 16 << 20;
 
-/// A routed request.
 pub(super) struct Request {
     pub(super) caller: Arc<dyn Caller>,
     /// The prefix of the context in `/contexts/{context}/...`, or else of the default context.

@@ -5,7 +5,6 @@ use std::{cmp::Reverse, net::IpAddr};
 use ottla_budget::{Ledger, Tenant, Usage};
 use tokio::sync::oneshot;
 
-/// Maximum number of unfinished handshakes per listener.
 pub(super) const PENDING_MAX: usize = 256;
 
 /// The unfinished handshakes, oldest first. Dropping a sender evicts its handshake.

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
 
-/// A queue of byte buffers and their total length.
 #[derive(Debug, Default)]
 pub(super) struct Pieces {
     pieces: VecDeque<Bytes>,
@@ -12,7 +11,6 @@ pub(super) struct Pieces {
 }
 
 impl Pieces {
-    /// Appends a buffer to the queue.
     pub(super) fn push(&mut self, piece: Bytes) {
         if !piece.is_empty() {
             self.bytes += piece.len();
@@ -20,7 +18,6 @@ impl Pieces {
         }
     }
 
-    /// Returns the number of queued buffers.
     pub(super) fn count(&self) -> usize {
         self.pieces.len()
     }

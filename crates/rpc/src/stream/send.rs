@@ -78,7 +78,6 @@ impl Outgoing for LeaderMessage {
     }
 }
 
-/// The way in which an outgoing gRPC stream ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     /// A request stream ends without trailers.
@@ -87,7 +86,6 @@ pub(super) enum End {
     Status,
 }
 
-/// A stream of messages as the body of a request or a response.
 pub(super) struct Outbound<S> {
     messages: S,
     encoded: Encoded,

@@ -26,12 +26,9 @@ use crate::replication::{FollowerMessage, LeaderMessage};
 
 pub(super) const PATH: &str = "/ottla.replication.Replication/Replicate";
 
-/// The leader's handler for replica streams.
 pub trait Replicate: Clone + Send + 'static {
-    /// The stream of messages sent to the follower.
     type Outbound: Stream<Item = LeaderMessage> + Send + 'static;
 
-    /// Handles a stream that a follower has opened.
     fn replicate(
         self,
         inbound: Messages<FollowerMessage>,

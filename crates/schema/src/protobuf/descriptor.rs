@@ -330,7 +330,6 @@ impl Options {
     }
 }
 
-/// The value of the boolean option `number`.
 pub(super) fn flag(options: &Option<Options>, number: u32) -> Option<bool> {
     let mut value = options.as_ref()?.values(number).last()?;
     Some(prost::encoding::decode_varint(&mut value).ok()? != 0)
@@ -368,7 +367,6 @@ pub(super) fn qualify(scope: &str, name: &str) -> String {
     }
 }
 
-/// The keyword of a scalar type.
 pub(super) fn keyword(kind: Type) -> String {
     kind.as_str_name()["TYPE_".len()..].to_ascii_lowercase()
 }

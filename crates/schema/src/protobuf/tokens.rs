@@ -28,7 +28,6 @@ impl<'a> Tokens<'a> {
         Ok(tokens)
     }
 
-    /// Returns the current token and moves to the next.
     pub(super) fn advance(&mut self) -> Result<&'a str> {
         let mut rest = &self.text[self.start + self.token.len()..];
         loop {

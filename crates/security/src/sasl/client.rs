@@ -15,7 +15,6 @@ use crate::{
     scram::ClientFirst,
 };
 
-/// A client's mechanism and credentials.
 pub struct SaslClient {
     mechanism: Mechanism,
     credentials: Credentials,

@@ -18,7 +18,6 @@ use crate::{
 /// Upper bound of a session lifetime, which keeps deadlines from overflowing.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
-/// The enabled mechanisms and the credentials of one listener.
 #[derive(Default)]
 pub struct SaslServer {
     /// Each mechanism with its `connections.max.reauth.ms`.
@@ -95,7 +94,6 @@ impl SaslServer {
         Ok(())
     }
 
-    /// Returns the enabled mechanisms.
     pub fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
         self.mechanisms.iter().map(|(mechanism, _)| *mechanism)
     }

@@ -20,7 +20,6 @@ const SALT_ALPHABET: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLM
 /// The credential whose password a client has proved to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof {
-    /// The mechanism of the exchange.
     pub mechanism: ScramMechanism,
     /// Whether the user was in the cluster metadata, and not only in this node's configuration.
     pub is_stored: bool,

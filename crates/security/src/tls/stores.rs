@@ -68,7 +68,6 @@ pub(super) fn identity(properties: &Properties) -> Result<Option<CertifiedKey>, 
         .map_err(|reason| properties.error(source, reason))
 }
 
-/// Loads the trusted certificates, if a trust store is configured.
 pub(super) fn trusted(properties: &Properties) -> Result<Option<Certificates>, SettingError> {
     match load(
         properties,

@@ -61,7 +61,6 @@ macro_rules! delegate_signatures {
     };
 }
 
-/// Verifies the certificate of a server.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     webpki: Arc<WebPkiServerVerifier>,
@@ -143,7 +142,6 @@ impl ServerCertVerifier for ServerVerifier {
     delegate_signatures!();
 }
 
-/// Verifies the certificate of a client.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,

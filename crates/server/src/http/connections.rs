@@ -28,7 +28,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const RECLAIM_DELAY: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The open connections of one port.
 pub(crate) struct Connections {
     resource: &'static str,
     capacity: usize,

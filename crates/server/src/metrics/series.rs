@@ -24,7 +24,6 @@ macro_rules! families {
 }
 pub(super) use families;
 
-/// The labels of one series.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Labels<'a> {
     group: Option<&'a str>,

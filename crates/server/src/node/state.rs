@@ -84,7 +84,6 @@ impl NodeState {
         }
     }
 
-    /// Adds budgets to the metrics.
     pub(super) fn report(&self, usage: impl Fn() -> Vec<Usage> + Send + 'static) {
         self.port_budgets.lock().push(Box::new(usage));
     }

@@ -44,7 +44,6 @@ impl ActiveSegment {
         Ok(true)
     }
 
-    /// Appends the buffered index entries to the index files.
     pub(crate) fn write_indexes(&mut self) -> Result<(), DiskError> {
         let (offsets, times) = (self.indexes.offset_count(), self.indexes.time_count());
         // Write the time index first. Recovery resumes at the last offset entry, so after a crash

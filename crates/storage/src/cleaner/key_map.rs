@@ -17,7 +17,6 @@ struct Entry {
     record: u32,
 }
 
-/// Maps keys to their latest record.
 #[derive(Debug)]
 pub(super) struct KeyMap {
     hasher: SipHasher24,

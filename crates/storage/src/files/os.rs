@@ -19,7 +19,6 @@ use crate::nonblocking::may_wait;
 /// Number of log directories that this process has locked. They share its limit on open files.
 static LOCKED_DIRS: AtomicUsize = AtomicUsize::new(0);
 
-/// The file system of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsFiles;
 

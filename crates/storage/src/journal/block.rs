@@ -27,7 +27,6 @@ pub(crate) struct JournalEntry {
     /// The position of the first batch in the segment file.
     pub(crate) position: u64,
     pub(crate) batches: Vec<Bytes>,
-    /// The total size of `batches`.
     pub(crate) bytes: usize,
 }
 
@@ -59,7 +58,6 @@ pub(super) fn align(buffer: &mut Vec<u8>, bytes: usize) -> usize {
     buffer.len()
 }
 
-/// Encodes a block in `buffer`.
 pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut Vec<u8>) -> &'a [u8] {
     let size = fit(entries, usize::MAX).map_or(0, |(_, size)| size);
     let start = align(buffer, size);

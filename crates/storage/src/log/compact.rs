@@ -12,7 +12,6 @@ use crate::error::{CleanError, DiskError, LogError};
 use crate::segment::Segment;
 
 impl Log {
-    /// Returns the offsets that describe how far the log is compacted.
     pub fn cleaner_marks(&self) -> CleanerMarks {
         self.shared.cleaner.load().marks
     }
@@ -108,9 +107,6 @@ impl Log {
     }
 
     /// Rolls the active segment if it has at least `bytes`, so that the cleaner can compact it.
-    ///
-    /// # Errors
-    /// The log cannot be rolled.
     pub fn roll_for_cleaning(&mut self, bytes: u64, now: WallClockMs) -> Result<(), LogError> {
         self.ensure_writable()?;
         if self.active.segment.size_bytes() >= bytes {

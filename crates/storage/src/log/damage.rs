@@ -97,9 +97,6 @@ impl Log {
     ///
     /// If the log was `refilled` from the leader, quarantined files are deleted. Otherwise they are
     /// renamed to `.lost` for manual recovery, and their names are returned.
-    ///
-    /// # Errors
-    /// The directory cannot be modified.
     pub fn forget_damage(&mut self, refilled: bool) -> Result<Vec<String>, LogError> {
         self.ensure_writable()?;
         let mut kept = Vec::new();

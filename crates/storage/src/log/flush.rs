@@ -67,7 +67,6 @@ impl FlushDone {
         self.generation
     }
 
-    /// Returns whether the flush succeeded.
     pub fn is_ok(&self) -> bool {
         self.result.is_ok()
     }
@@ -172,7 +171,6 @@ fn sync_if_present(state: &DirState, path: &Path) -> Result<(), DiskError> {
 }
 
 impl Log {
-    /// Returns whether a flush has any work to do.
     pub fn needs_flush(&self) -> bool {
         self.flushed_offset < self.log_end_offset() || self.has_file_work()
     }
@@ -280,7 +278,6 @@ impl Log {
         Ok(())
     }
 
-    /// Removes superseded producer snapshots.
     fn remove_obsolete_snapshots(&mut self) -> Result<(), LogError> {
         // Keep the two newest snapshots and those at segment base offsets.
         while self.snapshots.len() > 2 {

@@ -41,10 +41,8 @@ use crate::reader::{Shared, Snapshot};
 /// Maximum size of `leader-epoch-checkpoint`. A larger file is treated as corrupt.
 const EPOCHS_BYTES_MAX: usize = 64 << 20;
 
-/// A report of the recovery performed while opening a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Whether the log was newly created.
     pub created: bool,
     /// Bytes truncated or quarantined from the end of the log.
     pub truncated_bytes: u64,
@@ -55,11 +53,9 @@ pub struct Recovery {
     pub damaged_below_durable: bool,
     /// Whether a checkpointed offset was beyond the recovered log end offset (S-4).
     pub checkpoint_ahead: bool,
-    /// Bytes whose CRC was checked.
     pub scanned_bytes: u64,
     /// Bytes replayed after the latest snapshot to rebuild the producer state.
     pub replayed_bytes: u64,
-    /// Number of segments whose indexes were rebuilt.
     pub indexes_rebuilt: usize,
 }
 
@@ -100,7 +96,6 @@ pub(crate) struct OpenLog {
     pub(crate) now: WallClockMs,
 }
 
-/// The files of a partition directory.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     pub(super) logs: BTreeSet<Offset>,

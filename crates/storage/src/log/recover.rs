@@ -23,7 +23,6 @@ use crate::segment::{Segment, SegmentEnd};
 pub(super) use continuity::BadHeader;
 pub(super) use swap::finish_swap;
 
-/// The segments as they are after recovery.
 #[derive(Debug)]
 pub(super) struct Recovered {
     pub(super) sealed: Vec<Arc<Segment>>,
@@ -191,7 +190,6 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
     Ok(recovery.finish(sealed, active, indexes_rebuilt, false))
 }
 
-/// The state of an in-progress log recovery.
 struct SegmentRecovery<'a> {
     open: &'a OpenLog,
     truncated_bytes: u64,

@@ -93,9 +93,6 @@ impl Log {
 
     /// Deletes segments below `high_watermark` that exceed `retention.ms` or `retention.bytes`, and
     /// segments below the log start offset. Ages are measured at the earliest bound of `now`.
-    ///
-    /// # Errors
-    /// The directory cannot be modified.
     pub fn apply_retention(
         &mut self,
         now: impl Into<TimeBounds>,

@@ -28,15 +28,12 @@ const WRITTEN_LOGS: &str = "ottla-written-logs";
 /// Maximum size of a checkpoint file. A larger file is ignored.
 const CHECKPOINT_BYTES_MAX: usize = 256 << 20;
 
-/// The offsets to checkpoint for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMarks {
     pub topic: String,
     /// The topic id and partition index, used to discard the offsets of a deleted topic.
     pub id: PartitionId,
-    /// The offset below which all records are durable.
     pub recovery_point: Offset,
-    /// First offset that can be read.
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
 }
@@ -66,7 +63,6 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Loads the checkpoint files.
     pub(super) fn read(state: &DirState) -> Result<Checkpoints, DiskError> {
         let high_watermarks = read_checkpoint(state, HIGH_WATERMARKS)?;
         let page_logs = match read_derived(state, PAGE_LOGS)? {

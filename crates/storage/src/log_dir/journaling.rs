@@ -30,7 +30,6 @@ impl LogDir {
         self.journal = Arc::new(Journal::new(Arc::clone(&self.state), config));
     }
 
-    /// Returns the journal's sizes and counters.
     pub fn journal_stats(&self) -> JournalStats {
         self.journal.stats()
     }

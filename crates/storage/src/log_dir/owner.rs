@@ -17,7 +17,6 @@ use crate::names;
 /// The identity stored in a directory's `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirOwner {
-    /// The node that owns the directory.
     pub node_id: BrokerId,
     /// The cluster that the directory was formatted for or has joined.
     pub cluster_id: Option<String>,
@@ -51,9 +50,6 @@ impl DirOwner {
 
     /// Durably writes `meta.properties` to a directory that is not a log directory, creating it if
     /// missing.
-    ///
-    /// # Errors
-    /// The directory cannot be written.
     pub fn write(
         files: Arc<dyn Files>,
         dir: &Path,

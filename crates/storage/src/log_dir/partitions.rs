@@ -85,9 +85,6 @@ impl LogDir {
     /// Marks half-created partition directories for [`LogDir::purge_deleted`] and returns their
     /// number. They hold no data, because the topic id is written before the first segment. Call it
     /// at startup, before opening any log.
-    ///
-    /// # Errors
-    /// The directory cannot be read or modified.
     pub fn delete_half_created(&self) -> Result<usize, LogDirError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
@@ -422,9 +419,6 @@ impl LogDir {
     }
 
     /// Removes the directories of deleted partitions and returns their number. May block for long.
-    ///
-    /// # Errors
-    /// The directory cannot be modified.
     pub fn purge_deleted(&self) -> Result<usize, LogDirError> {
         self.state.ensure_online()?;
         let entries =

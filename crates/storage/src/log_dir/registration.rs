@@ -25,9 +25,6 @@ impl LogDir {
     }
 
     /// Makes a directory count as an older copy at its next registration, without opening it.
-    ///
-    /// # Errors
-    /// The directory cannot be read or written.
     pub fn mark_as_copy(files: Arc<dyn Files>, path: &Path) -> Result<(), DiskError> {
         let state = DirState::new(files, path.to_owned());
         read(&state)?.map_or(Ok(()), |_| write(&state, BrokerEpoch::ZERO))

@@ -31,9 +31,6 @@ pub enum Disposal {
 impl LogDir {
     /// Durably records that this replica was assigned again after its removal in leader epoch
     /// `removal`.
-    ///
-    /// # Errors
-    /// The partition directory cannot be written.
     pub fn record_readded(
         &self,
         topic: &str,

@@ -38,7 +38,6 @@ impl NameReservations {
     }
 }
 
-/// The result of successfully reserving a directory name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reservation {
     AlreadyHeld,

@@ -51,9 +51,6 @@ impl RetainedLog {
 
 impl LogDir {
     /// Finds the retained logs on disk. Call it at startup, before opening any log.
-    ///
-    /// # Errors
-    /// The log directory cannot be read.
     pub fn load_retained(&self) -> Result<(), DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;

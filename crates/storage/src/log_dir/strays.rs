@@ -35,9 +35,7 @@ pub struct Stray {
     pub topic: String,
     /// The topic id, if the directory has a readable one.
     pub topic_id: Option<TopicId>,
-    /// The partition index that the log had.
     pub partition: PartitionIndex,
-    /// Total size of the log's segments.
     pub size_bytes: u64,
     /// First offset that was readable.
     pub log_start_offset: Offset,
@@ -108,18 +106,12 @@ impl LogDir {
     }
 
     /// Counts the strays on disk, which an operator may have moved by hand.
-    ///
-    /// # Errors
-    /// The log directory cannot be read.
     pub fn recount_strays(&self) -> Result<usize, DiskError> {
         let _changing = self.strays.changing.lock();
         Ok(self.find_strays()?.len())
     }
 
     /// Describes every stray, sorted by name. Reads the tail of each and changes nothing.
-    ///
-    /// # Errors
-    /// The log directory cannot be read.
     pub fn list_strays(&self) -> Result<Vec<Stray>, DiskError> {
         let mut strays = {
             let _changing = self.strays.changing.lock();
@@ -133,9 +125,6 @@ impl LogDir {
     }
 
     /// Deletes these strays; ids that do not exist are ignored. Blocks until the space is free.
-    ///
-    /// # Errors
-    /// The log directory cannot be changed.
     pub fn purge_strays(&self, ids: &[Uuid]) -> Result<(), LogDirError> {
         self.state.ensure_online()?;
         let changing = self.strays.changing.lock();

@@ -10,7 +10,6 @@ use super::{LogReader, Snapshot};
 use crate::scan::Corruption;
 use crate::segment::Segment;
 
-/// The location of corruption in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The first offset known to be lost.
@@ -22,7 +21,6 @@ pub struct Damage {
     pub(super) generation: u64,
 }
 
-/// The location and cause of a corrupt batch.
 #[derive(Debug)]
 pub(super) struct CorruptBatch {
     pub(super) segment: Offset,
@@ -88,7 +86,6 @@ impl LogReader {
         })));
     }
 
-    /// Records corruption in the current log generation.
     pub(crate) fn report_damage(
         &self,
         segment: Offset,

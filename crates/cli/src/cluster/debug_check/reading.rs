@@ -19,9 +19,7 @@ pub(super) struct ReplicaSnapshot {
     pub(super) records: Vec<RecordFacts>,
 }
 
-/// The reason why a replica could not be read.
 pub(super) enum ReadError {
-    /// The replica's data is corrupt.
     Damaged(String),
     Failed(AdminError),
 }

@@ -54,13 +54,10 @@ pub struct InternalTopic {
 /// A condition that heartbeat responses report for as long as it lasts.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Status {
-    /// These source topics do not exist.
     #[error("source topics are missing: {}", abbreviated(.0))]
     MissingSourceTopics(Vec<String>),
-    /// The partition counts do not fit the topology.
     #[error("{0}")]
     IncorrectlyPartitioned(String),
-    /// These internal topics have to be created.
     #[error("internal topics are missing: {}", abbreviated(.0))]
     MissingInternalTopics(Vec<String>),
     /// A member asked all instances to stop.
@@ -90,7 +87,6 @@ pub struct Layout {
 }
 
 impl Subtopology {
-    /// Returns the topics that the tasks consume.
     pub fn inputs(&self) -> impl Iterator<Item = &String> {
         self.sources.iter().chain(self.repartition_sources.keys())
     }
@@ -135,7 +131,6 @@ impl Topology {
         self.subtopologies.iter().flat_map(Subtopology::inputs)
     }
 
-    /// Returns the repartition and changelog topics by name.
     pub fn internal_topics(&self) -> BTreeMap<&String, &InternalTopic> {
         let subtopologies = self.subtopologies.iter();
         subtopologies
@@ -143,7 +138,6 @@ impl Topology {
             .collect()
     }
 
-    /// Returns every topic that the topology names.
     pub fn topics(&self) -> BTreeSet<&String> {
         let subtopologies = self.subtopologies.iter();
         let outputs =

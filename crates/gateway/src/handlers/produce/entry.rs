@@ -53,7 +53,6 @@ impl Entry {
     }
 }
 
-/// The error details for a rejected produce batch.
 pub(super) struct Rejection {
     pub(super) code: ErrorCode,
     pub(super) message: Option<String>,

@@ -12,7 +12,6 @@ use ottla_wire::{
 
 use crate::context::RequestContext;
 
-/// Maximum number of references to topics in one topology.
 const REFERENCES_MAX: usize = 10_000;
 
 pub(super) fn parse(cx: &RequestContext, sent: &wire::Topology) -> Result<Topology, Rejection> {

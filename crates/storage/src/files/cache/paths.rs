@@ -109,7 +109,6 @@ impl Paths {
         Ok(removed)
     }
 
-    /// Unregisters a handle that is dropped.
     pub(super) fn forget(&self, id: HandleId) {
         self.table.lock().remove(id);
     }
