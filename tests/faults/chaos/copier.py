@@ -1,8 +1,8 @@
 """One instance of the exactly-once copy job, using confluent-kafka (transaction protocol version 1).
 
 Usage: `python -m faults.chaos.copier BOOTSTRAP INPUT OUTPUT INSTANCE HISTORY [strict]`. The process exits on any error
-that an abort cannot resolve (if strict, on any error), and `transactions.py` restarts it. `java/Copier.java` is the same
-job with the Java client.
+that an abort cannot resolve (if strict, on any error), and `transactions.py` restarts it. `java/Copier.java` is the
+same job with the Java client.
 """
 
 import itertools

@@ -53,7 +53,8 @@ def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: 
     assert f"to {level + 1}" in operator.run("cluster upgrade")
     assert "already" in operator.run("cluster upgrade")
     assert "cannot be lowered" in operator.run(f"cluster features --downgrade ottla.version={level} --lossy", code=1)
-    assert any(f"finalize ottla.version={level + 1}" in cluster.log_path(node).read_text() for node in cluster.broker_ids)
+    logs = "".join(cluster.log_path(node).read_text() for node in cluster.broker_ids)
+    assert f"finalize ottla.version={level + 1}" in logs
     reason = f"ottla.version {level + 1} is finalized"
     for node in (2, 103):
         until("the level file", 30, lambda node=node: list(cluster.data_dir(node).rglob("ottla-level")))

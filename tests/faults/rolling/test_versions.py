@@ -1,7 +1,7 @@
 """Rolls a cluster from the first release to this build, back, and forward again, and then finalizes the upgrade.
 
-Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (S-27). This build runs
-with its unreleased level, so that there is always a level to finalize.
+Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (S-27). This build
+runs with its unreleased level, so that there is always a level to finalize.
 """
 
 import signal
@@ -39,7 +39,8 @@ def test_upgrade_roll_back_upgrade_and_finalize(binary: Path, console: Console, 
     require_verifier()
     old = release_binary(binary)
     history, job_history = History(workspace / "versions.jsonl"), workspace / "job.jsonl"
-    history.begin("versions", [FAULT], recorded.OUTAGE_EVENTS, {OUTPUT: {"transactional": True}}, copies={OUTPUT: TOPIC})
+    kinds = {OUTPUT: {"transactional": True}}
+    history.begin("versions", [FAULT], recorded.OUTAGE_EVENTS, kinds, copies={OUTPUT: TOPIC})
     with OttlaProcesses(old) as cluster, history, ExitStack() as stack:
         for topic in (TOPIC, OUTPUT):
             topics.create(cluster.bootstrap, topic, PARTITIONS)
