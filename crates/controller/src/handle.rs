@@ -52,7 +52,6 @@ pub struct ControllerMetrics {
     pub log_end_index: u64,
     pub applied_index: u64,
     pub snapshot_index: u64,
-    pub purged_index: u64,
     /// `LastAppliedRecordLagMs`: how long the applied state has been behind the log.
     pub last_applied_lag_ms: u64,
     pub voters: usize,
@@ -190,7 +189,6 @@ impl ControllerHandle {
             log_end_index: state.last_log.map_or(0, |id| id.index),
             applied_index: state.applied.unwrap_or(0),
             snapshot_index: state.snapshot.unwrap_or(0),
-            purged_index: state.purged.unwrap_or(0),
             last_applied_lag_ms: *self.lag.borrow(),
             voters: state.all_voters().len(),
             stale_store: self.quorum.is_stale(),

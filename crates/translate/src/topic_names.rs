@@ -1,8 +1,7 @@
 //! The names of Kafka's internal topics.
 
-pub use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
+pub use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
 
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The reserved name of Kafka's KRaft metadata log. Ottla never creates a topic with this name.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];

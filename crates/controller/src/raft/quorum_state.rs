@@ -37,7 +37,6 @@ pub(crate) struct QuorumState {
     pub(crate) committed: Option<LogId>,
     pub(crate) applied: Option<u64>,
     pub(crate) snapshot: Option<u64>,
-    pub(crate) purged: Option<u64>,
     /// The voter sets; there are two during a joint-consensus membership change.
     pub(crate) voters: Vec<BTreeSet<ReplicaKey>>,
     /// The voters as of the last completed membership change. Operators can rely on this set when
@@ -73,7 +72,6 @@ impl QuorumState {
             committed: metrics.local_committed,
             applied: metrics.last_applied.map(|id| id.index),
             snapshot: metrics.snapshot.map(|id| id.index),
-            purged: metrics.purged.map(|id| id.index),
             voters: membership.get_joint_config().clone(),
             settled_voters: settled_voters(metrics, &before.settled_voters),
             learners: membership.learner_ids().collect(),
