@@ -8,7 +8,16 @@ use tracing::{error, info, warn};
 use ottla_admin::Loggers;
 use ottla_config::{ConfigFile, ServerConfig, Sources};
 
-use crate::{dev::{DevOptions, dev_sources}, exit::ExitReason, hostname, listen::BoundListeners, node::{Node, shutdown_timeout}, preflight::Preflight, signals::Signals, threads::{self, Runtimes}};
+use crate::{
+    dev::{DevOptions, dev_sources},
+    exit::ExitReason,
+    hostname,
+    listen::BoundListeners,
+    node::{Node, shutdown_timeout},
+    preflight::Preflight,
+    signals::Signals,
+    threads::{self, Runtimes},
+};
 
 /// Runs one node (`ottla server`) until a signal or a fatal error stops it.
 #[must_use]
