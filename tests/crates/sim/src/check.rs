@@ -1,31 +1,18 @@
 //! Invariant checks, run after every event that may have changed a replica or the metadata.
 
 mod full_logs;
-mod seen;
 
 use ottla_invariants::{Violation, check_marks, check_pair, check_replica};
 use ottla_metadata::Image;
 use ottla_types::PartitionId;
 
-use crate::{originals::Stored, world::World};
-
-pub(crate) use seen::{ReplicaState, ReplicaStates};
-use seen::{facts_of, is_unchanged, refreshed};
+use crate::{
+    originals::Stored,
+    state::replicas::{ReplicaState, facts_of, is_unchanged, refreshed},
+    world::World,
+};
 
 impl World {
-    /// Records a violation of the invariant `id`, which ends the run.
-    pub(crate) fn violated(&mut self, id: &'static str, message: String) {
-        self.found(vec![Violation::new(id, message)]);
-    }
-
-    pub(crate) fn found(&mut self, found: Vec<Violation>) {
-        for violation in found {
-            self.trace
-                .line(self.now, || format!("VIOLATION {violation}"));
-            self.violations.push(violation);
-        }
-    }
-
     /// Checks the replicas of one node after its broker has run.
     pub(crate) fn check_node(&mut self, node: usize) {
         self.check_failed_disk(node);

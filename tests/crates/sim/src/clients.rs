@@ -2,16 +2,12 @@
 
 mod deletions;
 mod final_read;
-mod journal;
 mod producer_ids;
 mod producers;
 mod readers;
 
-use std::collections::BTreeMap;
+use futures::FutureExt as _;
 
-use futures::{FutureExt as _, future::BoxFuture};
-
-use ottla_broker::{DeleteRecordsError, ProduceError, Produced};
 use ottla_metadata::Image;
 use ottla_types::{Offset, PartitionId};
 
@@ -19,81 +15,12 @@ use crate::{
     event::{ClientMessage, Event},
     net::Place,
     params::{Micros, SECOND},
-    promises::Promises,
+    state::clients::{CachedLeader, PendingRequest},
     world::World,
 };
 
-pub(crate) use journal::Journal;
-use journal::Operation;
-use producer_ids::ProducerIds;
-pub(crate) use producers::Producer;
-pub(crate) use readers::Reader;
-
 /// Broker-side timeout of produce and DeleteRecords requests.
 const BROKER_TIMEOUT: Micros = 30 * SECOND;
-
-/// A client request that a broker has not responded to yet.
-pub(crate) enum PendingRequest {
-    Produce {
-        client: usize,
-        token: u64,
-        pending: BoxFuture<'static, Vec<Result<Produced, ProduceError>>>,
-    },
-    End {
-        id: PartitionId,
-        operation: Option<Operation>,
-        before: i64,
-        pending: BoxFuture<'static, Option<Offset>>,
-    },
-    Delete {
-        id: PartitionId,
-        pending: BoxFuture<'static, Result<Offset, DeleteRecordsError>>,
-    },
-}
-
-/// A partition's leader according to the clients' metadata cache.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CachedLeader {
-    pub(crate) leader: Option<usize>,
-    pub(crate) epoch: i32,
-}
-
-/// State of all simulated producers and consumers.
-#[derive(Default)]
-pub(crate) struct Clients {
-    pub(crate) producers: Vec<Producer>,
-    pub(crate) readers: Vec<Reader>,
-    pub(crate) promises: Promises,
-    pub(crate) journal: Journal,
-    /// Broken client connections. Further requests on them are dropped.
-    pub(crate) broken: BTreeMap<u64, bool>,
-    pub(crate) known: BTreeMap<PartitionId, CachedLeader>,
-    producer_ids: ProducerIds,
-    /// Set at the end of a run: clients finish pending requests but start no new writes.
-    pub(crate) stopping: bool,
-}
-
-impl PendingRequest {
-    /// Returns whether this is a ListOffsets request for `partition`.
-    pub(crate) fn lists_offsets_of(&self, partition: PartitionId) -> bool {
-        matches!(self, PendingRequest::End { id, .. } if *id == partition)
-    }
-}
-
-impl Clients {
-    /// Creates an empty set of clients. With `with_history`, their operations are recorded for the
-    /// history verifier, which is slow.
-    pub(crate) fn new(with_history: bool) -> Clients {
-        Clients {
-            journal: if with_history {
-                Journal::begin()
-            } else {
-                Journal::default()
-            },
-            ..Clients::default()
-        }
-    }
-}
 
 impl World {
     /// Resets the clients of a partition after a power failure lost its records from offset `end`
@@ -116,7 +43,7 @@ impl World {
         let reachable: Vec<usize> = (0..self.nodes.len())
             .filter(|node| {
                 self.nodes[*node].broker.is_some()
-                    && self.nodes[*node].paused.is_none()
+                    && !self.nodes[*node].paused
                     && self.net.is_connected(Place::Clients, Place::Broker(*node))
             })
             .collect();

@@ -11,29 +11,24 @@ use tokio::time::Instant;
 use ottla_link::{ControllerError, Link};
 use ottla_metadata::{Command, Outcome};
 
-use crate::{
-    event::Request,
-    params::{MS, Micros, SECOND},
-    world::World,
-};
+use crate::params::{MS, Micros};
 
-const ATTEMPT_TIMEOUT: Micros = 2 * SECOND;
 const RETRY_BACKOFF: Micros = 20 * MS;
 
-struct PendingCommand {
-    command: Command,
-    deadline: Instant,
+pub(crate) struct PendingCommand {
+    pub(crate) command: Command,
+    pub(crate) deadline: Instant,
     reply: oneshot::Sender<(u64, Outcome)>,
     /// Request token of the latest attempt.
-    token: Option<u64>,
-    send_at: Micros,
+    pub(crate) token: Option<u64>,
+    pub(crate) send_at: Micros,
 }
 
 /// The controller commands that one broker is waiting for.
 #[derive(Default)]
 pub(crate) struct Commands {
-    submitted: Option<mpsc::Receiver<PendingCommand>>,
-    pending: Vec<PendingCommand>,
+    pub(crate) submitted: Option<mpsc::Receiver<PendingCommand>>,
+    pub(crate) pending: Vec<PendingCommand>,
 }
 
 impl Commands {
@@ -68,33 +63,5 @@ impl Commands {
             (Some(index), None) => self.pending[index].send_at = now + RETRY_BACKOFF,
             (None, _) => {}
         }
-    }
-}
-
-impl World {
-    /// Sends a broker's new controller commands and retries, and expires those past their deadline.
-    pub(crate) fn send_commands(&mut self, node: usize) {
-        let at = &mut self.nodes[node];
-        let mut pending = std::mem::take(&mut at.link.commands.pending);
-        pending.extend(
-            at.link
-                .commands
-                .submitted
-                .iter()
-                .flat_map(mpsc::Receiver::try_iter),
-        );
-        pending.retain(|call| at.deadline(0) < call.deadline);
-        for call in &mut pending {
-            if call.send_at <= self.now {
-                let (token, command) = (self.new_id(), Box::new(call.command.clone()));
-                (call.token, call.send_at) = (Some(token), self.now + ATTEMPT_TIMEOUT);
-                if matches!(*command, Command::Barrier) {
-                    self.trace
-                        .reach("a leader checked its leadership with the controller");
-                }
-                self.send_to_controller(node, Request::Execute { token, command });
-            }
-        }
-        self.nodes[node].link.commands.pending = pending;
     }
 }

@@ -4,86 +4,28 @@
 //! commands and responses. The metadata state machine and broker fencing are production code.
 
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use ottla_link::SessionState;
 use ottla_metadata::{
-    ClusterState, Command, Image, Outcome, Record,
-    clock::{ClockPoll, NodeClock},
+    Command, Outcome,
     sessions::{Action, Beat, Dial, FenceReason, Limits, Probe, Sessions},
     violations_between,
 };
-use ottla_types::{BrokerEpoch, BrokerId, ClockReading, MonotonicMs};
+use ottla_types::{BrokerEpoch, ClockReading, MonotonicMs};
 
 use crate::{
     event::{Event, NodeEvent, Request, Response},
     net::Place,
-    node::true_time,
-    params::{MS, Micros},
-    standby::Standby,
+    params::{MS, Micros, true_time},
     world::World,
 };
 
 /// Broker session timeout. This and `GRACE` match the defaults of `ControllerConfig`.
 const SESSION: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(250);
-
-/// State of the simulated controller quorum.
-pub(crate) struct Controllers {
-    pub(crate) state: ClusterState,
-    standby: Standby,
-    /// The metadata records of each committed command, by log index.
-    pub(crate) log: Vec<(u64, Arc<Vec<Record>>)>,
-    pub(crate) term: u64,
-    /// When the active controller was elected; `None` during an election.
-    pub(crate) active: Option<Micros>,
-    /// The active controller's broker sessions.
-    sessions: Option<Sessions>,
-    /// The brokers' clocks and that of the controller, which is a separate node with the true time.
-    clocks: ClockPoll,
-}
-
-impl Default for Controllers {
-    fn default() -> Controllers {
-        Controllers {
-            state: ClusterState::default(),
-            standby: Standby::default(),
-            log: Vec::new(),
-            term: 1,
-            active: Some(0),
-            sessions: None,
-            clocks: ClockPoll::new(
-                BrokerId(100),
-                NodeClock::new(MonotonicMs(0), true_time(0), 2_000),
-            ),
-        }
-    }
-}
-
-impl Controllers {
-    pub(crate) fn index(&self) -> u64 {
-        self.state.image().index
-    }
-
-    pub(crate) fn image(&self) -> &Image {
-        self.state.image()
-    }
-
-    pub(crate) fn live(&self, now: Instant) -> BTreeSet<BrokerId> {
-        let sessions = self.sessions.as_ref();
-        sessions.map_or_else(BTreeSet::new, |sessions| sessions.live(now))
-    }
-
-    fn sync(&mut self, now: Instant) {
-        let image = self.state.image();
-        if let Some(sessions) = &mut self.sessions {
-            sessions.sync(image, image.index, now);
-        }
-    }
-}
 
 impl World {
     /// Commits a command, checks the metadata invariants and schedules delivery to all brokers.

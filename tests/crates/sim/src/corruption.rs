@@ -9,37 +9,11 @@ use ottla_records::batches;
 use ottla_storage::testing::MemFiles;
 use ottla_types::PartitionId;
 
-use crate::{rng::Rng, topics::TOPIC, world::World};
+use crate::{rng::Rng, state::faults::CorruptBatch, topics::TOPIC, world::World};
 
 /// Byte range of the partition leader epoch in a batch header. The CRC does not cover it, so
 /// corruption there is undetectable.
 const UNCHECKED: std::ops::Range<usize> = 12..16;
-
-/// A batch with an injected bit flip.
-pub(crate) struct CorruptBatch {
-    pub(crate) id: PartitionId,
-    path: PathBuf,
-    position: usize,
-    original: Vec<u8>,
-    corrupt: Vec<u8>,
-    /// The offset after the batch's last record.
-    next: i64,
-}
-
-impl CorruptBatch {
-    /// Writes the corrupt bytes. Returns `false` if the batch is no longer in the file.
-    fn inject(&self, files: &MemFiles) -> bool {
-        files.swap(&self.path, self.position, &self.original, &self.corrupt)
-    }
-
-    fn undo(&self, files: &MemFiles) -> bool {
-        files.swap(&self.path, self.position, &self.corrupt, &self.original)
-    }
-
-    fn is_present(&self, files: &MemFiles) -> bool {
-        self.undo(files) && self.inject(files)
-    }
-}
 
 impl World {
     /// Flips a bit in a random batch below the recovery point, if the node has such a batch.

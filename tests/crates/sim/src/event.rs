@@ -9,15 +9,15 @@ use ottla_link::SessionState;
 use ottla_metadata::{Command, Outcome, sessions::Beat};
 use ottla_types::BrokerEpoch;
 
-use crate::{net::Place, params::Micros, world::World};
+use crate::{net::Place, params::Micros};
 
 pub(crate) use self::{
     client::{ClientMessage, Fetched},
     group::{GroupMessage, GroupRequest, Reply},
 };
 
-/// A deferred change of the simulation state.
-pub(crate) type Action = Box<dyn FnOnce(&mut World)>;
+/// A deferred change of the simulation state `W`.
+pub(crate) type Action<W> = Box<dyn FnOnce(&mut W)>;
 
 /// An event for one incarnation of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) enum NodeEvent {
 }
 
 /// A simulation event.
-pub(crate) enum Event {
+pub(crate) enum Event<W> {
     Node {
         node: usize,
         incarnation: u32,
@@ -79,7 +79,7 @@ pub(crate) enum Event {
     /// A group member's timer fires, or a group request or response arrives.
     Group(GroupMessage),
     /// A timer or message of a task arrives at the given place.
-    Action(Place, Action),
+    Action(Place, Action<W>),
     /// A planned fault begins.
     Fault { number: usize },
     /// A planned fault ends.
@@ -124,19 +124,28 @@ pub(crate) enum Response {
 }
 
 /// Pending events, ordered by time and then by insertion.
-#[derive(Default)]
-pub(crate) struct Queue {
-    events: BTreeMap<(Micros, u64), Event>,
+pub(crate) struct Queue<W> {
+    events: BTreeMap<(Micros, u64), Event<W>>,
     number: u64,
+    /// The events that came due at each paused node.
+    pub(crate) held: BTreeMap<usize, Vec<Event<W>>>,
 }
 
-impl Queue {
-    pub(crate) fn put(&mut self, at: Micros, event: Event) {
+impl<W> Queue<W> {
+    pub(crate) fn new() -> Queue<W> {
+        Queue {
+            events: BTreeMap::new(),
+            number: 0,
+            held: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn put(&mut self, at: Micros, event: Event<W>) {
         self.number += 1;
         self.events.insert((at, self.number), event);
     }
 
-    pub(crate) fn next(&mut self) -> Option<(Micros, Event)> {
+    pub(crate) fn next(&mut self) -> Option<(Micros, Event<W>)> {
         let ((at, _), event) = self.events.pop_first()?;
         Some((at, event))
     }

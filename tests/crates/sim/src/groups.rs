@@ -10,36 +10,16 @@ mod requests;
 mod responses;
 mod zombies;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use ottla_coordinator_runtime::groups::OFFSETS_TOPIC;
 use ottla_types::PartitionId;
 
 use crate::{
     event::{Event, GroupMessage, NodeEvent},
-    group_promises::{self},
-    params::{MS, Micros},
+    params::MS,
     rng::Rng,
+    state::groups::Member,
     world::World,
 };
-
-pub(crate) use members::Member;
-
-/// Client-side and checker state for consumer groups.
-#[derive(Default)]
-pub(crate) struct Groups {
-    pub(crate) members: Vec<Member>,
-    consumers: Vec<consumers::Consumer>,
-    pub(crate) promises: group_promises::Groups,
-    /// Group requests that coordinators have not responded to yet.
-    pending: Vec<requests::PendingCall>,
-    /// Time of the group coordinator's next step, by node and incarnation.
-    step_at: BTreeMap<(usize, u32), Micros>,
-    /// The offset up to which the checker has read each partition of the offsets topic.
-    folded: BTreeMap<PartitionId, i64>,
-    /// Coordinator activations observed so far: node, incarnation, partition and leader epoch.
-    activated: BTreeSet<(usize, u32, PartitionId, i32)>,
-}
 
 impl World {
     pub(crate) fn start_groups(&mut self) {

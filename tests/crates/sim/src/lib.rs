@@ -5,6 +5,14 @@
 //! randomness comes from the seed, so a run can be replayed exactly. `ottla-invariants` checks the
 //! cluster after every event.
 //!
+//! The modules form four layers, from the bottom up:
+//!
+//! 1. Data and models that do not know the `World`, such as `event`, `state` and `node`.
+//! 2. `world`, which holds all state and the event queue.
+//! 3. The actors and checks, such as `process`, `clients` and `check`. They are methods of `World`
+//!    and may call each other.
+//! 4. `event_loop`, which passes each event to its actor.
+//!
 //! Start at [`run`]. See `docs/internals/simulation.md` for usage.
 
 mod admins;
@@ -17,10 +25,13 @@ mod convergence;
 mod coordinator;
 mod corruption;
 mod event;
+mod event_loop;
 mod group_promises;
 mod groups;
 mod identity;
+mod journal;
 mod late;
+mod ledger;
 mod link;
 mod loss;
 mod mistakes;
@@ -29,11 +40,13 @@ mod net;
 mod node;
 mod originals;
 mod params;
+mod process;
 mod promises;
 mod restore;
 mod rng;
 mod shrink;
 mod standby;
+mod state;
 mod streams;
 mod tasks;
 #[cfg(test)]

@@ -1,10 +1,13 @@
 //! The simulated transport of a broker's controller link: registration, heartbeats, ISR proposals
 //! and reports.
 
+use std::sync::mpsc;
+
+use uuid::Uuid;
+
 use ottla_link::Subject;
 use ottla_metadata::{Command, CommandError, Outcome};
 use ottla_types::MonotonicMs;
-use uuid::Uuid;
 
 use crate::{
     event::{Event, Request, Response},
@@ -14,10 +17,37 @@ use crate::{
 };
 
 const HEARTBEAT: Micros = 500 * MS;
+const COMMAND_TIMEOUT: Micros = 2 * SECOND;
 const REGISTRATION_TIMEOUT: Micros = SECOND;
 const PROPOSAL_LOST: &str = "an isr proposal had an unknown outcome";
 
 impl World {
+    /// Sends a broker's new controller commands and retries, and expires those past their deadline.
+    pub(crate) fn send_commands(&mut self, node: usize) {
+        let at = &mut self.nodes[node];
+        let mut pending = std::mem::take(&mut at.link.commands.pending);
+        pending.extend(
+            at.link
+                .commands
+                .submitted
+                .iter()
+                .flat_map(mpsc::Receiver::try_iter),
+        );
+        pending.retain(|call| at.deadline(0) < call.deadline);
+        for call in &mut pending {
+            if call.send_at <= self.now {
+                let (token, command) = (self.new_id(), Box::new(call.command.clone()));
+                (call.token, call.send_at) = (Some(token), self.now + COMMAND_TIMEOUT);
+                if matches!(*command, Command::Barrier) {
+                    self.trace
+                        .reach("a leader checked its leadership with the controller");
+                }
+                self.send_to_controller(node, Request::Execute { token, command });
+            }
+        }
+        self.nodes[node].link.commands.pending = pending;
+    }
+
     pub(crate) fn send_to_controller(&mut self, node: usize, request: Request) {
         // Power failed during this step, so the broker never sent its output.
         if self.nodes[node].files.is_off() {

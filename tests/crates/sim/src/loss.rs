@@ -3,73 +3,19 @@
 //! Unflushed records are lost if every replica holding them loses power (P-13). The replica with
 //! the longest log is then elected, and the checkers forget all records past its end.
 
-use std::collections::BTreeMap;
-
 use ottla_metadata::PartitionRecord;
 use ottla_types::PartitionId;
 
 use crate::{
-    check::ReplicaState,
-    clients::{CachedLeader, Journal},
+    journal::Journal,
     params::{MS, Micros},
+    state::clients::CachedLeader,
     world::World,
 };
 
 /// How long the controller may still consider a powered-off broker live: 5/8 of the session
 /// timeout.
 const DETECTION_DELAY: Micros = 1_250 * MS;
-
-/// Power failures and the records they lost.
-#[derive(Default)]
-pub(crate) struct Losses {
-    /// By replica, the end of its committed and flushed records when it lost power, and the time of
-    /// the failure.
-    kept: BTreeMap<(PartitionId, usize), (i64, Micros)>,
-    /// For each partition with possible data loss, the leader epoch elected after the loss.
-    epochs: BTreeMap<PartitionId, i32>,
-    /// Replicas whose high watermark may still cover lost records, with the first lost offset.
-    unaware: BTreeMap<(PartitionId, usize), i64>,
-}
-
-impl Losses {
-    /// Returns whether a permitted data loss allows this replica to truncate below its high
-    /// watermark.
-    pub(crate) fn permits_truncation(
-        &self,
-        id: PartitionId,
-        node: usize,
-        leader_epoch: i32,
-    ) -> bool {
-        !self.ended(id, leader_epoch) && self.unaware.contains_key(&(id, node))
-    }
-
-    /// Returns whether `leader_epoch` precedes a data loss, so that its high watermark must be
-    /// ignored.
-    pub(crate) fn ended(&self, id: PartitionId, leader_epoch: i32) -> bool {
-        self.epochs
-            .get(&id)
-            .is_some_and(|lost| leader_epoch < *lost)
-    }
-
-    /// Returns the offset up to which this replica must retain committed records after a permitted
-    /// data loss.
-    pub(crate) fn counted_up_to(&self, id: PartitionId, node: usize) -> i64 {
-        self.unaware.get(&(id, node)).copied().unwrap_or(i64::MAX)
-    }
-
-    /// Restores full checking of a replica once it follows the new leader and has truncated the
-    /// lost records.
-    pub(crate) fn adopted(&mut self, id: PartitionId, node: usize, seen: &ReplicaState) {
-        if !self.ended(id, seen.leader_epoch)
-            && self
-                .unaware
-                .get(&(id, node))
-                .is_some_and(|end| seen.high_watermark <= *end)
-        {
-            self.unaware.remove(&(id, node));
-        }
-    }
-}
 
 impl World {
     /// Records which committed records are flushed on a node that is about to lose power.

@@ -76,8 +76,8 @@ impl World {
                 }
             }
             FaultKind::Pause => {
-                if self.nodes[node].broker.is_some() && self.nodes[node].paused.is_none() {
-                    self.nodes[node].paused = Some(Vec::new());
+                if self.nodes[node].broker.is_some() && !self.nodes[node].paused {
+                    self.nodes[node].paused = true;
                 }
             }
             FaultKind::ControllerChange => self.controllers_change(lasts.min(3_000 * MS)),
@@ -254,7 +254,8 @@ impl World {
     }
 
     pub(crate) fn resume(&mut self, node: usize) {
-        for event in self.nodes[node].paused.take().unwrap_or_default() {
+        self.nodes[node].paused = false;
+        for event in self.queue.held.remove(&node).unwrap_or_default() {
             self.queue.put(self.now, event);
         }
     }
@@ -418,8 +419,9 @@ impl World {
         }
         self.drop_tasks(node);
         let cut = self.rng.draw();
+        self.queue.held.remove(&node);
         let at = &mut self.nodes[node];
-        at.drop_paused_events();
+        at.paused = false;
         at.powered_off = !host_is_up;
         at.jobs.clear();
         at.requests.clear();

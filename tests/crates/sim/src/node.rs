@@ -21,13 +21,10 @@ use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
 use crate::{
-    clients::PendingRequest,
     commands::Commands,
     coordinator::DrivenCoordinator,
-    corruption::CorruptBatch,
-    event::Event,
-    params::{MS, Micros, Params},
-    transactions::share::SimShares,
+    params::{MS, Micros, Params, true_time},
+    state::{clients::PendingRequest, faults::CorruptBatch, transactions::SimShares},
 };
 
 /// Transport state of a broker's controller link.
@@ -67,8 +64,8 @@ pub(crate) struct Node {
     pub(crate) wall_offset_ms: i64,
     /// Whether the wall clock stays wrong across restarts. At most one node has such a clock.
     pub(crate) keeps_wrong_clock: bool,
-    /// Events queued while the process is paused (as by SIGSTOP); `None` while it runs.
-    pub(crate) paused: Option<Vec<Event>>,
+    /// Whether the process is paused, as by SIGSTOP.
+    pub(crate) paused: bool,
     /// Scheduled steps of each shard: one for its timers, one for new input.
     pub(crate) step_at: Vec<[Option<Micros>; 2]>,
     pub(crate) pump_at: Option<Micros>,
@@ -107,11 +104,6 @@ pub(crate) struct Node {
     pub(crate) exact_recovery: bool,
 }
 
-/// Returns the correct wall clock time at a simulation time.
-pub(crate) fn true_time(now: Micros) -> WallClockMs {
-    WallClockMs(1_700_000_000_000 + i64::try_from(now / 1_000).unwrap_or(0))
-}
-
 impl Node {
     pub(crate) fn new(id: i32, seed: u64, drift: i64) -> Node {
         Node {
@@ -127,7 +119,7 @@ impl Node {
             drift,
             wall_offset_ms: 0,
             keeps_wrong_clock: false,
-            paused: None,
+            paused: false,
             step_at: Vec::new(),
             pump_at: None,
             jobs: BTreeMap::new(),
@@ -149,11 +141,6 @@ impl Node {
             faults: Faults::default(),
             exact_recovery: true,
         }
-    }
-
-    /// Drops the events queued for a paused process that has crashed.
-    pub(crate) fn drop_paused_events(&mut self) {
-        self.paused = None;
     }
 
     /// Sets the node's clocks from the simulation time, applying drift and the wall clock offset.

@@ -5,6 +5,8 @@ mod groups;
 mod operators;
 mod transactions;
 
+use ottla_types::WallClockMs;
+
 use crate::rng::Rng;
 
 pub(crate) use self::{
@@ -19,6 +21,11 @@ pub(crate) type Micros = u64;
 pub(crate) const SECOND: Micros = 1_000_000;
 /// One millisecond.
 pub(crate) const MS: Micros = 1_000;
+
+/// Returns the correct wall clock time at a simulation time.
+pub(crate) fn true_time(now: Micros) -> WallClockMs {
+    WallClockMs(1_700_000_000_000 + i64::try_from(now / 1_000).unwrap_or(0))
+}
 
 /// The cluster and workload parameters of one run.
 #[derive(Clone, Debug)]

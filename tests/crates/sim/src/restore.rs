@@ -1,28 +1,16 @@
 //! A broker's disk is copied, and later replaced by that copy while the whole cluster is down. The
 //! restored broker returns first, so it would lead if nothing stopped it.
 
-use std::collections::BTreeMap;
-
 use ottla_metadata::Command;
-use ottla_storage::testing::MemFiles;
-use ottla_types::{BrokerEpoch, PartitionId};
 
 use crate::{
     event::Event,
     nemesis::End,
     params::{FaultKind, MS, Micros},
     rng::Rng,
+    state::faults::Backup,
     world::World,
 };
-
-/// A crash-consistent copy of one disk.
-pub(crate) struct Backup {
-    node: usize,
-    files: MemFiles,
-    /// Broker epoch at the time of the copy.
-    epoch: BrokerEpoch,
-    log_ends: BTreeMap<PartitionId, i64>,
-}
 
 impl World {
     /// Copies the disk of a running broker. After a backup, but not a snapshot, the broker restarts.

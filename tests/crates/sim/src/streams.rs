@@ -5,53 +5,20 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use ottla_broker::driven::{Call, Downlink, ToSend, Uplink};
-use ottla_rpc::replication::{FollowerMessage, LeaderMessage};
+use ottla_broker::driven::{ToSend, Uplink};
 
 use crate::{
-    event::{Event, NodeEvent},
+    event::Event,
     late::Ends,
     net::Place,
     params::{MS, Micros, SECOND},
+    state::streams::{Conn, ToFollower, ToLeader},
     world::World,
 };
 
 /// Time without connectivity after which a stream closes, like an HTTP/2 keep-alive timeout.
 const KEEP_ALIVE: Micros = 4 * SECOND;
 const CONNECT_TIMEOUT: Micros = SECOND;
-
-#[derive(Clone)]
-enum ToLeader {
-    Hello,
-    Data(FollowerMessage),
-    Closed,
-}
-
-#[derive(Clone)]
-enum ToFollower {
-    Accepted,
-    Rejected,
-    Data(LeaderMessage),
-    Closed,
-}
-
-/// A replica stream between a follower and a leader.
-pub(crate) struct Conn {
-    pub(crate) follower: usize,
-    pub(crate) leader: usize,
-    lane: u32,
-    began: Micros,
-    call: Option<Call>,
-    uplink: Option<Uplink>,
-    downlink: Option<Downlink>,
-    follower_gone: bool,
-    leader_gone: bool,
-    to_leader: VecDeque<ToLeader>,
-    to_follower: VecDeque<ToFollower>,
-    /// Arrival times of the last messages to the leader and to the follower.
-    last: (Micros, Micros),
-    unreachable_since: Option<Micros>,
-}
 
 impl World {
     /// Opens the replica streams that a follower needs, and closes unused or timed-out ones.
@@ -416,8 +383,7 @@ impl World {
                 continue;
             };
             let (one, other) = (stream.follower, stream.leader);
-            let silent =
-                |at: usize| self.nodes[at].paused.is_some() || self.nodes[at].broker.is_none();
+            let silent = |at: usize| self.nodes[at].paused || self.nodes[at].broker.is_none();
             let unreachable = !self
                 .net
                 .is_connected(Place::Broker(one), Place::Broker(other))
@@ -470,27 +436,6 @@ impl World {
                 ToSend::Nothing => {}
                 ToSend::Closed => self.leader_leaves(conn, true),
             }
-        }
-    }
-
-    pub(crate) fn pump_soon(&mut self, node: usize) {
-        self.pump_at(node, self.now);
-    }
-
-    pub(crate) fn pump_at(&mut self, node: usize, at: Micros) {
-        let known = self.nodes[node].pump_at;
-        if known.is_none_or(|known| at < known) {
-            self.nodes[node].pump_at = Some(at);
-            let incarnation = self.nodes[node].incarnation;
-            let kind = NodeEvent::Pump;
-            self.queue.put(
-                at,
-                Event::Node {
-                    node,
-                    incarnation,
-                    kind,
-                },
-            );
         }
     }
 }

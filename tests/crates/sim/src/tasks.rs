@@ -3,9 +3,9 @@
 //! A task reaches the [`World`] only through [`Sim::with`]. There are no wakers: a client task is
 //! polled when its timer or response arrives, and a broker's tasks whenever that broker runs.
 
-use std::{cell::Cell, collections::BTreeMap, future::poll_fn, rc::Rc, task::Poll};
+use std::{cell::Cell, future::poll_fn, rc::Rc, task::Poll};
 
-use futures::{FutureExt as _, future::LocalBoxFuture};
+use futures::FutureExt as _;
 
 use crate::{
     event::{Action, Event},
@@ -15,9 +15,6 @@ use crate::{
 };
 
 const REQUEST_TIMEOUT: Micros = 1_500 * MS;
-
-/// All running tasks, by the place where they run and their id.
-pub(crate) type Tasks = BTreeMap<(Place, u64), (Sim, LocalBoxFuture<'static, ()>)>;
 
 /// How the network may deliver a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +31,7 @@ pub(crate) enum Delivery {
 pub(crate) struct Sim {
     place: Place,
     task: u64,
-    action: Rc<Cell<Option<Action>>>,
+    action: Rc<Cell<Option<Action<World>>>>,
 }
 
 /// Waits until `poll` returns a value.
@@ -136,7 +133,10 @@ impl World {
         };
         self.tasks.insert(
             (place, task),
-            (sim.clone(), async move { run(sim).await }.boxed_local()),
+            (
+                Rc::clone(&sim.action),
+                async move { run(sim).await }.boxed_local(),
+            ),
         );
         self.wake_task(place, task);
     }
@@ -167,12 +167,12 @@ impl World {
     }
 
     fn poll_task(&mut self, key: (Place, u64)) {
-        let Some((sim, mut future)) = self.tasks.remove(&key) else {
+        let Some((slot, mut future)) = self.tasks.remove(&key) else {
             return;
         };
         while (&mut future).now_or_never().is_none() {
-            let Some(action) = sim.action.take() else {
-                self.tasks.insert(key, (sim, future));
+            let Some(action) = slot.take() else {
+                self.tasks.insert(key, (slot, future));
                 return;
             };
             action(self);

@@ -8,23 +8,14 @@ use ottla_metadata::{
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use crate::{
-    clients::Producer,
     event::{ClientMessage, Event},
-    params::{MS, Micros},
+    params::MS,
     rng::Rng,
+    state::clients::{Producer, Topics},
     world::World,
 };
 
 pub(crate) const TOPIC: &str = "t";
-
-/// Lifecycle state of the clients' topic.
-#[derive(Default)]
-pub(crate) struct Topics {
-    /// Number of times the topic has been created.
-    created: u64,
-    /// When to recreate the deleted topic; `None` while it exists.
-    next: Option<Micros>,
-}
 
 impl World {
     /// Creates the topic and starts the clients once all brokers are unfenced, or recreates a

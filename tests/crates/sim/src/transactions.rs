@@ -6,38 +6,12 @@
 mod checks;
 mod consumer;
 mod handlers;
-mod ledger;
-mod partition;
 mod producer;
-pub(crate) mod share;
-
-use std::collections::BTreeMap;
+mod share;
 
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
-use ottla_types::PartitionId;
 
-use crate::{net::Place, params::Micros, rng::Rng, world::World};
-
-use self::ledger::Ledger;
-
-/// The topic to which the transactions write.
-const OUTPUT_TOPIC: &str = "x";
-
-/// Client-side and checker state for transactions.
-#[derive(Default)]
-pub(crate) struct Transactions {
-    pub(crate) output: Vec<PartitionId>,
-    /// The partitions of `__transaction_state`.
-    pub(crate) state: Vec<PartitionId>,
-    ledger: Ledger,
-    queue: share::Queue,
-    /// The offset up to which each partition's committed batches are in the ledger.
-    folded: BTreeMap<PartitionId, i64>,
-    /// Number of producer processes that have not exited.
-    running: usize,
-    /// The time since which only open transactions have kept the run from ending.
-    draining_since: Option<Micros>,
-}
+use crate::{net::Place, rng::Rng, state::transactions::OUTPUT_TOPIC, world::World};
 
 impl World {
     /// Creates the topics and starts the clients. The offsets topic must already exist.

@@ -5,11 +5,10 @@ use std::path::Path;
 use ottla_invariants::{Violation, check_pair, check_replica};
 use ottla_types::PartitionId;
 
-use super::{
-    ReplicaState,
-    seen::{facts_of, refreshed},
+use crate::{
+    state::replicas::{ReplicaState, facts_of, refreshed},
+    world::World,
 };
-use crate::world::World;
 
 impl World {
     /// Checks that a recovered log equals the log before the restart, except for an unflushed tail

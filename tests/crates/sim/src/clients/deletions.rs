@@ -3,10 +3,7 @@
 use ottla_broker::DeleteRecordsError;
 use ottla_types::{Offset, PartitionId};
 
-use crate::{
-    clients::{BROKER_TIMEOUT, PendingRequest},
-    world::World,
-};
+use crate::{clients::BROKER_TIMEOUT, state::clients::PendingRequest, world::World};
 
 impl World {
     /// Sends the leader a DeleteRecords request for a random prefix of the committed records.
@@ -15,7 +12,7 @@ impl World {
         let Some(node) = self.known(id).leader else {
             return;
         };
-        if !self.accepts_clients(node) || self.nodes[node].paused.is_some() {
+        if !self.accepts_clients(node) || self.nodes[node].paused {
             return;
         }
         let (start, end) = (self.clients.promises.deleted(id), self.committed.end(id));

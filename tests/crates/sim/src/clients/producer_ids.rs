@@ -1,17 +1,8 @@
 //! Allocates producer ids from controller-assigned blocks and checks that they are unique (C-11).
 
-use std::collections::BTreeSet;
-
 use ottla_metadata::{Command, Outcome};
 
 use crate::world::World;
-
-/// The unused part of the current producer id block, and all ids issued so far.
-#[derive(Default)]
-pub(crate) struct ProducerIds {
-    block: std::ops::Range<i64>,
-    given: BTreeSet<i64>,
-}
 
 impl World {
     /// Returns a new producer id, occasionally from a block newly allocated to a random broker.

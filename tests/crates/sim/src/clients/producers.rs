@@ -1,68 +1,21 @@
 //! Idempotent producers with up to five batches in flight, like Kafka's Java producer.
 
-use std::collections::VecDeque;
-
 use ottla_broker::{Acks, ProduceEntry, ProduceError, Produced};
 use ottla_invariants::Violation;
 use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, ProducerEpoch, ProducerId};
 
 use crate::{
-    clients::{BROKER_TIMEOUT, PendingRequest, journal::Operation},
+    clients::BROKER_TIMEOUT,
     event::{ClientMessage, Event},
     params::{MS, Micros, SECOND},
+    state::clients::{Batch, PendingRequest, Producer},
     world::World,
 };
 
 const IN_FLIGHT_MAX: usize = 5;
 const REQUEST_TIMEOUT: Micros = 1_500 * MS;
 const DELIVERY_TIMEOUT: Micros = 25 * SECOND;
-
-/// A batch in the producer's in-flight window.
-struct Batch {
-    sequence: i32,
-    count: i64,
-    operation: Option<Operation>,
-    bytes: Vec<u8>,
-    created_at: Micros,
-    /// Request token and send time of the current attempt.
-    sent: Option<(u64, Micros)>,
-    retry_at: Micros,
-    /// Whether the batch is acknowledged. It stays in the in-flight window until all earlier
-    /// batches are too.
-    acked: bool,
-}
-
-/// A producer that writes to one partition.
-pub(crate) struct Producer {
-    pub(crate) id: PartitionId,
-    pub(crate) producer_id: i64,
-    next_sequence: i32,
-    in_flight: VecDeque<Batch>,
-    connection: Option<(usize, u64)>,
-    /// Arrival time of the last request sent on the connection, used to keep requests in order.
-    last_arrival: Micros,
-    /// Whether the producer uses acks=all instead of acks=1.
-    all: bool,
-}
-
-impl Producer {
-    pub(crate) fn new(id: PartitionId, producer_id: i64, all: bool) -> Producer {
-        Producer {
-            id,
-            producer_id,
-            next_sequence: 0,
-            in_flight: VecDeque::new(),
-            connection: None,
-            last_arrival: 0,
-            all,
-        }
-    }
-
-    pub(crate) fn is_idle(&self) -> bool {
-        self.in_flight.is_empty()
-    }
-}
 
 impl World {
     pub(crate) fn producer_tick(&mut self, client: usize) {

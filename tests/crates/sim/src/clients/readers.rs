@@ -6,46 +6,15 @@ use ottla_records::check_crc;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::{
-    clients::{PendingRequest, journal::Operation},
     event::{ClientMessage, Event, Fetched},
     params::{MS, Micros},
+    state::clients::{PendingRequest, Reader},
     world::World,
 };
 
 const FETCH_TIMEOUT: Micros = 800 * MS;
 /// Consumer lag, in records, above which a consumer polls faster.
 const LAG_THRESHOLD: i64 = 1_000;
-
-/// A consumer of one partition.
-pub(crate) struct Reader {
-    pub(crate) id: PartitionId,
-    pub(crate) position: i64,
-    last_epoch: Option<i32>,
-    in_flight: Option<(u64, Micros)>,
-    operation: Option<Operation>,
-}
-
-impl Reader {
-    pub(crate) fn new(id: PartitionId) -> Reader {
-        Reader {
-            id,
-            position: 0,
-            last_epoch: None,
-            in_flight: None,
-            operation: None,
-        }
-    }
-}
-
-impl Reader {
-    /// Rewinds the consumer to at most `end` after data loss, and abandons its pending fetch.
-    pub(crate) fn fall_back_to(&mut self, end: i64) {
-        *self = Reader {
-            position: self.position.min(end),
-            ..Reader::new(self.id)
-        };
-    }
-}
 
 /// Returns the consumer's process name in the recorded history.
 fn name(client: usize) -> String {
@@ -246,7 +215,7 @@ impl World {
         self.queue
             .put(again, Event::Client(ClientMessage::ListOffsets { id }));
         let node = self.rng.index(self.nodes.len());
-        if !self.accepts_clients(node) || self.nodes[node].paused.is_some() {
+        if !self.accepts_clients(node) || self.nodes[node].paused {
             return;
         }
         let Some(broker) = &self.nodes[node].broker else {

@@ -11,23 +11,13 @@ use crate::{
     net::Place,
     params::{GroupParams, MS, Micros},
     rng::Rng,
+    state::groups::Consumer,
     tasks::{Delivery, Sim, until},
     topics::TOPIC,
     world::World,
 };
 
 const GROUP: &str = "consumers";
-
-/// What one consumer process believes.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Consumer {
-    epoch: i32,
-    assigned: Units,
-    /// The assigned partitions and those that the consumer has yet to revoke.
-    owned: Units,
-    /// No timeout allows a coordinator to take `owned` away before this time.
-    lease: Micros,
-}
 
 /// Runs the successive processes of one consumer. The first consumer is a static member.
 async fn run(sim: Sim, slot: usize, params: GroupParams, mut rng: Rng) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+
 use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, FetchOffsetsRequest, GenerationId,
     HeartbeatRequest, JoinRequest, Joined, LeaveRequest, LeavingMember, Protocol, SyncRequest,
@@ -11,10 +12,9 @@ use ottla_types::PartitionIndex;
 
 use crate::{
     event::{Event, GroupMessage, GroupRequest},
-    group_promises::GroupPosition,
-    groups::zombies::Zombie,
     net::Place,
     params::{GroupParams, MS, Micros, SECOND},
+    state::groups::{InFlight, Member, Stage, Zombie},
     topics::TOPIC,
     world::World,
 };
@@ -22,101 +22,6 @@ use crate::{
 const REQUEST_TIMEOUT: Micros = SECOND;
 /// An encoded `ConsumerProtocolSubscription` for the clients' topic.
 const SUBSCRIPTION: &[u8] = b"\0\x01\0\0\0\x01\0\x01t\xff\xff\xff\xff\xff\xff\xff\xff";
-
-/// A member's state in the group protocol.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// The member's process is down until the given time.
-    Down(Micros),
-    /// The member must send JoinGroup.
-    Unjoined,
-    /// The member has joined a generation and must send SyncGroup.
-    Joined(Joined),
-    /// The member has its partition assignment.
-    Stable,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct InFlight {
-    token: u64,
-    node: usize,
-    incarnation: u32,
-    pub(super) sent: Micros,
-    deadline: Micros,
-    /// The group generation sent in the request.
-    pub(super) generation: i32,
-    pub(super) position: GroupPosition,
-    /// By partition, the offsets sent in an OffsetCommit or expected from an OffsetFetch.
-    pub(super) offsets: BTreeMap<i32, Option<i64>>,
-}
-
-/// A simulated consumer group member.
-pub(crate) struct Member {
-    pub(super) group: String,
-    pub(super) name: String,
-    pub(super) is_static: bool,
-    pub(super) member_id: Option<String>,
-    pub(super) generation: i32,
-    pub(super) stage: Stage,
-    /// Position in each assigned partition; `None` until the committed offset is fetched.
-    pub(super) owned: BTreeMap<i32, Option<i64>>,
-    pub(super) coordinator: Option<usize>,
-    pub(super) request: Option<InFlight>,
-    pub(super) beat: Option<InFlight>,
-    next_beat: Micros,
-    next_commit: Micros,
-    /// Time until which the member's process is paused.
-    pub(super) paused_until: Micros,
-    /// An earlier process of this static member that is unaware it has been replaced.
-    pub(super) zombie: Option<Zombie>,
-}
-
-impl Member {
-    pub(super) fn new(group: String, name: String, is_static: bool) -> Member {
-        Member {
-            group,
-            name,
-            is_static,
-            member_id: None,
-            generation: 0,
-            stage: Stage::Unjoined,
-            owned: BTreeMap::new(),
-            coordinator: None,
-            request: None,
-            beat: None,
-            next_beat: 0,
-            next_commit: 0,
-            paused_until: 0,
-            zombie: None,
-        }
-    }
-
-    pub(super) fn waits_for(&self, token: u64) -> bool {
-        let both = [&self.request, &self.beat];
-        let zombie = self.zombie.as_ref().and_then(|zombie| zombie.token);
-        both.into_iter().flatten().any(|sent| sent.token == token) || zombie == Some(token)
-    }
-
-    /// Removes and returns the in-flight request with this token, unless it has timed out.
-    pub(super) fn take_in_flight(&mut self, token: u64) -> Option<InFlight> {
-        let of_token = |sent: &mut InFlight| sent.token == token;
-        let request = self.request.take_if(of_token);
-        request.or_else(|| self.beat.take_if(of_token))
-    }
-
-    fn instance(&self) -> Option<String> {
-        self.is_static.then(|| self.name.clone())
-    }
-
-    fn generation(&self) -> Option<GenerationId> {
-        GenerationId::new(self.generation)
-    }
-
-    /// Returns whether the member has an assignment and a position for each assigned partition.
-    pub(super) fn is_settled(&self) -> bool {
-        self.stage == Stage::Stable && self.owned.values().all(Option::is_some)
-    }
-}
 
 impl World {
     pub(super) fn member_tick(&mut self, member: usize) {
@@ -244,9 +149,7 @@ impl World {
             return;
         }
         let node = self.rng.index(self.nodes.len());
-        if !self.net.is_connected(Place::Clients, Place::Broker(node))
-            || self.nodes[node].paused.is_some()
-        {
+        if !self.net.is_connected(Place::Clients, Place::Broker(node)) || self.nodes[node].paused {
             return;
         }
         let Some(groups) = &mut self.nodes[node].groups else {

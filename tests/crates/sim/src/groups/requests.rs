@@ -1,73 +1,18 @@
 //! Delivers requests and responses between group members and coordinators.
 
-use ottla_coordinator::Coordinator;
-use ottla_coordinator_runtime::PendingResponse;
-use ottla_coordinator_runtime::groups::{
-    CommittedTopic, FetchedTopic, GroupError, JoinGroup, Joined, Synced,
-};
-use ottla_types::PartitionId;
+use ottla_coordinator_runtime::groups::JoinGroup;
 
 use crate::{
-    coordinator::DrivenCoordinator,
     event::{Event, GroupMessage, GroupRequest, Reply},
     net::Place,
     params::{MS, Micros, SECOND},
+    state::groups::{HeartbeatContext, Pending, PendingCall},
     world::World,
 };
 
 /// Maximum wait time counted between two polls of a node. A longer gap means that the node was
 /// paused.
 const POLL_GAP_MAX: Micros = 300 * MS;
-
-/// Coordinator state when a heartbeat arrived, used to check the response.
-struct HeartbeatContext {
-    group: String,
-    /// Whether the coordinator had finished loading the group.
-    known: bool,
-    /// The group's offsets topic partition and the latest leader epoch that had an active
-    /// coordinator.
-    served: Option<(PartitionId, i32)>,
-}
-
-type PendingGroup<T> = PendingResponse<T, GroupError>;
-
-enum Pending {
-    Join(PendingGroup<Joined>),
-    Sync(PendingGroup<Synced>),
-    Heartbeat(PendingGroup<()>, HeartbeatContext),
-    Commit(PendingGroup<Vec<CommittedTopic>>),
-    Fetch(PendingGroup<Vec<FetchedTopic>>),
-    Leave(PendingGroup<Vec<Result<(), GroupError>>>),
-}
-
-/// A group request that a coordinator has not responded to yet.
-pub(super) struct PendingCall {
-    node: usize,
-    incarnation: u32,
-    member: usize,
-    token: u64,
-    pending: Pending,
-    /// When the request was last polled. `waited` sums the wait, excluding broker pauses.
-    polled_at: Micros,
-    waited: Micros,
-}
-
-impl Pending {
-    fn take(&mut self, groups: &mut DrivenCoordinator<Coordinator>) -> Option<Reply> {
-        match self {
-            Pending::Join(pending) => pending.take().map(Reply::Join),
-            Pending::Sync(pending) => pending.take().map(Reply::Sync),
-            Pending::Heartbeat(pending, context) => {
-                let result = pending.take()?;
-                let known = context.known && groups.coordinates(&context.group);
-                Some(Reply::Heartbeat(result, known))
-            }
-            Pending::Commit(pending) => pending.take().map(Reply::Commit),
-            Pending::Fetch(pending) => pending.take().map(Reply::Fetch),
-            Pending::Leave(pending) => pending.take().map(|_| Reply::Leave),
-        }
-    }
-}
 
 impl World {
     /// Handles a group member's timer, request or response.

@@ -6,11 +6,9 @@ use ottla_invariants::Violation;
 use crate::{
     event::Reply,
     group_promises::Assignment,
-    groups::{
-        internal_topic::name_of,
-        members::{InFlight, Stage},
-    },
+    groups::internal_topic::name_of,
     params::{GroupParams, MS, Micros},
+    state::groups::{InFlight, Stage},
     world::World,
 };
 

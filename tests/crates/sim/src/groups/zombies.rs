@@ -6,24 +6,13 @@ use ottla_invariants::Violation;
 
 use crate::{
     event::{GroupMessage, GroupRequest, Reply},
-    groups::members::Stage,
     params::{Micros, SECOND},
+    state::groups::{Stage, Zombie},
     world::World,
 };
 
 /// Interval between a zombie member's heartbeats.
 const HEARTBEAT_INTERVAL: Micros = SECOND;
-
-/// A zombie: the process that previously used a static member's instance id.
-#[derive(Clone, Debug)]
-pub(super) struct Zombie {
-    pub(super) member_id: String,
-    pub(super) generation: i32,
-    /// Time of the zombie member's next heartbeat.
-    pub(super) at: Micros,
-    /// Request token of the zombie member's last heartbeat.
-    pub(super) token: Option<u64>,
-}
 
 impl World {
     /// Sends a zombie member's heartbeat, once its replacement has joined the group.

@@ -9,7 +9,6 @@ use ottla_invariants::{BatchFacts, Violation};
 use ottla_records::{BatchHeader, batches, decode_records, end_transaction};
 use ottla_types::{Offset, PartitionId};
 
-use super::{Transactions, partition::PartitionHistory};
 use crate::{
     params::{MS, Micros, SECOND},
     world::World,
@@ -17,16 +16,6 @@ use crate::{
 
 /// How long a transaction may stay open after its timeout in a healthy cluster (F-10).
 const ABORT_LIMIT: Micros = 15 * SECOND;
-
-impl Transactions {
-    /// Returns a partition's history, if the ledger has all its batches below `end`.
-    pub(super) fn history(&self, id: PartitionId, end: i64) -> Option<&PartitionHistory> {
-        self.ledger
-            .partitions
-            .get(&id)
-            .filter(|_| self.folded.get(&id) >= Some(&end))
-    }
-}
 
 impl World {
     /// Reports the violation in `result`, if there is one.

@@ -8,8 +8,7 @@ use ottla_records::{batches, end_transaction};
 use ottla_storage::AbortedTransaction;
 use ottla_types::{Offset, PartitionId};
 
-use super::partition::PartitionHistory;
-use crate::{params::MS, rng::Rng, tasks::Sim, world::World};
+use crate::{ledger::partition::PartitionHistory, params::MS, rng::Rng, tasks::Sim, world::World};
 
 /// Follows a partition  on any broker that claims to lead it, and often seeks back to a random offset.
 pub(super) async fn run(sim: Sim, id: PartitionId, mut rng: Rng) {
@@ -23,7 +22,7 @@ pub(super) async fn run(sim: Sim, id: PartitionId, mut rng: Rng) {
         };
         let fetch = move |world: &mut World| {
             let node = world.rng.index(world.nodes.len());
-            let is_reachable = world.accepts_clients(node) && world.nodes[node].paused.is_none();
+            let is_reachable = world.accepts_clients(node) && !world.nodes[node].paused;
             is_reachable.then(|| world.read_committed(node, id, from))?
         };
         position = position.max(sim.with(fetch).await.unwrap_or(0));

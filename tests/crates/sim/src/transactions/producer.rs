@@ -18,15 +18,13 @@ use ottla_invariants::Violation;
 use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, PartitionIndex, WallClockMs};
 
-use super::{
-    OUTPUT_TOPIC,
-    handlers::{Failure, Handler},
-    ledger::{Ledger, Transaction},
-};
+use super::handlers::{Failure, Handler};
 use crate::{
+    ledger::{Ledger, Transaction},
     net::Place,
     params::{MS, TransactionParams},
     rng::Rng,
+    state::transactions::OUTPUT_TOPIC,
     tasks::{Delivery, Sim},
     world::World,
 };

@@ -6,7 +6,7 @@
 mod host;
 mod member;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_broker::Isolation;
 use ottla_records::{batches, decode_records};
@@ -16,37 +16,13 @@ use crate::{
     net::Place,
     params::{Micros, SECOND},
     rng::Rng,
+    state::transactions::{DEAD_LETTER_TOPIC, RecordId},
     world::World,
 };
 
-pub(crate) use self::host::SimShares;
-
 const GROUP: &str = "queue";
-const DEAD_LETTER_TOPIC: &str = "dead";
-const LOCK_MS: u64 = 1_000;
-const DELIVERY_LIMIT: u8 = 3;
 /// How long the group may take to finish all records once everything else has converged.
 const DRAIN_LIMIT: Micros = 20 * SECOND;
-
-type RecordId = (PartitionId, i64);
-
-/// What the members know about the group's records.
-#[derive(Default)]
-pub(super) struct Queue {
-    /// The earliest expiry of each unacknowledged lock, by the leader epoch that granted it.
-    locks: BTreeMap<(RecordId, i32), Micros>,
-    /// The arrival time of the last acknowledgement of each record.
-    acknowledged: BTreeMap<RecordId, Micros>,
-    /// The records that a member has tried to accept.
-    processed: BTreeSet<RecordId>,
-    /// The time at which each record's acceptance succeeded.
-    accepted: BTreeMap<RecordId, Micros>,
-    /// The records with a committed copy in the dead-letter topic.
-    dead_letters: BTreeSet<RecordId>,
-    /// The highest log start offset of any replica.
-    log_starts: BTreeMap<PartitionId, i64>,
-    draining_since: Option<Micros>,
-}
 
 impl World {
     pub(super) fn start_share_group(&mut self) {

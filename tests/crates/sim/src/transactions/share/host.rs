@@ -1,86 +1,11 @@
 //! Runs a broker's share tasks on the simulator's executor, and its calls on the simulated network.
 
-use std::sync::{Arc, mpsc};
+use futures::FutureExt as _;
 
-use futures::{FutureExt as _, channel::oneshot, future::BoxFuture};
-
-use ottla_broker::{BrokerHandle, Isolation};
-use ottla_coordinator_runtime::{
-    TopicSpec,
-    share::{OffsetReset, PeerReply, PeerRequest, ShareConfig, ShareHandle, ShareHost, ShareRules},
-};
-use ottla_metadata::Image;
+use ottla_coordinator_runtime::share::{PeerReply, PeerRequest};
 use ottla_records::{OwnedRecord, decode_records};
-use ottla_types::BrokerId;
 
-use super::{DEAD_LETTER_TOPIC, DELIVERY_LIMIT, LOCK_MS};
-use crate::{
-    net::Place,
-    transactions::{OUTPUT_TOPIC, handlers::Handler},
-    world::World,
-};
-
-enum Work {
-    Task(BoxFuture<'static, ()>),
-    Call(BrokerId, PeerRequest, oneshot::Sender<Option<PeerReply>>),
-}
-
-struct Host(mpsc::Sender<Work>);
-
-impl ShareHost for Host {
-    fn spawn(&self, task: BoxFuture<'static, ()>) {
-        drop(self.0.send(Work::Task(task)));
-    }
-
-    fn call(&self, broker: BrokerId, request: PeerRequest) -> BoxFuture<'_, Option<PeerReply>> {
-        let (sender, reply) = oneshot::channel();
-        drop(self.0.send(Work::Call(broker, request, sender)));
-        reply.map(Result::unwrap_or_default).boxed()
-    }
-}
-
-/// The share groups of one broker process.
-pub(crate) struct SimShares {
-    pub(super) handle: ShareHandle,
-    work: mpsc::Receiver<Work>,
-}
-
-impl SimShares {
-    pub(crate) fn new(broker: BrokerHandle, offsets_topic: TopicSpec) -> SimShares {
-        let (sender, work) = mpsc::channel();
-        SimShares {
-            handle: ShareHandle::new(
-                broker,
-                Arc::new(Host(sender)),
-                offsets_topic,
-                10,
-                Box::new(config),
-            ),
-            work,
-        }
-    }
-}
-
-fn config(image: &Image, _group_id: &str) -> ShareConfig {
-    let route = image
-        .topic(OUTPUT_TOPIC)
-        .map(|topic| (topic.topic_id, DEAD_LETTER_TOPIC.to_owned()));
-    ShareConfig {
-        rules: ShareRules {
-            lock_duration_ms: LOCK_MS,
-            delivery_limit: DELIVERY_LIMIT,
-            record_locks_max: 100,
-            renew_enabled: true,
-            has_dead_letter_topic: false,
-        },
-        isolation: Isolation::ReadCommitted,
-        offset_reset: OffsetReset::Earliest,
-        dead_letter_topics: (route
-            .into_iter()
-            .map(|(source, target)| (source, Some(target))))
-        .collect(),
-    }
-}
+use crate::{net::Place, state::transactions::Work, transactions::handlers::Handler, world::World};
 
 impl World {
     /// Starts the tasks and calls that a broker's share groups have requested.

@@ -11,10 +11,11 @@ use ottla_coordinator_runtime::share::{
 use ottla_records::batches;
 use ottla_types::{Offset, PartitionId};
 
-use super::{DELIVERY_LIMIT, GROUP, LOCK_MS};
+use super::GROUP;
 use crate::{
     params::{MS, Micros},
     rng::Rng,
+    state::transactions::{DELIVERY_LIMIT, LOCK_MS},
     tasks::{Delivery, Sim},
     transactions::handlers::Handler,
     world::World,

@@ -1,5 +1,7 @@
 //! Compares what transactional clients requested with what the committed logs contain.
 
+pub(crate) mod partition;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
@@ -10,32 +12,32 @@ use ottla_invariants::{BatchFacts, Violation};
 use ottla_records::EndTransaction;
 use ottla_types::PartitionId;
 
-use super::partition::PartitionHistory;
+use self::partition::PartitionHistory;
 
 /// One transaction as its client sees it, with the outcome that the coordinator has committed.
 #[derive(Debug)]
-pub(super) struct Transaction {
+pub(crate) struct Transaction {
     /// The transactional id.
-    pub(super) job: String,
-    pub(super) producer: Producer,
+    pub(crate) job: String,
+    pub(crate) producer: Producer,
     /// The input offsets that the transaction processes.
-    pub(super) input: Range<i64>,
+    pub(crate) input: Range<i64>,
     /// Whether the client has sent a commit, which it does only after all writes were acknowledged.
-    pub(super) wants_commit: bool,
+    pub(crate) wants_commit: bool,
     /// True for a commit, false for an abort.
-    pub(super) decision: Option<bool>,
+    pub(crate) decision: Option<bool>,
 }
 
 /// The reference state of all transactions.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     /// All transactions that clients have begun, by number.
-    pub(super) transactions: Vec<Transaction>,
+    pub(crate) transactions: Vec<Transaction>,
     /// The transaction of each produced batch, by partition, producer and base sequence.
-    pub(super) batches: BTreeMap<(PartitionId, Producer, i32), usize>,
-    pub(super) partitions: BTreeMap<PartitionId, PartitionHistory>,
+    pub(crate) batches: BTreeMap<(PartitionId, Producer, i32), usize>,
+    pub(crate) partitions: BTreeMap<PartitionId, PartitionHistory>,
     /// The committed coordinator state of each transactional id.
-    pub(super) states: BTreeMap<String, TxnMetadata>,
+    pub(crate) states: BTreeMap<String, TxnMetadata>,
     /// Each job's input offset after its last committed transaction.
     progress: BTreeMap<String, i64>,
     /// The producer ids and epochs that clients have received.
@@ -43,12 +45,12 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn progress(&self, job: &str) -> i64 {
+    pub(crate) fn progress(&self, job: &str) -> i64 {
         self.progress.get(job).copied().unwrap_or(0)
     }
 
     /// Handles a committed record of `__transaction_state`.
-    pub(super) fn on_state(&mut self, record: TxnRecord) -> Result<(), Violation> {
+    pub(crate) fn on_state(&mut self, record: TxnRecord) -> Result<(), Violation> {
         let before = self.states.remove(&record.transactional_id);
         let is_open = record.value.as_ref().is_some_and(|txn| txn.state.is_open());
         if before.is_some_and(|txn| txn.state == TxnState::Ongoing) && !is_open {
@@ -63,7 +65,7 @@ impl Ledger {
     }
 
     /// Handles a committed marker. Returns the batches that it aborts.
-    pub(super) fn on_marker(
+    pub(crate) fn on_marker(
         &mut self,
         id: PartitionId,
         batch: BatchFacts,
@@ -94,7 +96,7 @@ impl Ledger {
 
     /// Checks that the coordinator's committed state covers every transaction that is open in a
     /// partition, and records the decisions in that state.
-    pub(super) fn check_open_transactions(&mut self) -> Result<(), Violation> {
+    pub(crate) fn check_open_transactions(&mut self) -> Result<(), Violation> {
         let mut decided = Vec::new();
         for (id, history) in &self.partitions {
             for span in history.open.values() {
@@ -154,7 +156,7 @@ impl Ledger {
     }
 
     /// Checks a successful InitProducerId response.
-    pub(super) fn on_initialized(&mut self, producer: Producer) -> Result<(), Violation> {
+    pub(crate) fn on_initialized(&mut self, producer: Producer) -> Result<(), Violation> {
         let open = self
             .partitions
             .values()
@@ -170,7 +172,7 @@ impl Ledger {
     }
 
     /// Checks that no client has received this producer id and epoch before.
-    pub(super) fn on_granted(&mut self, producer: Producer) -> Result<(), Violation> {
+    pub(crate) fn on_granted(&mut self, producer: Producer) -> Result<(), Violation> {
         if producer.epoch.get() == i16::MAX || !self.granted.insert(producer) {
             return Err(Violation::new(
                 "T-5",
@@ -181,7 +183,7 @@ impl Ledger {
     }
 
     /// Checks a successful EndTxn response.
-    pub(super) fn on_ended(&self, number: usize) -> Result<(), Violation> {
+    pub(crate) fn on_ended(&self, number: usize) -> Result<(), Violation> {
         let transaction = &self.transactions[number];
         if transaction.wants_commit && transaction.decision != Some(true) {
             return Err(Violation::new(

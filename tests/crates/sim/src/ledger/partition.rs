@@ -8,27 +8,27 @@ use ottla_invariants::{BatchFacts, Violation};
 use ottla_records::EndTransaction;
 
 /// The batches that one transaction wrote to one partition.
-pub(super) struct Span {
-    pub(super) transaction: usize,
-    pub(super) batches: Vec<BatchFacts>,
+pub(crate) struct Span {
+    pub(crate) transaction: usize,
+    pub(crate) batches: Vec<BatchFacts>,
 }
 
 #[derive(Default)]
-pub(super) struct PartitionHistory {
-    pub(super) topic: String,
+pub(crate) struct PartitionHistory {
+    pub(crate) topic: String,
 
     /// Transactions without a committed marker, by producer id.
-    pub(super) open: BTreeMap<i64, Span>,
+    pub(crate) open: BTreeMap<i64, Span>,
     /// Ended transactions, by the offset of their marker.
     ended: BTreeMap<i64, Span>,
     /// Whether each data batch of an ended transaction was committed, by base offset.
-    pub(super) is_committed: BTreeMap<i64, bool>,
+    pub(crate) is_committed: BTreeMap<i64, bool>,
     /// The coordinator epoch of each producer's latest marker.
     coordinator_epochs: BTreeMap<i64, i32>,
 }
 
 impl PartitionHistory {
-    pub(super) fn on_data(
+    pub(crate) fn on_data(
         &mut self,
         transaction: usize,
         batch: BatchFacts,
@@ -49,7 +49,7 @@ impl PartitionHistory {
     }
 
     /// Returns the transaction that a marker ends, if the producer has one open here.
-    pub(super) fn on_marker(
+    pub(crate) fn on_marker(
         &mut self,
         batch: BatchFacts,
         marker: EndTransaction,
@@ -77,7 +77,7 @@ impl PartitionHistory {
     /// lacks batches below `log_start`, compaction may have resolved a batch that starts below
     /// `compacted`, and after a restart it may remember that markers above its checkpointed high
     /// watermark are committed.
-    pub(super) fn last_stable(
+    pub(crate) fn last_stable(
         &self,
         log_start: i64,
         compacted: i64,

@@ -11,8 +11,8 @@ use crate::originals::{Originals, Stored};
 /// The last observed state of one replica.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplicaState {
-    pub(super) incarnation: u32,
-    pub(super) generation: u64,
+    pub(crate) incarnation: u32,
+    pub(crate) generation: u64,
     pub(crate) leads: bool,
     pub(crate) leader_epoch: i32,
     pub(crate) log_start: i64,
@@ -20,28 +20,28 @@ pub(crate) struct ReplicaState {
     pub(crate) log_end: i64,
     pub(crate) flushed: i64,
     /// ISR size as known to this replica, if it is the leader.
-    pub(super) isr: usize,
+    pub(crate) isr: usize,
     /// Partition epoch at which `isr` was observed.
-    pub(super) partition_epoch: i32,
-    pub(super) epochs: Vec<(i32, i64)>,
+    pub(crate) partition_epoch: i32,
+    pub(crate) epochs: Vec<(i32, i64)>,
     /// The log's batches. For a compacted log, these are the batches as originally appended.
     pub(crate) batches: Vec<BatchFacts>,
     /// The records that remain after compaction. Used only in runs with compaction.
     pub(crate) stored: Stored,
     /// Whether reading the log failed at the last observation.
-    pub(super) unreadable: bool,
+    pub(crate) unreadable: bool,
     /// Offset up to which the log has already been verified against the committed records.
-    pub(super) verified_up_to: i64,
+    pub(crate) verified_up_to: i64,
     /// Number of observed changes, used to schedule periodic checks of the whole log.
-    pub(super) changes: u64,
+    pub(crate) changes: u64,
     /// Whether the log was reread from its start, after a restart or truncation.
     pub(crate) was_reset: bool,
-    pub(super) identity: Option<Weak<dyn Any + Send + Sync>>,
+    pub(crate) identity: Option<Weak<dyn Any + Send + Sync>>,
 }
 
 impl ReplicaState {
     /// Returns the number of leader epochs that start at or after `offset`.
-    pub(super) fn epochs_from(&self, offset: i64) -> usize {
+    pub(crate) fn epochs_from(&self, offset: i64) -> usize {
         let later = self.epochs.iter().filter(|(_, start)| *start >= offset);
         later.count()
     }
@@ -56,7 +56,7 @@ impl ReplicaState {
 pub(crate) type ReplicaStates = BTreeMap<(usize, PartitionId), ReplicaState>;
 
 /// Returns whether the replica is unchanged since it was last observed.
-pub(super) fn is_unchanged(
+pub(crate) fn is_unchanged(
     seen: &ReplicaState,
     incarnation: u32,
     replica: &ReplicaSnapshot,
@@ -78,7 +78,7 @@ pub(super) fn is_unchanged(
 }
 
 /// Updates an observation from a replica snapshot, reading only newly appended batches.
-pub(super) fn refreshed(
+pub(crate) fn refreshed(
     mut seen: ReplicaState,
     incarnation: u32,
     replica: &ReplicaSnapshot,
@@ -188,7 +188,7 @@ fn read_new_batches(
 }
 
 /// Converts an observed replica into the input of the invariant checks.
-pub(super) fn facts_of(
+pub(crate) fn facts_of(
     seen: &ReplicaState,
     broker: BrokerId,
     partition: PartitionId,

@@ -1,0 +1,147 @@
+//! The event loop: takes the next event, passes it to its actor, and checks the result.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::Command;
+
+use crate::{
+    event::{ClientMessage, Event, GroupMessage, NodeEvent},
+    net::Place,
+    params::MS,
+    world::World,
+};
+
+/// Event limit per run. Exceeding it indicates a livelock.
+const STEPS_MAX: u64 = 2_000_000;
+
+impl World {
+    /// Processes events until the cluster converges or an invariant is violated.
+    pub(crate) fn run(&mut self) {
+        self.begin();
+        while self.violations.is_empty() && !self.done {
+            let Some((at, event)) = self.queue.next() else {
+                return;
+            };
+            self.now = at.max(self.now);
+            self.steps += 1;
+            self.dispatch(event);
+            if self.steps > STEPS_MAX {
+                self.violated("R-19", "event limit exceeded".to_owned());
+            }
+        }
+    }
+
+    fn begin(&mut self) {
+        self.controllers_elected(self.controllers.term);
+        self.commit(Command::Bootstrap {
+            cluster_id: "sim".to_owned(),
+            features: BTreeMap::new(),
+            formation_id: uuid::Uuid::from_u128(1),
+        });
+        for node in 0..self.nodes.len() {
+            self.nodes[node].starting = true;
+            self.queue.put(0, Event::Start { node });
+        }
+        for number in 0..self.plan.len() {
+            self.queue
+                .put(self.plan[number].at, Event::Fault { number });
+        }
+        self.queue.put(0, Event::Controller);
+        self.queue.put(self.params.faults_until, Event::EndFaults);
+    }
+
+    fn dispatch(&mut self, event: Event<World>) {
+        let node = self.node_of(&event);
+        if let Some(node) = node
+            && self.nodes[node].paused
+        {
+            self.queue.held.entry(node).or_default().push(event);
+            return;
+        }
+        if let Some(node) = node {
+            self.nodes[node].set_clock(self.now);
+        }
+        // Only shard steps and log recovery change replicas.
+        let stepped = matches!(
+            event,
+            Event::Node {
+                kind: NodeEvent::ShardStep { .. } | NodeEvent::Recover,
+                ..
+            }
+        );
+        match event {
+            Event::Node {
+                node,
+                incarnation,
+                kind,
+            } => {
+                if self.nodes[node].incarnation == incarnation && self.nodes[node].broker.is_some()
+                {
+                    self.node_event(node, kind);
+                }
+            }
+            Event::Arrive { conn, to_leader } => self.arrive(conn, to_leader),
+            Event::Request {
+                from,
+                incarnation,
+                request,
+            } => self.requested(from, incarnation, request),
+            Event::Response {
+                to,
+                incarnation,
+                response,
+            } => {
+                if self.nodes[to].incarnation == incarnation && self.nodes[to].broker.is_some() {
+                    self.on_controller_response(to, response);
+                }
+            }
+            Event::Controller => self.controller_tick(),
+            Event::Elected { term } => self.controllers_elected(term),
+            Event::Commit {
+                from,
+                incarnation,
+                token,
+                term,
+                command,
+            } => self.on_commit_due(from, incarnation, token, term, *command),
+            Event::Client(message) => self.client_event(message),
+            Event::Group(message) => self.group_event(message),
+            Event::Action(_, action) => action(self),
+            Event::Fault { number } => self.fault(number),
+            Event::Heal { number } => self.heal(number),
+            Event::PowerCut { node, number } => self.cut_power(node, number),
+            Event::Start { node } => self.start(node),
+            Event::EndFaults => self.end_faults(),
+            Event::CheckConvergence => self.check_convergence(),
+        }
+        if let Some(node) = node {
+            self.cut_power_if_off(node);
+            if stepped {
+                self.without_corruption(node, |world| world.check_node(node));
+                self.crash_in_swap(node);
+            }
+        }
+    }
+
+    fn controller_tick(&mut self) {
+        self.probe_brokers();
+        self.check_sessions();
+        self.create_topic_if_due();
+        self.mark_repaired_nodes();
+        self.queue.put(self.now + 20 * MS, Event::Controller);
+    }
+
+    /// Returns the node that handles an event. The event waits while that node is paused.
+    fn node_of(&self, event: &Event<World>) -> Option<usize> {
+        match event {
+            Event::Node { node, .. } | Event::Action(Place::Broker(node), _) => Some(*node),
+            Event::Arrive { conn, to_leader } => self.receiver(*conn, *to_leader),
+            Event::Response { to, .. } => Some(*to),
+            Event::Client(
+                ClientMessage::Produce { node, .. } | ClientMessage::Fetch { node, .. },
+            )
+            | Event::Group(GroupMessage::Request { node, .. }) => Some(*node),
+            _ => None,
+        }
+    }
+}

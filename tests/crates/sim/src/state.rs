@@ -1,0 +1,12 @@
+//! The state of the simulated actors, which `World` holds.
+//!
+//! Nothing here knows the `World`. The modules that act on this state are above it.
+
+pub(crate) mod clients;
+pub(crate) mod compaction;
+pub(crate) mod controllers;
+pub(crate) mod faults;
+pub(crate) mod groups;
+pub(crate) mod replicas;
+pub(crate) mod streams;
+pub(crate) mod transactions;

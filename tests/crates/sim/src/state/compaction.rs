@@ -1,0 +1,178 @@
+//! The keyed workload of a run with compaction, and the model of what the cleaner may remove.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_records::{BatchBuilder, Codec};
+use ottla_types::PartitionId;
+
+use crate::{
+    originals::Originals,
+    params::{CompactionParams, Fault, FaultKind, MS, Micros, NEVER_MS, Params, SECOND},
+    rng::Rng,
+    state::replicas::ReplicaState,
+};
+
+/// The latest record of a key within the range that the cleaner has processed.
+#[derive(Clone, Copy)]
+struct Latest {
+    offset: i64,
+    is_stored: bool,
+}
+
+/// The state of a run with compaction.
+pub(crate) struct Compaction {
+    pub(crate) params: CompactionParams,
+    pub(crate) rng: Rng,
+    pub(crate) originals: Originals,
+    /// Whether wall clocks jump in this run, which disables the checks of compaction lag and
+    /// tombstone retention.
+    pub(crate) clocks_jump: bool,
+    /// Compaction passes and log refills counted so far, by node and incarnation.
+    pub(crate) counted: BTreeMap<(usize, u32), [u64; 2]>,
+    /// Whether the shard step being checked swapped in a compacted segment.
+    pub(crate) has_swapped: bool,
+}
+
+impl Compaction {
+    pub(crate) fn new(params: &Params, plan: &[Fault]) -> Option<Compaction> {
+        let has = |kind| plan.iter().any(|fault| fault.kind == kind);
+        let mut own = params.compaction?;
+        // R-23 does not cover a restored disk snapshot combined with other faults.
+        if has(FaultKind::Snapshot) || !params.allows(FaultKind::PowerCut) {
+            own.swap_crashes = 0;
+        }
+        Some(Compaction {
+            params: own,
+            rng: Rng::new(params.seed ^ 0x6b65_7973),
+            originals: Originals::default(),
+            clocks_jump: has(FaultKind::ClockJump),
+            counted: BTreeMap::new(),
+            has_swapped: false,
+        })
+    }
+
+    pub(crate) fn codec(&mut self) -> Codec {
+        [Codec::None, Codec::None, Codec::None, Codec::Snappy][self.rng.index(4)]
+    }
+
+    /// Adds a keyed record. Keys go out of use over time, so that no later write hides a lost value
+    /// or a missed tombstone.
+    pub(crate) fn push(
+        &mut self,
+        builder: &mut BatchBuilder,
+        now: Micros,
+        timestamp: i64,
+        value: &[u8],
+    ) {
+        let key = now / (SECOND / 4) + self.rng.below(self.params.keys);
+        let value = (!self.rng.chance(self.params.tombstones)).then_some(value);
+        let unique = self.rng.draw().to_be_bytes();
+        builder.push(
+            timestamp,
+            Some(&key.to_be_bytes()),
+            value,
+            &[("id", Some(&unique))],
+        );
+    }
+
+    /// Returns the store of original batches, set to timestamp new batches with `now`.
+    pub(crate) fn originals_at(&mut self, now: Micros) -> &mut Originals {
+        self.originals.now = now;
+        &mut self.originals
+    }
+
+    /// Finds the newest record that compaction wrongly removed or wrongly kept. Returns the
+    /// invariant id, the offset and a description.
+    pub(crate) fn find_violation(
+        &self,
+        id: PartitionId,
+        seen: &ReplicaState,
+        now: Micros,
+    ) -> Option<(&'static str, i64, &str)> {
+        let marks = seen.stored.marks;
+        // Monotonic clocks run up to one percent slow, and delete horizons follow them (P-22).
+        let retention =
+            (self.params.config.delete_retention_ms * MS).saturating_sub(now / 100 + 2 * MS);
+        let mut stored = seen.stored.offsets.iter().rev().peekable();
+        let mut keys: BTreeMap<Option<u64>, Latest> = BTreeMap::new();
+        for batch in self.originals.newest_first(id, &seen.batches) {
+            for record in batch
+                .records
+                .iter()
+                .rev()
+                .take_while(|it| it.offset >= seen.log_start)
+            {
+                let offset = record.offset;
+                let is_stored = stored.next_if_eq(&&offset).is_some();
+                if offset >= marks.touched.get() {
+                    if is_stored {
+                        continue;
+                    }
+                    return Some(("L-5", offset, "is missing above the touched offset"));
+                }
+                if batch.is_aborted {
+                    if is_stored && offset < marks.clean.get() {
+                        return Some(("L-5", offset, "is aborted but kept below the clean offset"));
+                    }
+                    continue;
+                }
+                let later = keys.get(&record.key).copied();
+                keys.entry(record.key)
+                    .or_insert(Latest { offset, is_stored });
+                let (statement, message) = match (is_stored, later) {
+                    (false, None) if !record.is_tombstone => {
+                        ("L-2", "is the latest of its key and is missing")
+                    }
+                    (false, None) if !self.clocks_jump && now < batch.appended + retention => {
+                        ("L-4", "is a tombstone that was removed early")
+                    }
+                    (false, None) if offset >= marks.purged.get() => {
+                        ("L-5", "is a tombstone missing above the purged offset")
+                    }
+                    (true, Some(later)) if !later.is_stored => {
+                        ("L-3", "has outlived its tombstone")
+                    }
+                    (true, Some(later)) if later.offset < marks.clean.get() => {
+                        ("L-5", "is superseded below the clean offset")
+                    }
+                    _ => continue,
+                };
+                return Some((statement, offset, message));
+            }
+        }
+        None
+    }
+
+    /// Returns the offset of a record that compaction has yet to remove, considering only batches
+    /// appended before `until`.
+    pub(crate) fn uncleaned(
+        &self,
+        id: PartitionId,
+        seen: &ReplicaState,
+        until: Micros,
+    ) -> Option<i64> {
+        let tombstones_expire = self.params.config.delete_retention_ms != NEVER_MS;
+        let batches = self
+            .originals
+            .newest_first(id, &seen.batches)
+            .filter(|batch| batch.appended < until);
+        let mut keys = BTreeSet::new();
+        batches
+            .flat_map(|batch| {
+                batch
+                    .records
+                    .iter()
+                    .rev()
+                    .map(|record| (batch.is_aborted, record))
+            })
+            .filter(|(is_aborted, record)| {
+                *is_aborted
+                    || !keys.insert(record.key)
+                    || (record.is_tombstone && tombstones_expire)
+            })
+            .map(|(_, record)| record.offset)
+            .find(|offset| {
+                *offset >= seen.log_start && seen.stored.offsets.binary_search(offset).is_ok()
+            })
+    }
+}

@@ -1,0 +1,69 @@
+//! The controller quorum's log, state machine and broker sessions.
+
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
+
+use ottla_metadata::{
+    ClusterState, Image, Record,
+    clock::{ClockPoll, NodeClock},
+    sessions::Sessions,
+};
+use ottla_types::{BrokerId, MonotonicMs};
+
+use crate::{
+    params::{Micros, true_time},
+    standby::Standby,
+};
+
+/// State of the simulated controller quorum.
+pub(crate) struct Controllers {
+    pub(crate) state: ClusterState,
+    pub(crate) standby: Standby,
+    /// The metadata records of each committed command, by log index.
+    pub(crate) log: Vec<(u64, Arc<Vec<Record>>)>,
+    pub(crate) term: u64,
+    /// When the active controller was elected; `None` during an election.
+    pub(crate) active: Option<Micros>,
+    /// The active controller's broker sessions.
+    pub(crate) sessions: Option<Sessions>,
+    /// The brokers' clocks and that of the controller, which is a separate node with the true time.
+    pub(crate) clocks: ClockPoll,
+}
+
+impl Default for Controllers {
+    fn default() -> Controllers {
+        Controllers {
+            state: ClusterState::default(),
+            standby: Standby::default(),
+            log: Vec::new(),
+            term: 1,
+            active: Some(0),
+            sessions: None,
+            clocks: ClockPoll::new(
+                BrokerId(100),
+                NodeClock::new(MonotonicMs(0), true_time(0), 2_000),
+            ),
+        }
+    }
+}
+
+impl Controllers {
+    pub(crate) fn index(&self) -> u64 {
+        self.state.image().index
+    }
+
+    pub(crate) fn image(&self) -> &Image {
+        self.state.image()
+    }
+
+    pub(crate) fn live(&self, now: Instant) -> BTreeSet<BrokerId> {
+        let sessions = self.sessions.as_ref();
+        sessions.map_or_else(BTreeSet::new, |sessions| sessions.live(now))
+    }
+
+    pub(crate) fn sync(&mut self, now: Instant) {
+        let image = self.state.image();
+        if let Some(sessions) = &mut self.sessions {
+            sessions.sync(image, image.index, now);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! What injected faults leave behind: corrupt batches, disk copies and permitted data loss.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use ottla_storage::testing::MemFiles;
+use ottla_types::{BrokerEpoch, PartitionId};
+
+use crate::{params::Micros, state::replicas::ReplicaState};
+
+/// A batch with an injected bit flip.
+pub(crate) struct CorruptBatch {
+    pub(crate) id: PartitionId,
+    pub(crate) path: PathBuf,
+    pub(crate) position: usize,
+    pub(crate) original: Vec<u8>,
+    pub(crate) corrupt: Vec<u8>,
+    /// The offset after the batch's last record.
+    pub(crate) next: i64,
+}
+
+impl CorruptBatch {
+    /// Writes the corrupt bytes. Returns `false` if the batch is no longer in the file.
+    pub(crate) fn inject(&self, files: &MemFiles) -> bool {
+        files.swap(&self.path, self.position, &self.original, &self.corrupt)
+    }
+
+    pub(crate) fn undo(&self, files: &MemFiles) -> bool {
+        files.swap(&self.path, self.position, &self.corrupt, &self.original)
+    }
+
+    pub(crate) fn is_present(&self, files: &MemFiles) -> bool {
+        self.undo(files) && self.inject(files)
+    }
+}
+
+/// A crash-consistent copy of one disk.
+pub(crate) struct Backup {
+    pub(crate) node: usize,
+    pub(crate) files: MemFiles,
+    /// Broker epoch at the time of the copy.
+    pub(crate) epoch: BrokerEpoch,
+    pub(crate) log_ends: BTreeMap<PartitionId, i64>,
+}
+
+/// Power failures and the records they lost.
+#[derive(Default)]
+pub(crate) struct Losses {
+    /// By replica, the end of its committed and flushed records when it lost power, and the time of
+    /// the failure.
+    pub(crate) kept: BTreeMap<(PartitionId, usize), (i64, Micros)>,
+    /// For each partition with possible data loss, the leader epoch elected after the loss.
+    pub(crate) epochs: BTreeMap<PartitionId, i32>,
+    /// Replicas whose high watermark may still cover lost records, with the first lost offset.
+    pub(crate) unaware: BTreeMap<(PartitionId, usize), i64>,
+}
+
+impl Losses {
+    /// Returns whether a permitted data loss allows this replica to truncate below its high
+    /// watermark.
+    pub(crate) fn permits_truncation(
+        &self,
+        id: PartitionId,
+        node: usize,
+        leader_epoch: i32,
+    ) -> bool {
+        !self.ended(id, leader_epoch) && self.unaware.contains_key(&(id, node))
+    }
+
+    /// Returns whether `leader_epoch` precedes a data loss, so that its high watermark must be
+    /// ignored.
+    pub(crate) fn ended(&self, id: PartitionId, leader_epoch: i32) -> bool {
+        self.epochs
+            .get(&id)
+            .is_some_and(|lost| leader_epoch < *lost)
+    }
+
+    /// Returns the offset up to which this replica must retain committed records after a permitted
+    /// data loss.
+    pub(crate) fn counted_up_to(&self, id: PartitionId, node: usize) -> i64 {
+        self.unaware.get(&(id, node)).copied().unwrap_or(i64::MAX)
+    }
+
+    /// Restores full checking of a replica once it follows the new leader and has truncated the
+    /// lost records.
+    pub(crate) fn adopted(&mut self, id: PartitionId, node: usize, seen: &ReplicaState) {
+        if !self.ended(id, seen.leader_epoch)
+            && self
+                .unaware
+                .get(&(id, node))
+                .is_some_and(|end| seen.high_watermark <= *end)
+        {
+            self.unaware.remove(&(id, node));
+        }
+    }
+}
