@@ -13,10 +13,6 @@ use std::{
 use anyhow::{Result, anyhow, ensure};
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 
-/// The one module that may be imported from below. The simulator's actors are methods of its
-/// `World`, which holds their state and their pending actions.
-const SHARED_STATE: (&str, &str) = ("sim", "world");
-
 /// Maps each top-level module to those that it imports, each with the first import that does so.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
@@ -27,10 +23,7 @@ pub(crate) fn check() -> Result<Vec<String>> {
             let entry = entry?;
             if entry.path().join("src").is_dir() {
                 let name = entry.file_name();
-                let mut graph = read_graph(&entry.path())?;
-                if name == SHARED_STATE.0 {
-                    graph.entry(SHARED_STATE.1.into()).or_default().clear();
-                }
+                let graph = read_graph(&entry.path())?;
                 for cycle in cycles(&graph) {
                     problems.push(format!("{parent}/{}: {cycle}", name.display()));
                 }
