@@ -164,22 +164,6 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "ottla-admin",
-        &[
-            "access",
-            "broker",
-            "config",
-            "coordinator-runtime",
-            "gateway",
-            "metadata",
-            "records",
-            "security",
-            "translate",
-            "types",
-            "wire",
-        ],
-    ),
-    (
         "ottla-gateway",
         &[
             "fetch-session",
@@ -196,6 +180,22 @@ const EDGES: &[(&str, &[&str])] = &[
             "config",
             "broker",
             "coordinator-runtime",
+        ],
+    ),
+    (
+        "ottla-admin",
+        &[
+            "access",
+            "broker",
+            "config",
+            "coordinator-runtime",
+            "gateway",
+            "metadata",
+            "records",
+            "security",
+            "translate",
+            "types",
+            "wire",
         ],
     ),
     (
