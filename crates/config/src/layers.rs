@@ -100,11 +100,10 @@ impl Layers<'_> {
     /// unit.
     pub(crate) fn topic_default(&self, key: &ConfigKey, auto: Option<&str>) -> Option<String> {
         let synonyms = self.synonyms(&key.synonyms, auto);
-        // Skip invalid values, which an older version may have stored, in favour of the next level.
         let usable = synonyms
             .iter()
             .filter_map(|synonym| Some(in_topic_unit(&synonym.name, synonym.value.as_deref()?)))
-            .find(|value| key.is_well_formed(value));
+            .find_map(|value| key.effective(&value));
         usable.or_else(|| match key.default {
             DefaultValue::Value(text) => Some(text.to_owned()),
             DefaultValue::Auto => auto.map(str::to_owned),

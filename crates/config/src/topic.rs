@@ -210,18 +210,12 @@ struct Values<'a> {
 }
 
 impl Values<'_> {
-    /// Returns the effective value of a topic key, skipping malformed values so that the result
-    /// always parses.
+    /// Returns the effective value of a topic key, which always parses.
     fn find(&self, name: &str) -> Option<String> {
         let key = topic_key(name)?;
-        let own = self
-            .topic
-            .and_then(|topic| topic.get(name))
-            .map(|value| value.trim());
-        match own.filter(|value| key.is_well_formed(value)) {
-            Some(value) => Some(value.to_owned()),
-            None => self.layers.topic_default(key, None),
-        }
+        let own = self.topic.and_then(|topic| topic.get(name));
+        own.and_then(|value| key.effective(value))
+            .or_else(|| self.layers.topic_default(key, None))
     }
 
     fn text(&self, name: &str) -> String {
@@ -303,8 +297,26 @@ impl Values<'_> {
 impl ConfigKey {
     /// Returns whether a value has the key's type and range, even if it enables an unavailable
     /// feature.
-    pub(crate) fn is_well_formed(&self, value: &str) -> bool {
+    pub fn is_well_formed(&self, value: &str) -> bool {
         self.check_form(value).is_ok()
+    }
+
+    /// Returns what a stored value of this topic key means; `None` defers to the next level.
+    ///
+    /// Another release may have stored a value that this one cannot parse. Where the next level
+    /// could lose records that the value would keep, it means the value that loses none.
+    pub(crate) fn effective(&self, stored: &str) -> Option<String> {
+        let stored = stored.trim();
+        Some(match self.name {
+            _ if self.is_well_formed(stored) => stored.to_owned(),
+            "cleanup.policy" => String::new(),
+            "retention.bytes" | "retention.ms" => "-1".to_owned(),
+            "delete.retention.ms" | "max.compaction.lag.ms" | "min.compaction.lag.ms" => {
+                i64::MAX.to_string()
+            }
+            "flush.messages" => "1".to_owned(),
+            _ => return None,
+        })
     }
 }
 
@@ -392,5 +404,35 @@ mod tests {
         let topic = map(&[("segment.bytes", "x")]);
         let resolved = TopicConfig::resolve(&topic, None, &cluster, &server);
         assert_eq!(resolved.segment_bytes, 1 << 30);
+    }
+
+    #[test]
+    fn an_invalid_stored_value_loses_no_records() {
+        let server = server_with(
+            "log.retention.bytes=1\nlog.cleaner.max.compaction.lag.ms=1\n\
+             log.flush.interval.messages=9\n",
+        );
+        let never = i64::MAX.to_string();
+        for (name, invalid, safe) in [
+            ("cleanup.policy", "compact,tier", ""),
+            ("retention.ms", "30d", "-1"),
+            ("retention.bytes", "1T", "-1"),
+            ("delete.retention.ms", "-1", &never),
+            ("min.compaction.lag.ms", "1h", &never),
+            ("max.compaction.lag.ms", "1h", &never),
+            ("flush.messages", "quorum", "1"),
+        ] {
+            let expected = TopicConfig::resolve(&map(&[(name, safe)]), None, None, &server);
+            assert_ne!(expected, TopicConfig::resolve(None, None, None, &server));
+            let topic = map(&[(name, invalid)]);
+            let default = map(&[(topic_key(name).unwrap().synonyms[0], invalid)]);
+            for resolved in [
+                TopicConfig::resolve(&topic, None, None, &server),
+                TopicConfig::resolve(None, &default, None, &server),
+                TopicConfig::resolve(None, None, &default, &server),
+            ] {
+                assert_eq!(resolved, expected, "{name}");
+            }
+        }
     }
 }
