@@ -72,9 +72,9 @@ impl LinkHost {
 }
 
 impl Host for LinkHost {
-    fn on_image(&self, image: Arc<Image>, changed: Changed) {
+    fn on_image(&self, image: Arc<Image>, mut changed: Changed) {
         self.raise_level(image.level());
-        let settings = Arc::new(self.settings.load().next(&self.config, image, &changed));
+        let settings = Arc::new(self.settings.load().next(&self.config, image, &mut changed));
         self.settings.store(Arc::clone(&settings));
         let changed = Arc::new(changed);
         self.router.post_all(|| Input::Image {

@@ -116,13 +116,22 @@ impl Settings {
     }
 
     /// Returns the settings of the next image. Resolves only the topics whose inputs have changed.
-    pub(crate) fn next(&self, broker: &BrokerConfig, image: Arc<Image>, changed: &Changed) -> Self {
-        if !changed.all && !changed.configs && changed.removed_topics.is_empty() {
+    ///
+    /// Sets `changed.configs` if any setting may differ, which other records than configs can cause.
+    pub(crate) fn next(
+        &self,
+        broker: &BrokerConfig,
+        image: Arc<Image>,
+        changed: &mut Changed,
+    ) -> Self {
+        changed.configs |= !has_same_inputs(&self.image, &image);
+        if !changed.all && !changed.configs {
             return Settings {
                 image,
                 ..self.clone()
             };
         }
+        warn_of_invalid_values(&self.image, &image);
         let (own, cluster) = dynamic_defaults(broker, &image);
         let has_same_defaults = (own, cluster) == dynamic_defaults(broker, &self.image)
             && image.broker_files().eq(self.image.broker_files());
@@ -143,6 +152,37 @@ impl Settings {
             defaults: resolve(""),
             configured: Arc::new(topics.map(|name| (name.clone(), resolve(name))).collect()),
             image: Arc::clone(&image),
+        }
+    }
+}
+
+/// Compares all that [`TopicSettings::resolve`] reads from an image. This is cheaper than the copy
+/// of the configs that each image already costs.
+fn has_same_inputs(a: &Image, b: &Image) -> bool {
+    a.configs == b.configs
+        && a.internal_topics == b.internal_topics
+        && a.broker_files().eq(b.broker_files())
+}
+
+/// Logs each newly stored value that this binary cannot parse, such as one of a later release.
+fn warn_of_invalid_values(before: &Image, image: &Image) {
+    for (resource, configs) in &image.configs {
+        let key_of = match resource {
+            ConfigResource::Group(_) => continue,
+            ConfigResource::Topic(_) => config::topic_key,
+            _ => config::dynamic_key,
+        };
+        let known = before.configs_of(resource);
+        for (name, value) in configs {
+            if known.and_then(|known| known.get(name)) != Some(value)
+                && key_of(name).is_some_and(|key| !key.is_well_formed(value.trim()))
+            {
+                tracing::warn!(
+                    ?resource,
+                    key = name,
+                    "cannot parse a stored config; using a value that loses no records"
+                );
+            }
         }
     }
 }
@@ -197,8 +237,9 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: u64) -> LogConfig 
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::{InternalTopic, Record};
-    use ottla_types::BrokerId;
+    use ottla_metadata::{BrokerRecord, INTERNAL_TOPIC_PROTECTION, InternalTopic, Record};
+    use ottla_types::{BrokerEpoch, BrokerId, Levels, TopicId};
+    use uuid::Uuid;
 
     use super::*;
 
@@ -211,9 +252,86 @@ mod tests {
     }
 
     fn after(settings: &Settings, broker: &BrokerConfig, record: Record) -> Settings {
+        step(settings, broker, record).0
+    }
+
+    fn step(settings: &Settings, broker: &BrokerConfig, record: Record) -> (Settings, Changed) {
         let mut image = Image::clone(&settings.image);
         image.apply(&record);
-        settings.next(broker, Arc::new(image), &Changed::by(&[record]))
+        let mut changed = Changed::by(&[record]);
+        (
+            settings.next(broker, Arc::new(image), &mut changed),
+            changed,
+        )
+    }
+
+    #[test]
+    fn p35_cached_settings_equal_resolved_ones_after_any_changes() {
+        let broker =
+            BrokerConfig::for_tests(BrokerId(1), "/data".into(), &["log.retention.ms=2000"]);
+        let (broker_id, topic_id) = (BrokerId(2), TopicId::new(Uuid::from_u128(9)).unwrap());
+        let topic = || ConfigResource::Topic("a".to_owned());
+        let records = [
+            Record::Broker(BrokerRecord {
+                broker_id,
+                epoch: BrokerEpoch::ZERO,
+                incarnation: Uuid::nil(),
+                directory_ids: Vec::new(),
+                endpoints: Vec::new(),
+                replication_address: String::new(),
+                rack: None,
+                supported_levels: Levels::STABLE,
+                fenced: false,
+                in_controlled_shutdown: false,
+                offline_directories: Vec::new(),
+                no_space: false,
+                default_flush_mode: FlushMode::Ack,
+                directory_epoch: Default::default(),
+            }),
+            Record::RemoveBroker { broker_id },
+            set(
+                ConfigResource::BrokerFile(broker_id),
+                "log.retention.ms",
+                "-1",
+            ),
+            set(
+                ConfigResource::Broker(BrokerId(1)),
+                "log.retention.bytes",
+                "3",
+            ),
+            set(ConfigResource::ClusterDefault, "log.retention.ms", "4"),
+            Record::Topic {
+                topic_id,
+                name: "a".to_owned(),
+                owner: String::new(),
+            },
+            Record::RemoveTopic { topic_id },
+            set(topic(), "retention.ms", "5"),
+            set(topic(), INTERNAL_TOPIC_PROTECTION, "false"),
+            Record::InternalTopic {
+                name: "a".to_owned(),
+                topic: InternalTopic::default(),
+            },
+        ];
+        let cached =
+            |settings: &Settings| ["a", "b"].map(|name| format!("{:?}", settings.of(name)));
+        let mut pending = vec![(Settings::new(&broker), Vec::new())];
+        while let Some((before, path)) = pending.pop() {
+            for (number, record) in records.iter().enumerate() {
+                let (next, changed) = step(&before, &broker, record.clone());
+                let path = [&path[..], &[number]].concat();
+                let resolve = |name| TopicSettings::resolve(&broker, &next.image, name);
+                let resolved = ["a", "b"].map(|name| format!("{:?}", resolve(name)));
+                assert_eq!(cached(&next), resolved, "{path:?}");
+                assert!(
+                    changed.configs || resolved == cached(&before),
+                    "the shards are not told: {path:?}"
+                );
+                if path.len() < 3 {
+                    pending.push((next, path));
+                }
+            }
+        }
     }
 
     #[test]
