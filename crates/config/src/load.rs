@@ -82,6 +82,14 @@ impl ServerConfig {
         warnings.extend(crate::access::unused_settings(&statics));
         warnings.extend(implied::heartbeat_interval(&mut statics));
         let config = ServerConfig::build(statics, &sources.hostname, single_node)?;
+        if config.cluster.supported_levels != ottla_types::Levels::STABLE {
+            warnings.push(
+                "ottla.unstable.levels.enable is for tests only: this node claims a level of \
+                 ottla.version that it does not implement, and a cluster at that level cannot be \
+                 upgraded"
+                    .to_owned(),
+            );
+        }
         Ok(Loaded {
             config,
             warnings,

@@ -69,7 +69,7 @@ pub struct ClusterConfig {
     pub controller_snapshot_entries: u64,
     /// `ottla.shutdown.timeout.ms`.
     pub shutdown_timeout_ms: u64,
-    /// The levels of `ottla.version`, which `unstable.feature.versions.enable` extends.
+    /// The levels of `ottla.version`, which `ottla.unstable.levels.enable` extends.
     pub supported_levels: Levels,
 }
 

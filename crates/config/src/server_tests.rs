@@ -178,3 +178,29 @@ fn dynamic_broker_configs_override_the_file() {
             > 1 << 30
     );
 }
+
+#[test]
+fn only_ottlas_own_key_claims_the_unreleased_level() {
+    use ottla_types::Levels;
+    for (key, levels, warning) in [
+        (
+            "unstable.feature.versions.enable",
+            Levels::STABLE,
+            "ignored",
+        ),
+        (
+            "ottla.unstable.levels.enable",
+            Levels::UNSTABLE,
+            "for tests only",
+        ),
+    ] {
+        let sources = crate::Sources {
+            overrides: vec![format!("{key}=true")],
+            hostname: "localhost".to_owned(),
+            ..crate::Sources::default()
+        };
+        let loaded = ServerConfig::load(&sources).unwrap();
+        assert_eq!(loaded.config.cluster.supported_levels, levels);
+        assert!(loaded.warnings.concat().contains(warning), "{key}");
+    }
+}

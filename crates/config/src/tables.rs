@@ -99,6 +99,10 @@ fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
 
 /// Returns the known key whose spelling is closest to `name`, if any is similar enough.
 pub(crate) fn nearest(name: &str, known: &'static [ConfigKey]) -> Option<&'static str> {
+    // Each comparison is quadratic, and a client chooses the name.
+    if name.len() > 100 {
+        return None;
+    }
     known
         .iter()
         .map(|key| (strsim::jaro_winkler(name, key.name), key.name))
@@ -222,7 +226,7 @@ mod tests {
     fn kafka_4_3_has_340_broker_keys_and_33_topic_keys() {
         assert_eq!(
             broker_keys().iter().filter(|key| !key.is_ours()).count(),
-            340 + 2 + 1 // Kafka's authorizer defines two more keys, and one is internal.
+            340 + 2 // Kafka's authorizer defines two keys outside the broker's table.
         );
         assert_eq!(topic_keys().iter().filter(|key| !key.is_ours()).count(), 33);
     }

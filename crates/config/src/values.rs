@@ -264,7 +264,7 @@ impl Values<'_> {
             controller_election_timeout_ms: self.number("ottla.controller.election.timeout.ms"),
             controller_snapshot_entries: self.number("ottla.controller.snapshot.entries"),
             shutdown_timeout_ms: self.number("ottla.shutdown.timeout.ms"),
-            supported_levels: if self.flag("unstable.feature.versions.enable") {
+            supported_levels: if self.flag("ottla.unstable.levels.enable") {
                 Levels::UNSTABLE
             } else {
                 Levels::STABLE

@@ -43,7 +43,7 @@ impl Levels {
         min: Level::V1,
         max: Level::V1,
     };
-    /// What it supports with `unstable.feature.versions.enable`: one level more.
+    /// What it supports with `ottla.unstable.levels.enable`: one level more.
     pub const UNSTABLE: Levels = Levels {
         min: Levels::STABLE.min,
         max: Level(Levels::STABLE.max.0 + 1),

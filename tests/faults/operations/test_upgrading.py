@@ -13,7 +13,7 @@ from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 Start = Callable[..., OttlaProcesses]
-NEW, OLD = ({"unstable.feature.versions.enable": value} for value in ("true", "false"))
+NEW, OLD = ({"ottla.unstable.levels.enable": value} for value in ("true", "false"))
 FINALIZED, SUPPORTED = "ottla_feature_level_finalized", "ottla_feature_level_supported_max"
 
 
