@@ -19,6 +19,10 @@ const MAGIC: &[u8; 4] = b"OTLA";
 /// directory without it is at level 1.
 pub const LEVEL_FILE: &str = "ottla-level";
 
+/// The highest level of the formats below. This binary cannot read a file above it, whatever levels
+/// it claims.
+pub const FORMAT_LEVEL_MAX: Level = Level::V1;
+
 pub const BOOT: Format = Format::new(b"BOOT", Level::V1);
 pub const CLEANER_MARKS: Format = Format::new(b"CLNM", Level::V1);
 pub const GROUP_CHECKPOINT: Format = Format::new(b"GRPC", Level::V1);
@@ -52,6 +56,7 @@ pub enum FormatError {
 
 impl Format {
     const fn new(kind: &[u8; 4], level: Level) -> Format {
+        assert!(level.0 <= FORMAT_LEVEL_MAX.0, "raise FORMAT_LEVEL_MAX");
         Format { kind: *kind, level }
     }
 
@@ -104,7 +109,8 @@ pub fn level_of(file: &[u8]) -> Option<Level> {
 }
 
 pub fn level_file(level: Level) -> Vec<u8> {
-    Format::new(b"LEVL", level).seal(&[])
+    let kind = *b"LEVL";
+    Format { kind, level }.seal(&[])
 }
 
 #[cfg(test)]
@@ -126,7 +132,11 @@ mod tests {
 
     #[test]
     fn a_newer_file_is_recognized_by_its_header_alone() {
-        let file = Format::new(b"BOOT", Level(7)).seal(b"another layout");
+        let file = Format {
+            level: Level(7),
+            ..BOOT
+        }
+        .seal(b"another layout");
         assert_eq!(BOOT.open(&file), Err(FormatError::Newer(Level(7))));
         assert_eq!(level_of(&file[..HEADER_BYTES]), Some(Level(7)));
     }

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use ottla_format::{HEADER_BYTES, LEVEL_FILE, level_file, level_of};
+use ottla_format::{FORMAT_LEVEL_MAX, HEADER_BYTES, LEVEL_FILE, level_file, level_of};
 use ottla_types::{Level, Levels};
 
 use super::LogDir;
@@ -70,6 +70,11 @@ fn check_files(
             let header = read_header(files, &path);
             if entry.name.starts_with(UNRELEASED) && header.starts_with(UNRELEASED.as_bytes()) {
                 return Err(ForeignFile::Unreleased(path));
+            }
+            // The prefix includes the temporary file from which the level file is renamed.
+            let mut supported = supported;
+            if !entry.name.starts_with(LEVEL_FILE) {
+                supported.max = supported.max.min(FORMAT_LEVEL_MAX);
             }
             // Only the level file shows that a directory is too old: other files keep old layouts.
             let counts = |level: &Level| *level > supported.max || entry.name == LEVEL_FILE;
@@ -166,6 +171,21 @@ mod tests {
                     "{error}"
                 ),
             }
+        }
+    }
+
+    #[test]
+    fn a_claimed_level_does_not_admit_files_of_an_unknown_format() {
+        let max = Level(FORMAT_LEVEL_MAX.0 + 1);
+        let dir = tempfile::tempdir().unwrap();
+        for (name, is_admitted) in [
+            (LEVEL_FILE, true),
+            ("ottla-level.tmp", true),
+            ("ottla-boot", false),
+        ] {
+            fs::write(dir.path().join(name), level_file(max)).unwrap();
+            let checked = check_formats(&OsFiles, dir.path(), Levels { max, ..OLD });
+            assert_eq!(checked.is_ok(), is_admitted, "{name}");
         }
     }
 }
