@@ -36,6 +36,9 @@ use super::layout::{
 use super::sequence::{SEQUENCE_FILE, SequenceFile};
 use super::types::{LogId, Vote};
 
+/// RocksDB's default rises with its releases, and the previous Ottla must still open the store.
+const TABLE_FORMAT_VERSION: i32 = 7;
+
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum StoreError {
     #[error("create {path}: {reason}")]
@@ -456,6 +459,7 @@ fn family_options(name: &str) -> Options {
     let mut options = Options::default();
     options.set_write_buffer_size(if name == META { 1 << 20 } else { 8 << 20 });
     let mut table = BlockBasedOptions::default();
+    table.set_format_version(TABLE_FORMAT_VERSION);
     table.set_block_cache(&Cache::new_lru_cache(2 << 20));
     options.set_block_based_table_factory(&table);
     options
