@@ -62,31 +62,31 @@ impl Peer for PeerService {
 }
 
 impl PeerService {
+    /// A malformed call, or one of a later release, gets an empty reply, which fails only that call.
     async fn serve(self, call: Result<Call, Status>) -> Result<Reply, Status> {
         let Call { id, body } = call?;
-        let malformed = || Status::invalid_argument("malformed call");
-        let mut reply = Reply {
-            id,
-            ..Reply::default()
-        };
-        let outcomes = match body.ok_or_else(malformed)? {
-            Body::AddPartitions(message) => self.transactions.serve_add(message).await,
-            Body::WriteMarkers(message) => self.transactions.serve_markers(&message).await,
-            Body::Share(request) => {
+        let (outcomes, encoded) = match body {
+            Some(Body::AddPartitions(message)) => {
+                (self.transactions.serve_add(message).await, None)
+            }
+            Some(Body::WriteMarkers(message)) => {
+                (self.transactions.serve_markers(&message).await, None)
+            }
+            Some(Body::Share(request)) => {
                 let broker = &self.transactions.peers.broker;
-                reply.encoded = share::serve_encoded(broker, &self.groups, &request).await;
-                return Ok(reply);
+                (
+                    None,
+                    share::serve_encoded(broker, &self.groups, &request).await,
+                )
             }
-            Body::Statistics(query) => {
-                reply.encoded = (self.statistics)(query).await;
-                return Ok(reply);
-            }
+            Some(Body::Statistics(query)) => (None, (self.statistics)(query).await),
+            None => (None, None),
         };
-        reply.outcomes = outcomes
-            .ok_or_else(malformed)?
-            .into_iter()
-            .map(i32::from)
-            .collect();
-        Ok(reply)
+        let outcomes = outcomes.into_iter().flatten().map(i32::from).collect();
+        Ok(Reply {
+            id,
+            outcomes,
+            encoded,
+        })
     }
 }

@@ -78,12 +78,7 @@ impl PeerStreams {
                 .ok()?
                 .ok()
         };
-        let outcomes = reply
-            .await
-            .map(|reply| reply.outcomes().collect::<Vec<_>>());
-        outcomes
-            .filter(|outcomes| outcomes.len() == count)
-            .unwrap_or_else(|| vec![Outcome::Retry; count])
+        outcomes_of(&reply.await.unwrap_or_default(), count)
     }
 
     /// Sends a call with an encoded body immediately. The future yields `None` if the call failed,
@@ -147,6 +142,13 @@ impl PeerStreams {
     }
 }
 
+/// An empty reply, as to a call that the peer does not know, is a failure of every item.
+fn outcomes_of(reply: &Reply, count: usize) -> Vec<Outcome> {
+    Some(Vec::from_iter(reply.outcomes()))
+        .filter(|outcomes| outcomes.len() == count)
+        .unwrap_or_else(|| vec![Outcome::Retry; count])
+}
+
 /// Connects, sends the queued calls and delivers the replies, until the stream ends.
 async fn exchange(
     connector: &Connector,
@@ -177,4 +179,18 @@ async fn exchange(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_or_partial_reply_is_a_failure() {
+        let mut reply = Reply::default();
+        assert_eq!(outcomes_of(&reply, 1), [Outcome::Retry]);
+        reply.outcomes.push(Outcome::Ok.into());
+        assert_eq!(outcomes_of(&reply, 1), [Outcome::Ok]);
+        assert_eq!(outcomes_of(&reply, 2), [Outcome::Retry; 2]);
+    }
 }
