@@ -10,7 +10,7 @@ use super::{
     item::{Contents, Item, Producer},
     reader::read_small,
 };
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 
 /// Maximum file size to read, the same as in a broker.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -31,6 +31,7 @@ pub(super) fn dump(
         .and_then(|body| decode(body).ok_or(FormatError::Corrupt));
     let items = match items {
         Ok(items) => items,
+        Err(error @ FormatError::Newer(_)) => return Err(Failure::failed(error.to_string())),
         Err(error) => return dump.problem(0, error.to_string()).map(|()| contents),
     };
     for item in &items {

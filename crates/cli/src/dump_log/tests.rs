@@ -244,6 +244,13 @@ fn exit_codes_distinguish_missing_and_valid_files() {
     assert_eq!(exit(vec![valid]), None);
 }
 
+#[test]
+fn a_newer_file_is_not_called_damaged() {
+    let newer = ottla_format::level_file(ottla_types::Level(99));
+    let (items, exit) = dumped(&[("cleaner-marks", &newer)]);
+    assert_eq!((items.len(), exit), (1, Some(Exit::Failed)), "{items:?}");
+}
+
 proptest! {
     #[test]
     fn arbitrary_files_never_panic(

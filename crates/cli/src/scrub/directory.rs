@@ -7,7 +7,9 @@ use std::{
 };
 
 use indicatif::ProgressBar;
+use ottla_format::{LEVEL_FILE, level_of};
 use ottla_records::{BadBatch, BatchError, StreamCheck};
+use ottla_types::Levels;
 use serde::Serialize;
 
 use super::{bar, verdict};
@@ -61,6 +63,7 @@ struct Unread {
 }
 
 pub(super) fn scrub(directory: &Path, format: Format) -> Outcome {
+    check_level(directory)?;
     let mut report = Report::default();
     let segments = find(directory, &mut report)?;
     if segments.is_empty() && report.set_aside.is_empty() {
@@ -84,6 +87,19 @@ pub(super) fn scrub(directory: &Path, format: Format) -> Outcome {
         report.unread.len(),
         "not all files could be read",
     )
+}
+
+/// Refuses a newer log directory, or a partition of one, whose intact files could look damaged.
+fn check_level(directory: &Path) -> Outcome {
+    let own = fs::read(directory.join(LEVEL_FILE));
+    let file = own.or_else(|_| fs::read(directory.join("..").join(LEVEL_FILE)));
+    match level_of(&file.unwrap_or_default()) {
+        Some(level) if level > Levels::STABLE.max => Err(Failure::failed(format!(
+            "{} was written at ottla.version {level}, by a newer version of Ottla",
+            directory.display()
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Lists the segments in a log directory or in a single partition directory.
@@ -280,5 +296,20 @@ mod tests {
         assert_eq!((report.segments, report.batches), (3, 7));
         assert_eq!(report.damaged[0].path, first);
         assert_eq!(exit(root.path()), Some(Exit::Failed));
+    }
+
+    #[test]
+    fn a_newer_directory_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let partition = root.path().join("t-0");
+        segment(&partition, 0);
+        for (levels, expected) in [
+            (Levels::STABLE, None),
+            (Levels::UNSTABLE, Some(Exit::Failed)),
+        ] {
+            let file = ottla_format::level_file(levels.max);
+            fs::write(root.path().join(LEVEL_FILE), file).unwrap();
+            assert_eq!([exit(root.path()), exit(&partition)], [expected; 2]);
+        }
     }
 }
