@@ -200,3 +200,83 @@ fn from_runs(runs: Vec<Run>) -> HeldUnits {
     });
     units.collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_types::{Level, WallClockMs};
+
+    use super::*;
+    use crate::membership::streams::{Endpoint, InternalTopic, Subtopology, Topology};
+    use crate::membership::{ClassicProfile, Header};
+    use crate::{Assignor, GroupType};
+
+    #[test]
+    fn golden_membership_values() {
+        let names = |name: &str| BTreeSet::from([name.to_owned()]);
+        let pairs = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
+        let topic = InternalTopic {
+            partitions: Some(1),
+            replication_factor: 2,
+            configs: pairs.clone(),
+        };
+        let subtopology = Subtopology {
+            id: "s".to_owned(),
+            sources: names("a"),
+            repartition_sources: [("b".to_owned(), topic)].into(),
+            repartition_sinks: names("c"),
+            changelogs: [("d".to_owned(), InternalTopic::default())].into(),
+            copartitioned: [names("a")].into(),
+        };
+        let header = Header {
+            group_type: GroupType::Streams,
+            epoch: 3,
+            target_epoch: 2,
+            topology: Arc::new(Topology {
+                epoch: 1,
+                subtopologies: vec![subtopology],
+            }),
+            shutdown: true,
+            emptied_at: WallClockMs(4),
+        };
+        let profile = Profile {
+            instance_id: Some("i".to_owned()),
+            process_id: Some("p".into()),
+            rack_id: Some("r".to_owned()),
+            client_id: "c".to_owned(),
+            client_host: "/h".to_owned(),
+            session_timeout_ms: 5,
+            rebalance_timeout_ms: 6,
+            topics: names("a").into(),
+            regex: "b.*".to_owned(),
+            matches: names("b").into(),
+            assignor: Some(Assignor::Range),
+            classic: Some(ClassicProfile {
+                protocols: vec![("range".to_owned(), Bytes::from_static(b"x"))],
+            }),
+            endpoint: Some(Endpoint {
+                host: "h".to_owned(),
+                port: 7,
+            }),
+            client_tags: pairs.into(),
+        };
+        let runs = |role| {
+            let unit = |partition| Unit {
+                role,
+                source: 8,
+                partition,
+            };
+            to_runs(&[(unit(0), 1), (unit(1), 2)].into())
+        };
+        let assignment = AssignmentValue {
+            epoch: 2,
+            previous_epoch: 1,
+            assigned: [runs(Role::Active), runs(Role::Shared)].concat(),
+            revoking: runs(Role::Standby),
+            is_unreported: true,
+        };
+        let values = [encode(&header), encode(&profile), encode(&assignment)];
+        ottla_golden::check_bytes(Level::V1, "membership-values", &values.concat());
+    }
+}

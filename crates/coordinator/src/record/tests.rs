@@ -168,7 +168,7 @@ fn golden_records_of_ottlas_own_types() {
     let parts = keys.map(|key| OffsetsRecord::Membership {
         group_id: group_id(),
         key,
-        value: None,
+        value: Some(Bytes::from_static(b"value")),
     });
     let owner = OffsetsRecord::Owner {
         group_id: group_id(),

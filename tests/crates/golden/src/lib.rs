@@ -68,6 +68,15 @@ pub fn load(level: Level, name: &str, generate: impl FnOnce() -> Vec<u8>) -> Vec
         fs::create_dir_all(directory(level)).expect("create the golden directory");
         fs::write(&path, generate()).expect("write the golden file");
     }
+    read(level, name)
+}
+
+/// Returns the contents of a golden file that another test writes.
+///
+/// # Panics
+/// If the file is missing.
+pub fn read(level: Level, name: &str) -> Vec<u8> {
+    let path = directory(level).join(name);
     fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}\n{}", path.display(), advice(level)))
 }
 

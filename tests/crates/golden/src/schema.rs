@@ -1,7 +1,11 @@
 //! Lists the declarations that define formats, one fact per line, and checks that released ones stay
 //! and that new ones are gated. The list comes from the source, so nobody has to remember a sample.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use ottla_types::Level;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
@@ -22,12 +26,17 @@ const SERDE_CRATES: [&str; 9] = [
 ];
 /// The paths in which constants of a type define formats: kinds of files, their names, the store's
 /// keys, and the types and versions of coordinator records.
-const CONSTANTS: [(&str, &str); 6] = [
+const CONSTANTS: [(&str, &str); 11] = [
     ("format/", "Format"),
+    ("format/", "&str"),
+    ("server/src/members.rs", "&str"),
     ("storage/src/names.rs", "&str"),
     ("storage/src/log_dir", "&str"),
     ("storage/src/meta.rs", "&str"),
     ("controller/src/raft/layout.rs", "&[u8]"),
+    ("controller/src/raft/layout.rs", "&str"),
+    ("controller/src/raft/sequence.rs", "&str"),
+    ("controller/src/raft/store.rs", "i32"),
     ("coordinator/", "i16"),
 ];
 
@@ -38,6 +47,7 @@ fn golden_schema() {
     let (mut facts, mut released) = (Facts::new(), Facts::new());
     read_sources(&root().join("crates"), &mut facts);
     read_sources(&root().join("proto"), &mut facts);
+    drop_unused_aliases(&mut facts);
     for level in (1..unreleased().0).map(Level) {
         let text = fs::read_to_string(directory(level).join("schema.txt")).unwrap();
         let gone: Vec<_> = text.lines().filter(|it| !facts.contains(*it)).collect();
@@ -85,6 +95,23 @@ fn ungated(new: &Facts, released: &Facts, level: Level) -> Vec<String> {
     new.iter().filter_map(problem).collect()
 }
 
+/// Keeps the type aliases that a format of the same crate names, directly or through another alias.
+fn drop_unused_aliases(facts: &mut Facts) {
+    let is_alias = |fact: &String| fact.split(' ').nth(1) == Some("type");
+    let mut aliases = Vec::from_iter(facts.clone().into_iter().filter(is_alias));
+    facts.retain(|fact| !is_alias(fact));
+    let is_used = |alias: &str, facts: &Facts| {
+        let (krate, rest) = alias.split_once("type ").unwrap();
+        let name = rest.split(['=', '<']).next();
+        let own = facts.iter().filter_map(|fact| fact.strip_prefix(krate));
+        let mut words = own.flat_map(|fact| fact.split(|it: char| !it.is_alphanumeric()));
+        words.any(|word| Some(word) == name)
+    };
+    while let Some(at) = aliases.iter().position(|alias| is_used(alias, facts)) {
+        facts.insert(aliases.swap_remove(at));
+    }
+}
+
 fn read_sources(path: &Path, facts: &mut Facts) {
     let name = path.file_name().unwrap().to_str().unwrap();
     if name.contains("tests") || name.starts_with("scenarios") {
@@ -98,6 +125,10 @@ fn read_sources(path: &Path, facts: &mut Facts) {
         && path.starts_with(root().join("proto"))
     {
         read_proto(file, &fs::read_to_string(path).unwrap(), facts);
+    } else if let Some(table) = name.strip_suffix(".tsv")
+        && path.starts_with(root().join("crates/config"))
+    {
+        read_config_keys(table, &fs::read_to_string(path).unwrap(), facts);
     } else if name.ends_with(".rs") {
         let relative = path.strip_prefix(root().join("crates")).unwrap();
         read_rust(
@@ -105,6 +136,23 @@ fn read_sources(path: &Path, facts: &mut Facts) {
             &fs::read_to_string(path).unwrap(),
             facts,
         );
+    }
+}
+
+/// Lists the configs that the metadata can hold, with their ranges or each of their values.
+fn read_config_keys(table: &str, text: &str, facts: &mut Facts) {
+    for row in text.lines().skip(1) {
+        let columns = Vec::from_iter(row.split('\t'));
+        let [name, kind, _, _, valid, _, dynamic, effect, _] = columns[..] else {
+            panic!("{table}.tsv: {row}");
+        };
+        if dynamic != "read-only" && effect != "default" {
+            let values = valid.split_once(": ").map_or(valid, |(_, values)| values);
+            for value in values.split('|') {
+                let fact = format!("config {table} {name}: {kind} {value}");
+                facts.insert(fact.trim_end().to_owned());
+            }
+        }
     }
 }
 
@@ -130,14 +178,15 @@ fn read_rust(path: &str, text: &str, facts: &mut Facts) {
     let krate = path.split('/').next().unwrap_or_default();
     let constants = CONSTANTS
         .iter()
-        .find(|(prefix, _)| path.starts_with(prefix));
+        .filter(|(prefix, _)| path.starts_with(prefix));
+    let constant_types = Vec::from_iter(constants.map(|(_, name)| *name));
     let has_serde = SERDE_CRATES.contains(&krate);
-    if has_serde || constants.is_some() {
-        let constant_type = constants.map(|(_, name)| *name);
+    if has_serde || !constant_types.is_empty() {
         let mut reader = Reader {
             krate,
             has_serde,
-            constant_type,
+            constant_types,
+            macros: BTreeMap::new(),
             facts,
         };
         reader.items(text.parse().unwrap());
@@ -147,7 +196,9 @@ fn read_rust(path: &str, text: &str, facts: &mut Facts) {
 struct Reader<'a> {
     krate: &'a str,
     has_serde: bool,
-    constant_type: Option<&'a str>,
+    constant_types: Vec<&'a str>,
+    /// The file's macros that declare a serde type, each with the serde attributes that it adds.
+    macros: BTreeMap<String, Vec<String>>,
     facts: &'a mut Facts,
 }
 
@@ -166,9 +217,30 @@ impl Reader<'_> {
                 }
                 [word, name, _, rest @ .., _] if is(word, "const") => {
                     let definition = text(rest);
-                    if definition.split('=').next() == self.constant_type {
+                    if self
+                        .constant_types
+                        .contains(&definition.split('=').next().unwrap_or_default())
+                    {
                         self.facts
                             .insert(format!("{} const {name}: {definition}", self.krate));
+                    }
+                }
+                [word, alias @ .., _] if self.has_serde && is(word, "type") => {
+                    self.facts
+                        .insert(format!("{} type {}", self.krate, text(alias)));
+                }
+                [word, _, name, rules] if self.has_serde && is(word, "macro_rules") => {
+                    let attributes = attributes_within(rules);
+                    if attributes.iter().any(is_serde) {
+                        self.macros.insert(name.to_string(), attributes);
+                    }
+                }
+                [called, bang, arguments, ..] if is(bang, "!") => {
+                    let arguments = Vec::from_iter(inside(arguments));
+                    if let Some(attributes) = self.macros.get(&called.to_string()).cloned()
+                        && let (_, [name, rest @ ..]) = split_attributes(&arguments)
+                    {
+                        self.shape(&format!("{} {name}", self.krate), &attributes, rest, true);
                     }
                 }
                 [word, name, .., body] if is(word, "fn") && is(name, "since") => self.since(body),
@@ -240,6 +312,15 @@ fn split_attributes(mut tokens: &[TokenTree]) -> (Vec<String>, &[TokenTree]) {
             [word, TokenTree::Group(_), rest @ ..] | [word, rest @ ..] if is(word, "pub") => rest,
             _ => return (attributes, tokens),
         };
+    }
+}
+
+/// Returns the contents of all brackets at any depth, which include the attributes.
+fn attributes_within(token: &TokenTree) -> Vec<String> {
+    let tokens = Vec::from_iter(inside(token));
+    match token {
+        TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => vec![text(&tokens)],
+        _ => tokens.iter().flat_map(attributes_within).collect(),
     }
 }
 
