@@ -11,6 +11,7 @@ mod internal;
 mod levels;
 mod missing_logs;
 mod quorum;
+mod rare_commands;
 mod reassignments;
 mod replicas;
 mod restores;

@@ -2,19 +2,11 @@
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
-use ottla_access::{Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, ResourceType};
-use ottla_types::{
-    BrokerId, LeaderEpoch, Level, Levels, ProducerEpoch, ProducerId, ScramCredential,
-    ScramMechanism, SecretBytes,
-};
+use ottla_types::{BrokerId, Level, Levels};
 use proptest::{prelude::*, strategy::ValueTree, test_runner::TestRunner};
 
-use super::world::{World, topic_id};
-use super::{histories, internal, quorum, stale, steps::step, strays, undelete};
-use crate::{
-    ClusterState, Command, CommandError, MissedMarker, Outcome, QuorumCommand, QuotaAlteration,
-    Record, Registration, ScramChange, codec,
-};
+use super::{histories, rare_commands::rare_commands, steps::step, world::World};
+use crate::{ClusterState, Command, CommandError, Outcome, Record, Registration, codec};
 
 fn register(world: &mut World, id: i32, supported_levels: Levels) -> Outcome {
     world.live.remove(&BrokerId(id));
@@ -98,99 +90,38 @@ fn golden_log_yields_the_same_records() {
         let mut runner = TestRunner::deterministic();
         let steps = prop::collection::vec(step(), 120);
         let log = |_| histories::run(&steps.new_tree(&mut runner).unwrap().current()).log;
-        codec::encode(&Vec::from_iter(
-            (0..16).map(log).chain([rare_commands().log]),
-        ))
+        let rare = rare_commands().into_iter().map(|world| world.log);
+        codec::encode(&Vec::from_iter((0..16).map(log).chain(rare)))
     });
     let logs: Vec<Vec<(u64, Command, BTreeSet<BrokerId>)>> = codec::decode(&logs).unwrap();
-    let mut results = String::new();
+    let (mut results, mut applied) = (String::new(), BTreeSet::new());
     for (number, log) in logs.iter().enumerate() {
         let mut state = ClusterState::default();
         for (index, command, live) in log {
-            let records = state.apply(*index, command, live).records;
-            if !records.is_empty() {
-                let name = format!("{command:?}");
-                let name = name.split([' ', '(']).next().unwrap();
-                let hash = hash(&Record::encode_all(&records));
+            let crate::Applied { outcome, records } = state.apply(*index, command, live);
+            let name = match command {
+                Command::Quorum(command) => format!("{command:?}"),
+                command => format!("{command:?}"),
+            };
+            let name = name.split([' ', '(']).next().unwrap();
+            applied.insert(name.to_owned());
+            if !records.is_empty() || outcome != Outcome::Done {
+                let hash = hash(&[Record::encode_all(&records), outcome.encode()].concat());
                 writeln!(results, "{number}.{index} {name} {hash:08x}").unwrap();
             }
         }
         writeln!(results, "{number} snapshot {:08x}", hash(&state.encode())).unwrap();
     }
     ottla_golden::check_text(Level::V1, "metadata-results", &results);
-}
 
-/// Applies the commands that the random histories lack.
-fn rare_commands() -> World {
-    let mut world = World::with_brokers(2);
-    internal::declare(&mut world, 1, None);
-    world.create_on(1, &[1, 2]);
-    world.start(3);
-    let id = world.create_on(3, &[1, 2, 3]);
-    strays::import(&mut world, strays::topic(2), 0, 2, 7);
-    let deletions = [3, 2].map(|number| undelete::delete(&mut world, number));
-    let marker = MissedMarker {
-        producer_id: ProducerId(1),
-        producer_epoch: ProducerEpoch::ZERO,
-        commit: true,
-        coordinator_epoch: LeaderEpoch::ZERO,
-        leader_epoch: world.folded.retained_topics[&topic_id(3)].partitions[&id.partition]
-            .leader_epoch,
-    };
-    world.apply(Command::RecordMissedMarkers(vec![(id, marker)]));
-    undelete::undelete(&mut world, deletions[0], &[1, 2, 3]);
-    let leader_epoch = world.record(id).leader_epoch;
-    stale::report(&mut world, 2, id, leader_epoch);
-    let key = SecretBytes(vec![1]);
-    let credential = ScramCredential {
-        salt: vec![2],
-        iterations: 4096,
-        stored_key: key.clone(),
-        server_key: key.clone(),
-    };
-    let upsert = ScramChange::Upsert(ScramMechanism::Sha256, credential);
-    let acl = Acl {
-        resource_type: ResourceType::Topic,
-        resource_name: "t".to_owned(),
-        pattern_type: PatternType::Prefixed,
-        principal: "User:a".to_owned(),
-        host: "*".to_owned(),
-        operation: Operation::Read,
-        permission: Permission::Deny,
-    };
-    let kind = QuotaKind::ConnectionCreation;
-    let quota = QuotaAlteration {
-        entity: QuotaEntity::Ip("::1".parse().ok()),
-        values: [(kind, kind.value(5.0).ok())].into(),
-    };
-    for command in [
-        Command::PurgeTopics(deletions.into()),
-        Command::Activate {
-            id: uuid::Uuid::from_u128(1),
-        },
-        Command::Activate {
-            id: uuid::Uuid::from_u128(2),
-        },
-        Command::AlterScram {
-            changes: vec![("a".to_owned(), upsert)],
-            decoy_key: key,
-        },
-        Command::CreateAcls(vec![acl]),
-        Command::AlterQuotas(vec![quota]),
-        Command::AdvanceCounters {
-            producer_id: Some(ProducerId(1 << 50)),
-            leader_epochs: vec![(id, LeaderEpoch::saturating(99))],
-        },
-        Command::Quorum(QuorumCommand::RemoveVoter {
-            node_id: BrokerId(3),
-            directory_id: None,
-        }),
-    ] {
-        world.apply(command);
-    }
-    finalize(&mut world, 1, false).unwrap();
-    quorum::recover(&mut world, 1);
-    world
+    let schema = String::from_utf8(ottla_golden::read(Level::V1, "schema.txt")).unwrap();
+    let variants = schema.lines().filter_map(|line| {
+        let (owner, name) = line.strip_suffix(" since Level::V1")?.split_once("::")?;
+        ["metadata Command", "metadata QuorumCommand"]
+            .contains(&owner)
+            .then(|| name.to_owned())
+    });
+    assert_eq!(applied, variants.collect(), "every command of the level");
 }
 
 /// The 32-bit FNV-1a hash, which is stable across builds.
