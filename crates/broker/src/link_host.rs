@@ -20,7 +20,7 @@ use crate::{
 
 /// Creates the broker's controller link without starting it.
 pub(crate) fn new_link(
-    config: &Arc<BrokerConfig>,
+    config: &BrokerConfig,
     settings: &Arc<ArcSwap<Settings>>,
     clock: &Clock,
     router: &Arc<Router>,
@@ -35,7 +35,6 @@ pub(crate) fn new_link(
         connectors: config.connectors.clone(),
     };
     let host = LinkHost {
-        config: Arc::clone(config),
         settings: Arc::clone(settings),
         clock: clock.clone(),
         router: Arc::clone(router),
@@ -47,7 +46,6 @@ pub(crate) fn new_link(
 /// The link's view of the broker. Disk references are weak, so that a link that outlives the broker
 /// does not keep the log directory locked.
 struct LinkHost {
-    config: Arc<BrokerConfig>,
     settings: Arc<ArcSwap<Settings>>,
     clock: Clock,
     router: Arc<Router>,
@@ -74,7 +72,7 @@ impl LinkHost {
 impl Host for LinkHost {
     fn on_image(&self, image: Arc<Image>, mut changed: Changed) {
         self.raise_level(image.level());
-        let settings = Arc::new(self.settings.load().next(&self.config, image, &mut changed));
+        let settings = Arc::new(self.settings.load().next(image, &mut changed));
         self.settings.store(Arc::clone(&settings));
         let changed = Arc::new(changed);
         self.router.post_all(|| Input::Image {

@@ -24,7 +24,7 @@ use crate::{
     clock::Clock,
     config::BrokerConfig,
     mailbox::{Input, RecoveredLog, Router},
-    settings::Settings,
+    settings::TopicSettings,
     used_counters::UsedCounters,
 };
 
@@ -65,7 +65,7 @@ pub(crate) fn recover(
     let next = AtomicUsize::new(0);
     let opened = Mutex::new(Vec::new());
     // The topics' own configs are applied once metadata arrives.
-    let defaults = Settings::new(config).defaults;
+    let defaults = TopicSettings::resolve(config, &Default::default(), "");
     let open_remaining = || {
         while let Some((topic, id)) = found.get(next.fetch_add(1, Ordering::Relaxed)) {
             let open = || log_dir.open_log(topic, *id, defaults.log.clone(), clock.wall());
@@ -241,7 +241,7 @@ mod tests {
             topic_id: TopicId::new(Uuid::from_u128(1)).unwrap(),
             partition: PartitionIndex(0),
         };
-        let defaults = Settings::new(config).defaults.log.clone();
+        let defaults = TopicSettings::resolve(config, &Default::default(), "").log;
         let (mut log, _) = log_dir.open_log(TOPIC, id, defaults, now).unwrap();
         for _ in 0..3 {
             let mut batch = BatchBuilder::new(now.0);

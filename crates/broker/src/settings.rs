@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use ottla_config::{self as config, CleanerConfig, TopicConfig};
@@ -91,19 +91,22 @@ impl TopicSettings {
 /// A metadata image with the settings that follow from it.
 #[derive(Clone)]
 pub(crate) struct Settings {
+    broker: Arc<BrokerConfig>,
     pub(crate) image: Arc<Image>,
     pub(crate) cleaner: CleanerConfig,
     /// Shared by all topics without configs of their own.
     pub(crate) defaults: Arc<TopicSettings>,
-    /// The other topics, by name.
-    pub(crate) configured: Arc<HashMap<String, Arc<TopicSettings>>>,
+    /// The other topics, by name. Each is resolved by its first reader, and not by the thread that
+    /// applies images, which must keep sending heartbeats however many topics have changed.
+    configured: Arc<HashMap<String, Arc<OnceLock<Arc<TopicSettings>>>>>,
 }
 
 impl Settings {
     /// Returns the static settings, which apply until the first image arrives.
-    pub(crate) fn new(broker: &BrokerConfig) -> Settings {
+    pub(crate) fn new(broker: &Arc<BrokerConfig>) -> Settings {
         let image = Arc::<Image>::default();
         Settings {
+            broker: Arc::clone(broker),
             cleaner: CleanerConfig::resolve(None, None, &broker.server),
             defaults: Arc::new(TopicSettings::resolve(broker, &image, "")),
             configured: Arc::default(),
@@ -112,18 +115,21 @@ impl Settings {
     }
 
     pub(crate) fn of(&self, topic: &str) -> &Arc<TopicSettings> {
-        self.configured.get(topic).unwrap_or(&self.defaults)
+        let resolve = || Arc::new(TopicSettings::resolve(&self.broker, &self.image, topic));
+        let configured = self.configured.get(topic);
+        configured.map_or(&self.defaults, |cell| cell.get_or_init(resolve))
     }
 
-    /// Returns the settings of the next image. Resolves only the topics whose inputs have changed.
+    /// Returns the names of the topics that do not use [`Settings::defaults`].
+    pub(crate) fn configured(&self) -> impl Iterator<Item = &str> {
+        self.configured.keys().map(String::as_str)
+    }
+
+    /// Returns the settings of the next image. Keeps those whose inputs have not changed.
     ///
     /// Sets `changed.configs` if any setting may differ, which other records than configs can cause.
-    pub(crate) fn next(
-        &self,
-        broker: &BrokerConfig,
-        image: Arc<Image>,
-        changed: &mut Changed,
-    ) -> Self {
+    pub(crate) fn next(&self, image: Arc<Image>, changed: &mut Changed) -> Self {
+        let broker = &self.broker;
         changed.configs |= !has_same_inputs(&self.image, &image);
         if !changed.all && !changed.configs {
             return Settings {
@@ -135,11 +141,16 @@ impl Settings {
         let (own, cluster) = dynamic_defaults(broker, &image);
         let has_same_defaults = (own, cluster) == dynamic_defaults(broker, &self.image)
             && image.broker_files().eq(self.image.broker_files());
-        let resolve = |topic: &str| {
-            if has_same_defaults && image.topic_configs(topic) == self.image.topic_configs(topic) {
-                return Arc::clone(self.of(topic));
-            }
-            Arc::new(TopicSettings::resolve(broker, &image, topic))
+        let cell = |topic: &str| {
+            let is_same =
+                has_same_defaults && image.topic_configs(topic) == self.image.topic_configs(topic);
+            let kept = self.configured.get(topic).filter(|_| is_same);
+            kept.cloned().unwrap_or_default()
+        };
+        let defaults = if has_same_defaults {
+            Arc::clone(&self.defaults)
+        } else {
+            Arc::new(TopicSettings::resolve(broker, &image, ""))
         };
         let topics = image.configs.keys().filter_map(|resource| match resource {
             ConfigResource::Topic(name) => Some(name),
@@ -148,9 +159,10 @@ impl Settings {
         let topics = topics.chain(image.internal_topics.keys());
         let cleaner = || CleanerConfig::resolve(own, cluster, &broker.server);
         Settings {
+            broker: Arc::clone(broker),
             cleaner: broker.cleaner.unwrap_or_else(cleaner),
-            defaults: resolve(""),
-            configured: Arc::new(topics.map(|name| (name.clone(), resolve(name))).collect()),
+            defaults,
+            configured: Arc::new(topics.map(|name| (name.clone(), cell(name))).collect()),
             image: Arc::clone(&image),
         }
     }
@@ -174,7 +186,9 @@ fn warn_of_invalid_values(before: &Image, image: &Image) {
         };
         let known = before.configs_of(resource);
         for (name, value) in configs {
-            if known.and_then(|known| known.get(name)) != Some(value)
+            // The values that guard records are short, and a long list takes long to check.
+            if value.len() <= 256
+                && known.and_then(|known| known.get(name)) != Some(value)
                 && key_of(name).is_some_and(|key| !key.is_well_formed(value.trim()))
             {
                 tracing::warn!(
@@ -251,24 +265,24 @@ mod tests {
         }
     }
 
-    fn after(settings: &Settings, broker: &BrokerConfig, record: Record) -> Settings {
-        step(settings, broker, record).0
+    fn after(settings: &Settings, record: Record) -> Settings {
+        step(settings, record).0
     }
 
-    fn step(settings: &Settings, broker: &BrokerConfig, record: Record) -> (Settings, Changed) {
+    fn step(settings: &Settings, record: Record) -> (Settings, Changed) {
         let mut image = Image::clone(&settings.image);
         image.apply(&record);
         let mut changed = Changed::by(&[record]);
-        (
-            settings.next(broker, Arc::new(image), &mut changed),
-            changed,
-        )
+        (settings.next(Arc::new(image), &mut changed), changed)
     }
 
     #[test]
     fn p35_cached_settings_equal_resolved_ones_after_any_changes() {
-        let broker =
-            BrokerConfig::for_tests(BrokerId(1), "/data".into(), &["log.retention.ms=2000"]);
+        let broker = Arc::new(BrokerConfig::for_tests(
+            BrokerId(1),
+            "/data".into(),
+            &["log.retention.ms=2000"],
+        ));
         let (broker_id, topic_id) = (BrokerId(2), TopicId::new(Uuid::from_u128(9)).unwrap());
         let topic = || ConfigResource::Topic("a".to_owned());
         let records = [
@@ -318,7 +332,7 @@ mod tests {
         let mut pending = vec![(Settings::new(&broker), Vec::new())];
         while let Some((before, path)) = pending.pop() {
             for (number, record) in records.iter().enumerate() {
-                let (next, changed) = step(&before, &broker, record.clone());
+                let (next, changed) = step(&before, record.clone());
                 let path = [&path[..], &[number]].concat();
                 let resolve = |name| TopicSettings::resolve(&broker, &next.image, name);
                 let resolved = ["a", "b"].map(|name| format!("{:?}", resolve(name)));
@@ -336,29 +350,30 @@ mod tests {
 
     #[test]
     fn a_topic_is_resolved_again_only_if_its_configs_or_the_defaults_change() {
-        let broker = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]);
+        let broker = Arc::new(BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]));
         let topic = |name: &str| ConfigResource::Topic(name.to_owned());
         let first = Settings::new(&broker);
-        let first = after(&first, &broker, set(topic("a"), "retention.ms", "5"));
-        let second = after(&first, &broker, set(topic("b"), "flush.messages", "10"));
+        let first = after(&first, set(topic("a"), "retention.ms", "5"));
+        let second = after(&first, set(topic("b"), "flush.messages", "10"));
+        assert!(second.configured.values().all(|cell| cell.get().is_none()));
         assert!(Arc::ptr_eq(first.of("a"), second.of("a")));
         assert!(Arc::ptr_eq(first.of("c"), second.of("d")));
         assert_eq!(second.of("b").flush_mode, FlushMode::Page);
 
         let default = set(ConfigResource::ClusterDefault, "log.retention.ms", "7");
-        let third = after(&second, &broker, default);
+        let third = after(&second, default);
         let retention = ["a", "b", "c"].map(|name| third.of(name).log.retention_ms);
         assert_eq!(retention, [5, 7, 7].map(Some));
     }
 
     #[test]
     fn g8_an_internal_topic_without_configs_has_no_retention() {
-        let broker = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]);
+        let broker = Arc::new(BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]));
         let declared = Record::InternalTopic {
             name: "state".to_owned(),
             topic: InternalTopic::default(),
         };
-        let settings = after(&Settings::new(&broker), &broker, declared);
+        let settings = after(&Settings::new(&broker), declared);
         assert!(!settings.of("state").log.cleanup_delete);
         assert!(settings.of("other").log.cleanup_delete);
     }

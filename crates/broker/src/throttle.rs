@@ -7,6 +7,7 @@
 //! Traffic to a member of the ISR is neither delayed nor counted.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
@@ -194,12 +195,13 @@ impl Side {
 
 /// Returns the out-of-sync replicas that are throttled on `side`, each with its leader.
 fn listed_replicas(settings: &Settings, side: Side) -> Vec<(FollowerReplica, BrokerId)> {
-    let lists = settings
-        .configured
-        .iter()
-        .filter_map(|(name, topic)| Some((side.list(&topic.config)?, settings.image.topic(name)?)));
+    let lists = settings.configured().filter_map(|name| {
+        let list = side.list(&settings.of(name).config)?;
+        Some((list, settings.image.topic(name)?))
+    });
     let mut replicas = Vec::new();
     for (list, topic) in lists {
+        let is_listed = LazyCell::new(|| list.matcher());
         for (&partition, record) in &topic.partitions {
             let Some(leader) = record.leader else {
                 continue;
@@ -218,7 +220,7 @@ fn listed_replicas(settings: &Settings, side: Side) -> Vec<(FollowerReplica, Bro
                 } else {
                     follower
                 };
-                if list.contains(partition, broker) {
+                if is_listed(partition, broker) {
                     replicas.push(((id, follower), leader));
                 }
             }

@@ -39,18 +39,21 @@ pub enum TimestampType {
 }
 
 /// The replicas that a replication throttle applies to (KIP-73).
+/// It stays text until a throttle applies, because a tenant can make it long.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ThrottledReplicas {
-    All,
-    Listed(BTreeSet<(PartitionIndex, BrokerId)>),
-}
+pub struct ThrottledReplicas(String);
 
 impl ThrottledReplicas {
-    pub fn contains(&self, partition: PartitionIndex, broker: BrokerId) -> bool {
-        match self {
-            ThrottledReplicas::All => true,
-            ThrottledReplicas::Listed(listed) => listed.contains(&(partition, broker)),
-        }
+    /// Parses the list, and returns a test for whether it contains a replica.
+    pub fn matcher(&self) -> impl Fn(PartitionIndex, BrokerId) -> bool + use<> {
+        let pair = |item: &str| {
+            let (partition, broker) = item.split_once(':')?;
+            let partition = PartitionIndex(partition.parse().ok()?);
+            Some((partition, BrokerId(broker.parse().ok()?)))
+        };
+        let is_all = self.0 == "*";
+        let listed: BTreeSet<_> = split_list(&self.0).filter_map(pair).collect();
+        move |partition, broker| is_all || listed.contains(&(partition, broker))
     }
 }
 
@@ -279,18 +282,8 @@ impl Values<'_> {
     }
 
     fn replicas(&self, name: &str) -> Option<ThrottledReplicas> {
-        let pair = |item: &str| {
-            let (partition, broker) = item.split_once(':')?;
-            let partition = PartitionIndex(partition.parse().ok()?);
-            Some((partition, BrokerId(broker.parse().ok()?)))
-        };
-        match self.text(name).as_str() {
-            "" => None,
-            "*" => Some(ThrottledReplicas::All),
-            list => Some(ThrottledReplicas::Listed(
-                split_list(list).filter_map(pair).collect(),
-            )),
-        }
+        let text = self.topic?.get(name)?.trim(); // These keys have no broker default.
+        (!text.is_empty()).then(|| ThrottledReplicas(text.to_owned()))
     }
 }
 
