@@ -4,10 +4,15 @@ use std::sync::LazyLock;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
+/// The stack of threads that parse a tenant's input. In a build without optimization, compiling a
+/// regular expression within the parser's own limits has overflowed 4 MiB.
+pub const STACK_BYTES: usize = 16 << 20;
+
 /// Process-wide, because a thread cannot get its priority back.
 static POOL: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_current_thread()
         .thread_name("ottla-background")
+        .thread_stack_size(STACK_BYTES)
         // On Linux the nice value belongs to the calling thread. Failure only costs latency.
         .on_thread_start(|| _ = rustix::process::nice(10))
         .build()
@@ -22,6 +27,13 @@ pub fn background() -> &'static Handle {
 
 #[cfg(test)]
 mod tests {
+    #[tokio::test]
+    async fn background_work_has_a_large_stack() {
+        let use_stack = || std::hint::black_box(&mut [1_u8; 6 << 20])[0];
+        let job = super::background().spawn_blocking(use_stack);
+        assert_eq!(job.await.unwrap(), 1);
+    }
+
     #[tokio::test]
     async fn x20_background_work_has_a_lower_priority() {
         let niceness = || rustix::process::nice(0).unwrap();

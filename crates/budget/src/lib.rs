@@ -9,7 +9,7 @@ mod budget;
 mod ledger;
 mod tenant;
 
-pub use background::background;
+pub use background::{STACK_BYTES, background};
 pub use budget::{Budget, Lease};
 pub use ledger::{Exhausted, Ledger, Usage};
 pub use tenant::Tenant;

@@ -23,15 +23,16 @@ pub async fn matching<T: Send + 'static>(
 ) -> Result<Vec<T>, ErrorCode> {
     let permit = cx.shared.budgets.patterns.acquire(&cx.peer.tenant, 1).await;
     // The client controls the cost of the pattern, so keep it off the async workers.
-    let matched = cx.shared.tasks.spawn_blocking(move || {
+    let job = move || {
         let _permit = permit;
         let deadline = Instant::now() + MATCH_TIME_MAX;
         let regex = compile(&pattern)?;
         let in_time = items.into_iter().take_while(|_| Instant::now() < deadline);
         let matched = in_time.filter(|item| regex.is_match(name(item))).collect();
         (Instant::now() < deadline).then_some(matched)
-    });
-    matched
+    };
+    (cx.shared.tasks)
+        .spawn_blocking_on(job, ottla_budget::background())
         .await
         .map_err(|_| ErrorCode::UnknownServerError)?
         .ok_or(ErrorCode::InvalidRegularExpression)

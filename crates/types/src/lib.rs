@@ -11,6 +11,7 @@ mod flush;
 mod id;
 mod level;
 mod offset;
+mod regex_cost;
 mod scram;
 mod time;
 mod topic_name;
@@ -20,6 +21,7 @@ pub use flush::FlushMode;
 pub use id::{BrokerId, ParseTopicIdError, PartitionId, PartitionIndex, ProducerId, TopicId};
 pub use level::{Level, Levels, UnsupportedLevel};
 pub use offset::Offset;
+pub use regex_cost::folded_classes;
 pub use scram::{ScramCredential, ScramMechanism, ScramUser, ScramUsers, SecretBytes};
 pub use time::{
     CLOCK_TOLERANCE_MS, ClockReading, ClusterTime, MonotonicMs, TimeBounds, WallClockMs,

@@ -21,6 +21,8 @@ pub(super) fn is_large(cx: &RequestContext, body: &[u8], decoded_bytes: usize) -
 fn decoded_bytes_max(api: Api) -> usize {
     match api {
         Api::OffsetFetch => 16 << 10,
+        // Each config is validated, and an unknown key is compared with all known ones.
+        Api::CreateTopics | Api::AlterConfigs | Api::IncrementalAlterConfigs => 16 << 10,
         // About 20 resources of DescribeConfigs, each of which is answered with kilobytes.
         _ if is_bulk_description(api) => 2 << 10,
         _ => LARGE_DECODED_BYTES,

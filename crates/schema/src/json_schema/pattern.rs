@@ -7,6 +7,7 @@ use jsonschema::{Keyword, ValidationError};
 use jsonschema_graph::SchemaGraph;
 use jsonschema_regex::{RepeatedClass, Search, search_form, to_rust_regex};
 use jsonschema_value::Node;
+use ottla_types::folded_classes;
 use regex_automata::Input;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{NFA, WhichCaptures};
@@ -208,15 +209,4 @@ fn needs_backtracking(text: &str) -> bool {
     ["(?=", "(?!", "(?<=", "(?<!", r"\1", r"\k<"]
         .iter()
         .any(|syntax| text.contains(syntax))
-}
-
-/// An upper bound of the character classes in which case is ignored.
-fn folded_classes(text: &str) -> usize {
-    let ignores_case = text.split("(?").skip(1).any(|group| {
-        let mut flags = group.chars().take_while(char::is_ascii_alphabetic);
-        flags.any(|flag| flag == 'i')
-    });
-    let classes = ["[", r"\p", r"\P", r"\D", r"\S", r"\W", "."];
-    let classes = classes.map(|start| text.matches(start).count());
-    usize::from(ignores_case) * classes.iter().sum::<usize>()
 }

@@ -116,7 +116,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &["types", "records", "wire", "access", "security"],
     ),
     ("ottla-bench", &["client"]),
-    ("ottla-schema", &[]),
+    ("ottla-schema", &["types"]),
     ("ottla-registry", &["budget", "access", "schema", "client"]),
     (
         "ottla-console",
