@@ -2,14 +2,17 @@
 
 use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, stream::BoxStream};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tracing::{error, info};
 use uuid::Uuid;
 
-use ottla_rpc::stream::{HTTP2_FRAME_BYTES_MAX, ReplicateService};
+use ottla_rpc::{
+    Connection,
+    stream::{HTTP2_FRAME_BYTES_MAX, ReplicateService},
+};
 
 use crate::{
     api::BrokerState,
@@ -82,11 +85,8 @@ impl Broker {
     }
 
     /// Serves replication and the given gRPC `services` on the connections of other brokers.
-    pub fn serve_peers(
-        &self,
-        connections: impl Stream<Item = ottla_rpc::Connection> + Send + 'static,
-        services: Routes,
-    ) {
+    // Not generic, so that this crate compiles the replica streams and not the caller (ADR 38).
+    pub fn serve_peers(&self, connections: BoxStream<'static, Connection>, services: Routes) {
         let streams = Arc::clone(&self.parts.peers.streams);
         let listener = vital(
             "replication listener",
@@ -179,7 +179,7 @@ async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
 async fn serve_replication(
     streams: Arc<FollowerStreams>,
     services: Routes,
-    followers: impl Stream<Item = ottla_rpc::Connection> + Send + 'static,
+    followers: BoxStream<'static, Connection>,
 ) {
     let service = ReplicateService::new(ReplicationService { streams }, FOLLOWER_MESSAGE_BYTES_MAX);
     // The listener closes before the broker stops; open replica streams must outlive it.

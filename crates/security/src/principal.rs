@@ -22,11 +22,13 @@ impl Principal {
     }
 
     /// Returns the principal including its type, such as `User:alice`.
+    #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Returns the name without the principal type.
+    #[inline]
     pub fn name(&self) -> &str {
         &self.0[USER_PREFIX.len()..]
     }

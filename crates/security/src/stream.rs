@@ -1,4 +1,5 @@
-//! A TCP connection with or without TLS.
+//! A TCP connection with or without TLS. Its methods are inline, because they are the only part of
+//! this crate on the data path (ADR 38).
 
 use std::{
     io::{self, IoSlice},
@@ -34,6 +35,7 @@ impl Stream {
         Stream::Tls(Box::new(stream))
     }
 
+    #[inline]
     pub fn tcp(&self) -> &TcpStream {
         match self {
             Stream::Plain(socket) => socket,
@@ -41,6 +43,7 @@ impl Stream {
         }
     }
 
+    #[inline]
     fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
         let writer: &mut (dyn AsyncWrite + Unpin) = match self {
             Stream::Plain(socket) => socket,
@@ -51,6 +54,7 @@ impl Stream {
 }
 
 impl AsyncRead for Stream {
+    #[inline]
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -80,6 +84,7 @@ impl BufferedSocket {
         }
     }
 
+    #[inline]
     fn poll_refill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         use tokio::io::AsyncReadExt as _;
 
@@ -93,12 +98,14 @@ impl BufferedSocket {
         Poll::Ready(read)
     }
 
+    #[inline]
     fn writer(&mut self) -> Pin<&mut TcpStream> {
         Pin::new(&mut self.socket)
     }
 }
 
 impl AsyncRead for BufferedSocket {
+    #[inline]
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -124,6 +131,7 @@ impl std::fmt::Debug for BufferedSocket {
 macro_rules! delegate_write {
     ($type:ty) => {
         impl AsyncWrite for $type {
+            #[inline]
             fn poll_write(
                 self: Pin<&mut Self>,
                 cx: &mut Context<'_>,
@@ -132,6 +140,7 @@ macro_rules! delegate_write {
                 self.get_mut().writer().poll_write(cx, buf)
             }
 
+            #[inline]
             fn poll_write_vectored(
                 self: Pin<&mut Self>,
                 cx: &mut Context<'_>,
@@ -140,14 +149,17 @@ macro_rules! delegate_write {
                 self.get_mut().writer().poll_write_vectored(cx, bufs)
             }
 
+            #[inline]
             fn is_write_vectored(&self) -> bool {
                 true
             }
 
+            #[inline]
             fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
                 self.get_mut().writer().poll_flush(cx)
             }
 
+            #[inline]
             fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
                 self.get_mut().writer().poll_shutdown(cx)
             }
