@@ -23,7 +23,7 @@ pub enum RequestError {
         reason: String,
     },
     /// The broker is not in the cluster's metadata; nothing was sent.
-    #[error("broker {0} is not known")]
+    #[error("broker {0} is down or does not exist")]
     UnknownBroker(BrokerId),
     /// The deadline passed before the request was sent.
     #[error("the deadline passed before the request was sent")]
