@@ -3,6 +3,9 @@
 ARG BASE_IMAGE=debian:bookworm-slim
 
 FROM ${BASE_IMAGE}
+# Identity providers have public certificates, and the slim image has no roots.
+RUN [ -s /etc/ssl/certs/ca-certificates.crt ] \
+    || { apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*; }
 # A new volume gets the owner of its mount point; those in /etc/ottla are for docker-compose.secure.yml.
 RUN groupadd --system --gid 10001 ottla \
     && useradd --system --uid 10001 --gid ottla --home-dir /var/lib/ottla --no-create-home \

@@ -18,10 +18,10 @@ fail() {
     exit 1
 }
 
-# Prints the section of the changelog whose heading starts with the version.
+# Prints the section of the changelog whose heading starts with the version, without its relative links.
 notes() {
     awk -v version="$version" '/^## / { inside = ($2 == version); next } inside' "$root/docs/CHANGELOG.md" |
-        sed '/./,$!d'
+        sed --regexp-extended '/./,$!d; s/\[([^]]*)\]\([^):]*\)/\1/g'
 }
 
 # verified_archive MACHINE: prints the path of the archive if it matches its checksum.
