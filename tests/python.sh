@@ -18,12 +18,12 @@ if [ ! -f "$venv/complete" ]; then
         echo "python.sh: creating $venv" >&2
         rm -rf "$venv"
         "$python" -m venv "$venv"
-        "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-deps \
+        "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-deps --no-compile \
             --requirement "$tests/requirements.txt" >&2
         # Install alternative versions of a package in separate directories, outside the default import path.
         for extra in "$tests"/requirements-*.txt; do
             name=${extra##*/requirements-}
-            "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-deps \
+            "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-deps --no-compile \
                 --target "$venv/${name%.txt}" --requirement "$extra" >&2
         done
         touch "$venv/complete"
@@ -31,5 +31,7 @@ if [ ! -f "$venv/complete" ]; then
     exec 9>&-
 fi
 
-export PYTHONPATH=$tests${PYTHONPATH:+:$PYTHONPATH} PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
+# Modules are compiled when they are first imported, and outside the repository.
+unset PYTHONDONTWRITEBYTECODE
+export PYTHONPATH=$tests${PYTHONPATH:+:$PYTHONPATH} PYTHONUNBUFFERED=1 PYTHONPYCACHEPREFIX=$cache/bytecode
 exec "$venv/bin/python" "$@"

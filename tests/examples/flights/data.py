@@ -37,8 +37,8 @@ def load(count: int = FLIGHTS) -> list[Flight]:
 
 
 def row_of(value: bytes) -> int:
-    """Returns the row number from a record's JSON value."""
-    return int(json.loads(value)["row"])
+    """Returns the row number from a record's JSON value, of which it is the first field."""
+    return int(value[value.index(b":") + 1 : value.index(b",")])
 
 
 def manufacturers() -> dict[str, str]:
