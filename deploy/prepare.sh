@@ -38,18 +38,26 @@ install_packages() {
     return 1
 }
 
-# download_rocksdb VERSION WORK: puts conda-forge's static library into WORK/lib, with the C++ library that it needs.
+# native_version CRATE: prints the version of the C or C++ library that a -sys crate contains.
+native_version() {
+    sed --quiet "/^name = \"$1\"/{n;s/.*+[a-z.]*\(.*\)\"/\1/p}" "$OTTLA_ROOT/Cargo.lock"
+}
+
+# download_rocksdb VERSION WORK: puts conda-forge's static library into WORK/lib, with zstd and the C++ library.
 download_rocksdb() {
-    local conda platform
+    local conda platform zstd
     conda=$(type -P micromamba mamba conda | head --lines=1)
     [ -n "$conda" ] || return 1
     platform=$(uname --machine)
+    zstd=$(native_version zstd-sys)
     echo "downloading RocksDB $1 from conda-forge" >&2
     "$conda" create --yes --quiet --prefix "$2/env" --override-channels --channel conda-forge \
-        "rocksdb=$1=*default" "libstdcxx-devel_linux-${platform#x86_}" >&2 &&
-        cp "$2/env/lib/librocksdb.a" "$(find "$2/env" -name libstdc++.a -print -quit)" "$2/lib" &&
+        "rocksdb=$1=*default" "zstd-static=$zstd" "libstdcxx-devel_linux-${platform#x86_}" >&2 &&
+        printf 'Name: zstd\nDescription:\nVersion: %s\nLibs: -L${pcfiledir} -lzstd\n' "$zstd" >"$2/libzstd.pc" &&
+        cp "$2"/env/lib/lib{rocksdb,zstd}.a "$(find "$2/env" -name libstdc++.a -print -quit)" "$2/lib" &&
         c++ -fPIC -c "$OTTLA_ROOT/deploy/snappy-overload.cc" -o "$2/snappy-overload.o" &&
-        ar rs "$2/lib/librocksdb.a" "$2/snappy-overload.o"
+        ar rs "$2/lib/librocksdb.a" "$2/snappy-overload.o" &&
+        mv "$2/libzstd.pc" "$2/lib"
 }
 
 # compile_rocksdb VERSION WORK: puts a static library compiled from the crate's sources into WORK/lib.
@@ -64,7 +72,7 @@ compile_rocksdb() {
 prepare_rocksdb() {
     [ -z "${ROCKSDB_LIB_DIR:-}" ] || return 0
     local version library
-    version=$(sed --quiet '/^name = "librocksdb-sys"/{n;s/.*+\(.*\)"/\1/p}' "$OTTLA_ROOT/Cargo.lock")
+    version=$(native_version librocksdb-sys)
     library=$OTTLA_CACHE/ottla-rocksdb-$version
     mkdir -p "$OTTLA_CACHE"
     (
@@ -76,6 +84,10 @@ prepare_rocksdb() {
             mv "$work/lib" "$library" && rm -rf "$work"
     ) 9>"$library.lock" || return
     export ROCKSDB_LIB_DIR=$library ROCKSDB_STATIC=1
+    # Otherwise the crate compiles zstd itself.
+    if pkg-config --exact-version="$(native_version zstd-sys)" "$library/libzstd.pc" 2>/dev/null; then
+        export ZSTD_SYS_USE_PKG_CONFIG=1 PKG_CONFIG_PATH=$library
+    fi
 }
 
 # prepare_build [PACKAGE...]: everything that `cargo build` needs, and these packages.
@@ -85,5 +97,5 @@ prepare_build() {
         return 1
     fi
     # RocksDB is C++, and bindgen loads libclang.
-    install_packages build-essential libclang-dev "$@" && prepare_rocksdb
+    install_packages build-essential libclang-dev pkg-config "$@" && prepare_rocksdb
 }

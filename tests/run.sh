@@ -72,7 +72,10 @@ step_build() {
 }
 
 step_costs() {
-    "$built/ottla-costs" count && return
+    local options=()
+    # That profile does not optimize the coordinators.
+    [ "$OTTLA_PROFILE" != quick ] || options=(--skip heartbeat)
+    "$built/ottla-costs" count "${options[@]}" && return
     echo "error: instruction counts differ from docs/internals/costs.tsv. Commits since it was written:"
     git log --oneline "$(git log -1 --format=%H -- docs/internals/costs.tsv)..HEAD" -- crates
     return 1

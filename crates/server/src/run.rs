@@ -245,6 +245,7 @@ fn log_startup(config: &ServerConfig) {
     };
     info!(
         version = env!("CARGO_PKG_VERSION"),
+        fully_optimized = env!("OTTLA_OPT_LEVEL") != "0",
         node_id = %config.node_id,
         roles,
         log_dir = %config.log_dir.display(),

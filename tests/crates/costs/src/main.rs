@@ -32,6 +32,9 @@ enum Command {
         /// Update the baseline instead of comparing.
         #[arg(long)]
         write: bool,
+        /// Do not count this path, for example because the build did not optimize it.
+        #[arg(long, conflicts_with = "write")]
+        skip: Option<String>,
     },
     /// Run one path, for profiling with callgrind or perf.
     Run {
@@ -44,7 +47,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let done = match Arguments::parse().command {
-        Command::Count { table, write } => count(&table, write),
+        Command::Count { table, write, skip } => count(&table, write, skip.as_deref()),
         Command::Run { path, times } => run(&path, times),
     };
     match done {
@@ -69,9 +72,9 @@ fn run(name: &str, times: u64) -> Result<()> {
     Ok(())
 }
 
-fn count(file: &std::path::Path, write: bool) -> Result<()> {
+fn count(file: &std::path::Path, write: bool, skip: Option<&str>) -> Result<()> {
     let mut counted = Table::default();
-    for path in PATHS {
+    for path in PATHS.iter().filter(|path| Some(path.name) != skip) {
         let instructions = callgrind::count(path.name)?;
         println!("{:<18} {instructions:>9}  {}", path.name, path.description);
         counted.set(path.name, instructions);
@@ -79,7 +82,12 @@ fn count(file: &std::path::Path, write: bool) -> Result<()> {
     if write {
         return counted.write(file);
     }
-    let changes = Table::read(file)?.changes(&counted);
+    let mut known = Table::read(file)?;
+    if let Some(path) = skip {
+        println!("!! SKIPPED the instruction count of {path}");
+        known.remove(path);
+    }
+    let changes = known.changes(&counted);
     for change in &changes {
         println!("{change}");
     }

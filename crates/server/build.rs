@@ -1,0 +1,7 @@
+//! Tells the server whether it is optimized, which it logs at startup (ADR 38).
+
+fn main() {
+    let level = std::env::var("OPT_LEVEL").unwrap_or_default();
+    println!("cargo:rustc-env=OTTLA_OPT_LEVEL={level}");
+    println!("cargo:rerun-if-changed=build.rs");
+}
