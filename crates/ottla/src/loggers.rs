@@ -236,23 +236,17 @@ mod tests {
     }
 
     #[test]
-    fn every_crate_is_a_logger() {
+    fn every_crate_that_logs_is_a_logger() {
         let crates = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
         for entry in std::fs::read_dir(crates).unwrap() {
-            let name = entry.unwrap().file_name().into_string().unwrap();
-            let silent = [
-                "access",
-                "ottla",
-                "mutants",
-                "invariants",
-                "bench",
-                "budget",
-                "schema",
-                "stats",
-                "workspace-hack",
-            ];
+            let path = entry.unwrap().path();
+            let name = path.file_name().unwrap().to_str().unwrap();
+            let manifest = std::fs::read_to_string(path.join("Cargo.toml")).unwrap();
+            let logs = name != "ottla"
+                && manifest
+                    .lines()
+                    .any(|it| it.starts_with("tracing ") || it.starts_with("tracing."));
             let logger = format!("ottla_{}", name.replace('-', "_"));
-            let logs = !silent.contains(&name.as_str());
             assert!(!logs || LOGGERS.contains(&logger.as_str()), "{logger}");
         }
         assert!(LOGGERS.is_sorted());
