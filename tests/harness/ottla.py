@@ -35,7 +35,7 @@ class OttlaProcesses(LocalCluster):
         only: Mapping[int, Mapping[str, str]] | None = None, hosts: Mapping[int, str] | None = None,
     ) -> None:
         super().__init__(run_directory("ottla"))
-        self._binary = binary
+        self.binary = binary
         #: Launch options by node id, applied at the node's next start.
         self.launch: dict[int, Launch] = {}
         first = free_block(PORTS_PER_NODE * (brokers + controllers))
@@ -65,7 +65,7 @@ class OttlaProcesses(LocalCluster):
 
     def start_node(self, node: int) -> None:
         launch = self.launch.get(node, Launch())
-        command = [*launch.prefix, str(launch.binary or self._binary), "server", "--config", str(self._config(node))]
+        command = [*launch.prefix, str(launch.binary or self.binary), "server", "--config", str(self._config(node))]
         self._processes[node] = Process.spawn(command, self.log_path(node), {**os.environ, **launch.env})
 
     def reconfigure(self, node: int, changes: Mapping[str, str]) -> None:
@@ -84,7 +84,7 @@ class OttlaProcesses(LocalCluster):
         config, log = self.directory / f"wrong-{node}.properties", self.directory / f"wrong-{node}.log"
         config.write_text("\n".join([*lines, *(f"{key}={value}" for key, value in changes.items())]) + "\n")
         log.unlink(missing_ok=True)
-        command = [*launch.prefix, str(launch.binary or self._binary), "server", "--config", str(config)]
+        command = [*launch.prefix, str(launch.binary or self.binary), "server", "--config", str(config)]
         return Process.spawn(command, log, {**os.environ, **launch.env}), log
 
     def registry_url(self, node: int) -> str:

@@ -1,5 +1,6 @@
 """Scenario: kills the followers and later their leader, so any unreplicated acknowledged record is lost."""
 
+import subprocess
 import threading
 import time
 from collections import Counter, defaultdict
@@ -14,6 +15,7 @@ from harness.load import SteadyLoad, number_in
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
 from harness.recorded import FinalRead
+from harness.waiting import LimitExceeded
 
 _TOPIC, _PARTITIONS, _RATE = "lag", 6, 1_500.0
 #: Longer than `replica.lag.time.max.ms`, so that the leader tries to shrink the ISR.
@@ -28,6 +30,11 @@ def play(cluster: OttlaProcesses, history: History) -> None:
         with Reader(cluster.bootstrap, history), load:
             for _ in cluster.node_ids:
                 _round(cluster)
+    except LimitExceeded:
+        # Brokers that notice a loss leave the partition without a leader (R-23), and so without a log to verify.
+        elect = ["topic", "elect-leaders", "--all", "--unclean", "-b", cluster.bootstrap]
+        subprocess.run([cluster.binary, *elect], check=False, timeout=60)
+        raise
     finally:
         # Read the log even if the cluster did not recover, so that the verifier can detect lost records.
         for _ in LogReader(cluster.bootstrap, _TOPIC, 30, FinalRead(history, _TOPIC, number_in)):
