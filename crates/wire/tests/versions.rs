@@ -174,7 +174,8 @@ fn first_version_in_kafka(api: Api) -> i16 {
 #[test]
 #[ignore = "needs Java and KAFKA_HOME; the full tier runs it"]
 fn apache_kafka_encodes_every_message_to_the_same_bytes() {
-    let shared = cases().filter(|case| case.version >= first_version_in_kafka(case.api));
+    let shared = cases()
+        .filter(|case| !case.api.is_private() && case.version >= first_version_in_kafka(case.api));
     let samples = shared.flat_map(|case| (0..5).map(move |seed| (case, case.sample(seed))));
     let (inputs, ours): (Vec<_>, Vec<_>) = samples
         .map(|(case, body)| case.api.visit(OracleLines(case, body)))
