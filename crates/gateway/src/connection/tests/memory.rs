@@ -235,8 +235,10 @@ async fn x20_unread_responses_are_charged_and_stop_their_tenant() {
     modest.send(b"2").await;
     within_limit(modest.receive()).await;
     assert!((3 * EXPANDED_BYTES..2 << 20).contains(&used(&budget)));
-    for fixture in &mut greedy {
-        assert_eq!(within_limit(fixture.receive()).await.len(), EXPANDED_BYTES);
+    // The connections are served in any order, and one that is left unread would be closed.
+    let responses = futures::future::join_all(greedy.iter_mut().map(Fixture::receive));
+    for response in within_limit(responses).await {
+        assert_eq!(response.len(), EXPANDED_BYTES);
     }
     assert_eq!(used(&budget), 0);
 }
