@@ -125,9 +125,9 @@ const EDGES: &[(&str, &[&str])] = &[
             "stats",
         ],
     ),
-    // Checks operation histories independently of the implementation. Shipped crates must not
-    // depend on it.
+    // Checks operation histories independently of the implementation.
     ("ottla-verifier", &[]),
+    ("ottla-chaos", &["client", "records", "verifier", "wire"]),
     (
         "ottla-sim",
         &[
@@ -234,6 +234,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "invariants",
             "client",
             "bench",
+            "chaos",
             "placement",
             "access",
             "schema",
@@ -242,8 +243,6 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("ottla", &["config", "server", "cli"]),
-    // The workload of chaos tests, which records a history for the verifier.
-    ("ottla-chaos", &["client", "verifier"]),
     ("xtask", &["config"]),
 ];
 
@@ -292,6 +291,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
         "rand",
         &[
             "ottla-broker",
+            "ottla-chaos",
             "ottla-controller",
             "ottla-client",
             "ottla-gateway",
@@ -312,7 +312,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "xtask",
         ],
     ),
-    ("anyhow", &["ottla", "ottla-chaos", "ottla-costs", "xtask"]),
+    ("anyhow", &["ottla", "ottla-costs", "xtask"]),
 ];
 
 pub(crate) fn check() -> Result<Vec<String>> {

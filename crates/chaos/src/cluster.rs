@@ -1,0 +1,71 @@
+//! The nodes that faults act on.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ottla_client::BrokerId;
+
+use crate::error::Result;
+
+/// A node of the cluster.
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub id: BrokerId,
+    /// `HOST:PORT` of a client listener that this process can reach. `None` without the broker role.
+    pub address: Option<String>,
+    pub is_controller: bool,
+}
+
+/// How a node's process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Halt {
+    /// SIGKILL.
+    Kill,
+    /// SIGTERM, and a graceful shutdown.
+    Stop,
+    /// The process dies, and what it has not synced is lost.
+    PowerLoss,
+}
+
+/// The network between a node and the other nodes, or between a node and the clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Link {
+    #[default]
+    Healthy,
+    /// No byte passes and no connection is closed.
+    Cut,
+    /// Bytes arrive this much later, in each direction.
+    Delayed(Duration),
+}
+
+/// What the operating system or the container engine reports of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum State {
+    Running,
+    Frozen,
+    /// With the exit status and the last errors of its log.
+    Exited(String),
+}
+
+/// Starts, ends and disconnects nodes. Each call returns when it has taken effect.
+#[async_trait]
+pub trait Cluster: Send + Sync {
+    /// Says what is tested, such as "3 processes".
+    fn description(&self) -> String;
+    fn nodes(&self) -> &[Node];
+    fn supports_power_loss(&self) -> bool;
+    async fn state(&self, node: BrokerId) -> Result<State>;
+    /// Ends all of `nodes` at the same moment.
+    async fn halt(&self, nodes: &[BrokerId], how: Halt) -> Result;
+    /// Starts a node that has exited. Does not wait until it is ready.
+    async fn start(&self, node: BrokerId) -> Result;
+    async fn set_frozen(&self, node: BrokerId, is_frozen: bool) -> Result;
+    /// Empties the disk of a node that has exited.
+    async fn wipe(&self, node: BrokerId) -> Result;
+    /// Changes the network between `node` and the other nodes. Clients still reach it.
+    async fn set_link(&self, node: BrokerId, link: Link) -> Result;
+    /// Returns the lines of the nodes' logs that report a panic during this run.
+    async fn panics(&self) -> Vec<String>;
+    /// Ends the nodes if this run started them, and otherwise undoes every fault.
+    async fn close(&self) -> Result;
+}

@@ -1,0 +1,7 @@
+//! Injects faults into a cluster, and checks what its clients lose (`ottla chaos`).
+
+pub mod clock;
+pub mod cluster;
+pub mod error;
+pub mod observed;
+pub mod socket_owner;
