@@ -17,6 +17,7 @@ mod clock;
 mod cluster;
 mod command_config;
 mod config;
+mod confirm;
 mod consume;
 mod dump_log;
 mod failure;
