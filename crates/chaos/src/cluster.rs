@@ -1,11 +1,10 @@
 //! The nodes that faults act on.
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 use ottla_client::BrokerId;
 
 use crate::error::Result;
+pub use crate::link::Link;
 
 /// A node of the cluster.
 #[derive(Clone, Debug)]
@@ -27,17 +26,6 @@ pub enum Halt {
     PowerLoss,
 }
 
-/// The network between a node and the other nodes, or between a node and the clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Link {
-    #[default]
-    Healthy,
-    /// No byte passes and no connection is closed.
-    Cut,
-    /// Bytes arrive this much later, in each direction.
-    Delayed(Duration),
-}
-
 /// What the operating system or the container engine reports of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
@@ -54,6 +42,10 @@ pub trait Cluster: Send + Sync {
     fn description(&self) -> String;
     fn nodes(&self) -> &[Node];
     fn supports_power_loss(&self) -> bool;
+    /// Whether `set_link` can delay the traffic between nodes. Otherwise it treats a delay as healthy.
+    fn supports_delay(&self) -> bool {
+        true
+    }
     async fn state(&self, node: BrokerId) -> Result<State>;
     /// Ends all of `nodes` at the same moment.
     async fn halt(&self, nodes: &[BrokerId], how: Halt) -> Result;

@@ -3,5 +3,6 @@
 pub mod clock;
 pub mod cluster;
 pub mod error;
+pub mod link;
 pub mod observed;
 pub mod socket_owner;

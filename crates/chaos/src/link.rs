@@ -1,0 +1,134 @@
+//! Passes the bytes of a TCP connection through a network that can be cut or slow.
+//!
+//! # Invariants
+//! * No byte is lost or reordered, and the end of the stream travels like a byte: nobody learns
+//!   through a cut that the other side has closed.
+
+use std::{io, time::Duration};
+
+use bytes::BytesMut;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    sync::{mpsc, watch},
+    time::{Instant, sleep_until},
+};
+
+const CHUNK_BYTES: usize = 64 << 10;
+/// With `CHUNK_BYTES`, bounds the memory of one direction. Beyond it the sender's TCP window fills.
+const CHUNKS_IN_FLIGHT: usize = 256;
+
+/// The network between a node and the other nodes, or between a node and the clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Link {
+    #[default]
+    Healthy,
+    /// No byte passes and no connection is closed.
+    Cut,
+    /// Bytes arrive this much later, in each direction.
+    Delayed(Duration),
+}
+
+/// The links that a connection crosses. Any of them cuts it, and the longest delay applies.
+#[derive(Clone, Debug)]
+pub struct Route(pub Vec<watch::Receiver<Link>>);
+
+impl Route {
+    /// Waits until something that was sent at `sent` reaches the other side. Cancel-safe.
+    pub async fn arrival(&mut self, sent: Instant) {
+        loop {
+            let (mut is_cut, mut delay) = (false, Duration::ZERO);
+            for link in &mut self.0 {
+                match *link.borrow_and_update() {
+                    Link::Healthy => {}
+                    Link::Cut => is_cut = true,
+                    Link::Delayed(by) => delay = delay.max(by),
+                }
+            }
+            if !is_cut && sent.elapsed() >= delay {
+                return;
+            }
+            let changes = self.0.iter_mut().map(|link| {
+                Box::pin(async {
+                    if link.changed().await.is_err() {
+                        std::future::pending::<()>().await;
+                    }
+                })
+            });
+            tokio::select! {
+                _ = futures::future::select_all(changes) => {}
+                () = sleep_until(sent + delay), if !is_cut => {}
+            }
+        }
+    }
+
+    /// Copies `from` to `to` until `from` ends or fails, and then shuts `to` down. A delay adds
+    /// latency, but does not make one chunk wait for the delay of the one before.
+    ///
+    /// # Errors
+    /// `to` cannot be written.
+    pub async fn pass(
+        mut self,
+        from: &mut (dyn AsyncRead + Send + Unpin),
+        to: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> io::Result<()> {
+        let (sender, mut in_flight) = mpsc::channel(CHUNKS_IN_FLIGHT);
+        let read = async {
+            let mut buffer = BytesMut::new();
+            loop {
+                if buffer.capacity() < CHUNK_BYTES / 16 {
+                    buffer.reserve(CHUNK_BYTES);
+                }
+                let length = from.read_buf(&mut buffer).await.unwrap_or(0);
+                // An empty chunk is the end of the stream.
+                if sender.send((Instant::now(), buffer.split())).await.is_err() || length == 0 {
+                    return Ok(());
+                }
+            }
+        };
+        let write = async {
+            while let Some((sent, chunk)) = in_flight.recv().await {
+                self.arrival(sent).await;
+                if chunk.is_empty() {
+                    break;
+                }
+                to.write_all(&chunk).await?;
+            }
+            to.shutdown().await
+        };
+        tokio::try_join!(read, write).map(|_| ())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{io::duplex, time::timeout};
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cut_holds_bytes_and_the_close_and_delays_do_not_add_up() {
+        let (link, watched) = watch::channel(Link::Delayed(SECOND));
+        let ((mut near, mut from), (mut to, mut far)) = (duplex(64), duplex(64));
+        let check = async {
+            let start = Instant::now();
+            for byte in [1, 2, 3] {
+                near.write_u8(byte).await.unwrap();
+                tokio::task::yield_now().await;
+            }
+            far.read_exact(&mut [0; 3]).await.unwrap();
+            assert_eq!(start.elapsed(), SECOND);
+            link.send_replace(Link::Cut);
+            near.write_u8(4).await.unwrap();
+            drop(near);
+            assert!(timeout(60 * SECOND, far.read_u8()).await.is_err());
+            link.send_replace(Link::Healthy);
+            let mut rest = Vec::new();
+            far.read_to_end(&mut rest).await.unwrap();
+            assert_eq!(rest, [4]);
+        };
+        let (passed, ()) = tokio::join!(Route(vec![watched]).pass(&mut from, &mut to), check);
+        passed.unwrap();
+    }
+}
