@@ -1,9 +1,15 @@
 //! The nodes that faults act on.
 
+mod layout;
+mod node_log;
+mod processes;
+mod relay;
+
 use async_trait::async_trait;
 use ottla_client::BrokerId;
 
-use crate::error::Result;
+pub use self::processes::Processes;
+use crate::error::{ChaosError, Result};
 pub use crate::link::Link;
 
 /// A node of the cluster.
@@ -60,4 +66,9 @@ pub trait Cluster: Send + Sync {
     async fn panics(&self) -> Vec<String>;
     /// Ends the nodes if this run started them, and otherwise undoes every fault.
     async fn close(&self) -> Result;
+}
+
+fn index_of(nodes: &[Node], id: BrokerId) -> Result<usize> {
+    let index = nodes.iter().position(|node| node.id == id);
+    index.ok_or_else(|| ChaosError(format!("the cluster has no node {id}")))
 }

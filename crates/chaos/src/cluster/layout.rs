@@ -1,0 +1,137 @@
+//! The addresses and the configuration of the nodes that a run starts.
+
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    ops::Range,
+    path::Path,
+};
+
+use super::relay::Forward;
+use crate::error::{ChaosError, Context, Result};
+
+/// Below the ephemeral ports, which the kernel may give away while a node is down.
+const FIRST_PORTS: Range<u16> = 20_000..28_000;
+const PORTS_PER_NODE: u16 = 6;
+pub(super) const NODES_MAX: u16 = 9;
+const ATTEMPTS: usize = 20;
+
+/// With another value for one of these, traffic would bypass the faults or data the run's directory.
+const FIXED_KEYS: [&str; 13] = [
+    "advertised.listeners",
+    "broker.id",
+    "controller.listener.names",
+    "controller.quorum.bootstrap.servers",
+    "controller.quorum.voters",
+    "inter.broker.listener.name",
+    "listener.security.protocol.map",
+    "listeners",
+    "log.dir",
+    "log.dirs",
+    "metadata.log.dir",
+    "node.id",
+    "process.roles",
+];
+
+/// A block of ports on a loopback address that no other run uses.
+pub(super) struct Layout {
+    count: u16,
+    first: SocketAddr,
+    /// Bound to `first` for as long as the run lasts.
+    _claim: TcpListener,
+}
+
+pub(super) struct Addresses {
+    pub(super) client: SocketAddr,
+    pub(super) http: SocketAddr,
+    pub(super) inter_broker: Forward,
+    pub(super) controller: Forward,
+}
+
+impl Layout {
+    pub(super) fn claim(count: u16) -> Result<Layout> {
+        let mut claimed = Layout::try_claim(count);
+        for _ in 1..ATTEMPTS {
+            claimed = claimed.or_else(|_| Layout::try_claim(count));
+        }
+        claimed.context("find free loopback ports")
+    }
+
+    fn try_claim(count: u16) -> io::Result<Layout> {
+        let part = || rand::random_range(1..255);
+        let host = Ipv4Addr::new(127, part(), part(), part());
+        let first = SocketAddr::from((host, rand::random_range(FIRST_PORTS)));
+        let claim = TcpListener::bind(first)?;
+        // Another program may listen on one of the ports on every address.
+        for offset in 1..=count * PORTS_PER_NODE {
+            TcpListener::bind((host, first.port() + offset))?;
+        }
+        Ok(Layout {
+            count,
+            first,
+            _claim: claim,
+        })
+    }
+
+    /// Node ids start at 1.
+    pub(super) fn addresses(&self, id: u16) -> Addresses {
+        let at =
+            |kind| SocketAddr::new(self.first.ip(), self.first.port() + kind * self.count + id);
+        let forward = |kind| Forward {
+            advertised: at(kind),
+            bound: at(kind + 1),
+        };
+        Addresses {
+            client: at(0),
+            http: at(1),
+            inter_broker: forward(2),
+            controller: forward(4),
+        }
+    }
+
+    /// Returns the node's settings as `KEY=VALUE`. Of two values for a key, the later one applies.
+    pub(super) fn settings(
+        &self,
+        id: u16,
+        data: &Path,
+        overrides: &[(String, String)],
+    ) -> Result<Vec<String>> {
+        let is_fixed = |(key, _): &&(String, String)| FIXED_KEYS.contains(&key.trim());
+        if let Some((key, _)) = overrides.iter().find(is_fixed) {
+            return Err(ChaosError(format!(
+                "{key} cannot be overridden, because the run sets it for each node"
+            )));
+        }
+        let voter = |id| format!("{id}@{}", self.addresses(id).controller.advertised);
+        let voters: Vec<String> = (1..=self.count).map(voter).collect();
+        let Addresses {
+            client,
+            http,
+            inter_broker: Forward { advertised, bound },
+            controller,
+        } = self.addresses(id);
+        let controller = controller.bound;
+        let mut settings = vec![
+            "process.roles=broker,controller".to_owned(),
+            format!("node.id={id}"),
+            format!("controller.quorum.voters={}", voters.join(",")),
+            format!("listeners=PLAINTEXT://{client},INTERNAL://{bound},CONTROLLER://{controller}"),
+            format!("advertised.listeners=PLAINTEXT://{client},INTERNAL://{advertised}"),
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"
+                .to_owned(),
+            "inter.broker.listener.name=INTERNAL".to_owned(),
+            "controller.listener.names=CONTROLLER".to_owned(),
+            format!("http.listener={http}"),
+            format!("log.dirs={}", data.display()),
+            format!("default.replication.factor={}", self.count.min(3)),
+            format!("min.insync.replicas={}", if self.count < 3 { 1 } else { 2 }),
+            "group.initial.rebalance.delay.ms=0".to_owned(),
+        ];
+        settings.extend(
+            overrides
+                .iter()
+                .map(|(key, value)| format!("{key}={value}")),
+        );
+        Ok(settings)
+    }
+}

@@ -1,0 +1,312 @@
+//! A cluster of `ottla server` child processes on loopback.
+//!
+//! Node N keeps its data in `node-N/data` and its log in `node-N.log`. `OTTLA_CHAOS_NODE` makes it die
+//! with this process and track its unsynced writes (`server/src/chaos_node.rs`). A power loss is
+//! then a SIGKILL and a new boot number, on which the next start undoes those writes.
+
+use std::{
+    fs,
+    io::{self, BufRead, BufReader, Seek, SeekFrom},
+    path::{Path, PathBuf},
+    process::Stdio,
+    sync::Arc,
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use ottla_client::BrokerId;
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::{
+    process::Command,
+    sync::watch,
+    task::{JoinSet, spawn_blocking},
+    time::timeout,
+};
+
+use super::{
+    Cluster, Halt, Link, Node, State,
+    layout::{Layout, NODES_MAX},
+    node_log,
+    relay::Relay,
+};
+use crate::error::{ChaosError, Context, Result};
+
+/// Well above `ottla.shutdown.timeout.ms`, after which a node exits by itself.
+const EXIT_LIMIT: Duration = Duration::from_secs(120);
+/// All that a node gets of the user's environment, where `KAFKA_*` would be configuration.
+const INHERITED_VARIABLES: [&str; 3] = ["LD_LIBRARY_PATH", "RUST_BACKTRACE", "TMPDIR"];
+
+pub struct Processes {
+    binary: PathBuf,
+    layout: Layout,
+    nodes: Vec<Node>,
+    children: Vec<Child>,
+    relay: Arc<Relay>,
+    /// Each task owns a process until it exits, and kills it if it is dropped.
+    supervisors: Mutex<JoinSet<()>>,
+}
+
+struct Child {
+    directory: PathBuf,
+    settings: Vec<String>,
+    status: watch::Sender<Status>,
+}
+
+#[derive(Clone, Default)]
+struct Status {
+    /// `None` once the process has exited.
+    pid: Option<Pid>,
+    is_frozen: bool,
+    exit: String,
+    /// The number of power losses so far.
+    boot: u32,
+    /// Where in the log file the latest process began.
+    log_start: u64,
+}
+
+impl Processes {
+    /// Starts `count` combined nodes with ids from 1, and does not wait until they are ready.
+    ///
+    /// The kernel kills a node when the thread that started it ends, so this and
+    /// [`Cluster::start`] must not run on the blocking pool.
+    pub async fn start(
+        binary: &Path,
+        directory: &Path,
+        count: usize,
+        overrides: &[(String, String)],
+    ) -> Result<Processes> {
+        let count = (u16::try_from(count).ok())
+            .filter(|count| (1..=NODES_MAX).contains(count))
+            .ok_or_else(|| ChaosError(format!("a run has 1 to {NODES_MAX} nodes, not {count}")))?;
+        let layout = Layout::claim(count)?;
+        let (mut nodes, mut children, mut forwards) = (Vec::new(), Vec::new(), Vec::new());
+        for id in 1..=count {
+            let addresses = layout.addresses(id);
+            nodes.push(Node {
+                id: BrokerId(id.into()),
+                address: Some(addresses.client.to_string()),
+                is_controller: true,
+            });
+            forwards.push([addresses.inter_broker, addresses.controller]);
+            let directory = directory.join(format!("node-{id}"));
+            if directory.exists() {
+                let path = directory.display();
+                return Err(ChaosError(format!(
+                    "{path} is left from an earlier run: remove it, or use another directory"
+                )));
+            }
+            children.push(Child {
+                settings: layout.settings(id, &directory.join("data"), overrides)?,
+                directory,
+                status: watch::Sender::default(),
+            });
+        }
+        fs::create_dir_all(directory).context(format_args!("create {}", directory.display()))?;
+        let processes = Processes {
+            binary: binary.to_owned(),
+            layout,
+            nodes,
+            children,
+            relay: Relay::new(forwards),
+            supervisors: Mutex::default(),
+        };
+        for node in &processes.nodes {
+            Cluster::start(&processes, node.id).await?;
+        }
+        Ok(processes)
+    }
+
+    /// Returns the address of the first node's console.
+    pub fn console_url(&self) -> String {
+        format!("http://{}/", self.layout.addresses(1).http)
+    }
+
+    fn child(&self, node: BrokerId) -> Result<(usize, &Child)> {
+        let index = super::index_of(&self.nodes, node)?;
+        Ok((index, &self.children[index]))
+    }
+
+    fn exited_child(&self, node: BrokerId) -> Result<(usize, &Child)> {
+        let (index, child) = self.child(node)?;
+        if child.status.borrow().pid.is_some() {
+            return Err(ChaosError(format!("node {node} is still running")));
+        }
+        Ok((index, child))
+    }
+}
+
+impl Child {
+    fn log_path(&self) -> PathBuf {
+        self.directory.with_extension("log")
+    }
+
+    /// Returns the process, and the size of the log before it.
+    fn spawn(&self, binary: &Path) -> io::Result<(tokio::process::Child, u64)> {
+        let mut options = fs::File::options();
+        let log = options.create(true).append(true).open(self.log_path())?;
+        let log_start = log.metadata()?.len();
+        let is_inherited = |name| Some((name, std::env::var_os(name)?));
+        let switch = format!("{}:{}", std::process::id(), self.status.borrow().boot);
+        let process = Command::new(binary)
+            .arg("server")
+            .args(self.settings.iter().map(|it| format!("--override={it}")))
+            .env_clear()
+            .envs(INHERITED_VARIABLES.into_iter().filter_map(is_inherited))
+            .env("OTTLA_CHAOS_NODE", switch)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            // The terminal sends Ctrl-C to its foreground process group only.
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()?;
+        Ok((process, log_start))
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(pid) = self.status.borrow().pid {
+            // Fails only if the process has just exited.
+            let _ = kill_process(pid, signal);
+        }
+    }
+
+    async fn exited(&self) {
+        let mut status = self.status.subscribe();
+        let _ = status.wait_for(|status| status.pid.is_none()).await;
+    }
+}
+
+fn log_lines(path: &Path, start: u64) -> impl Iterator<Item = String> + use<> {
+    let file = fs::File::open(path).and_then(|mut file| {
+        file.seek(SeekFrom::Start(start))?;
+        Ok(BufReader::new(file).split(b'\n'))
+    });
+    let lines = file.into_iter().flatten().map_while(io::Result::ok);
+    lines.map(|line| String::from_utf8_lossy(&line).into_owned())
+}
+
+#[async_trait]
+impl Cluster for Processes {
+    fn description(&self) -> String {
+        match self.nodes.len() {
+            1 => "1 process".to_owned(),
+            count => format!("{count} processes"),
+        }
+    }
+
+    fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    fn supports_power_loss(&self) -> bool {
+        true
+    }
+
+    async fn state(&self, node: BrokerId) -> Result<State> {
+        let (_, child) = self.child(node)?;
+        let (status, log) = (child.status.borrow().clone(), child.log_path());
+        Ok(match status.pid {
+            Some(_) if status.is_frozen => State::Frozen,
+            Some(_) => State::Running,
+            None => {
+                let read = move || {
+                    node_log::describe_exit(&status.exit, log_lines(&log, status.log_start))
+                };
+                State::Exited(spawn_blocking(read).await.context("read a node's log")?)
+            }
+        })
+    }
+
+    async fn halt(&self, nodes: &[BrokerId], how: Halt) -> Result {
+        let children = nodes.iter().map(|node| self.child(*node));
+        let children = children.collect::<Result<Vec<_>>>()?;
+        if how == Halt::PowerLoss {
+            for (index, child) in &children {
+                self.relay.power_off(*index);
+                child.status.send_modify(|status| status.boot += 1);
+            }
+        }
+        let signals: &[Signal] = match how {
+            Halt::Kill | Halt::PowerLoss => &[Signal::KILL],
+            Halt::Stop => &[Signal::TERM, Signal::CONT],
+        };
+        for signal in signals {
+            children.iter().for_each(|(_, child)| child.signal(*signal));
+        }
+        for (node, (_, child)) in nodes.iter().zip(children) {
+            let exited = timeout(EXIT_LIMIT, child.exited()).await;
+            exited.context(format_args!("wait for node {node} to exit"))?;
+        }
+        Ok(())
+    }
+
+    async fn start(&self, node: BrokerId) -> Result {
+        let (index, child) = self.exited_child(node)?;
+        let spawned = child.spawn(&self.binary);
+        let (mut process, log_start) = spawned.context(format_args!("start node {node}"))?;
+        let pid = process.id();
+        self.relay.set_process(index, pid).await?;
+        child.status.send_modify(|status| {
+            status.pid = pid.and_then(|pid| Pid::from_raw(pid.cast_signed()));
+            status.is_frozen = false;
+            status.log_start = log_start;
+        });
+        let (relay, status) = (Arc::clone(&self.relay), child.status.clone());
+        let mut supervisors = self.supervisors.lock();
+        while supervisors.try_join_next().is_some() {}
+        supervisors.spawn(async move {
+            let exit = process.wait().await;
+            // Closing ports cannot fail.
+            let _ = relay.set_process(index, None).await;
+            status.send_modify(|status| {
+                status.pid = None;
+                status.exit = exit.map_or_else(|error| error.to_string(), |it| it.to_string());
+            });
+        });
+        Ok(())
+    }
+
+    async fn set_frozen(&self, node: BrokerId, is_frozen: bool) -> Result {
+        let (_, child) = self.child(node)?;
+        child.signal(if is_frozen {
+            Signal::STOP
+        } else {
+            Signal::CONT
+        });
+        (child.status).send_modify(|status| status.is_frozen = is_frozen);
+        Ok(())
+    }
+
+    async fn wipe(&self, node: BrokerId) -> Result {
+        let (_, child) = self.exited_child(node)?;
+        match tokio::fs::remove_dir_all(&child.directory).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.context(format_args!("wipe node {node}")),
+        }
+    }
+
+    async fn set_link(&self, node: BrokerId, link: Link) -> Result {
+        self.relay.set_link(self.child(node)?.0, link).await
+    }
+
+    async fn panics(&self) -> Vec<String> {
+        let logs = self.nodes.iter().zip(&self.children);
+        let logs: Vec<_> = (logs.map(|(node, child)| (node.id, child.log_path()))).collect();
+        let search = move || {
+            let panics = logs.into_iter().flat_map(|(id, log)| {
+                let lines = log_lines(&log, 0).filter(|line| node_log::is_panic(line));
+                lines.map(move |line| format!("node {id}: {line}"))
+            });
+            panics.collect()
+        };
+        spawn_blocking(search).await.unwrap_or_default()
+    }
+
+    async fn close(&self) -> Result {
+        let all: Vec<BrokerId> = self.nodes.iter().map(|node| node.id).collect();
+        let halted = self.halt(&all, Halt::Kill).await;
+        self.relay.close().await;
+        halted
+    }
+}
