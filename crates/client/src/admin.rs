@@ -5,11 +5,13 @@
 //! [`RequestError::UnsupportedVersion`].
 
 mod acls;
+mod blocking_transactions;
 mod cluster;
 mod configs;
 mod consumer_groups;
 mod features;
 mod groups;
+mod health;
 mod log;
 mod partitions;
 mod quotas;
@@ -31,6 +33,7 @@ use tokio::time::Instant;
 use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, StrBytes};
 
+pub use blocking_transactions::BlockingTransaction;
 pub use cluster::{
     ClusterDescription, LogDir, LogDirReplica, QuorumDescription, QuorumReplica, VoterEndpoint,
 };
@@ -56,6 +59,8 @@ use crate::{cluster::Cluster, config::ClientConfig, error::RequestError, produce
 pub struct Admin {
     cluster: Cluster,
     timeout: Duration,
+    /// The broker that gets every request, once and on a connection of its own.
+    pinned: Option<BrokerId>,
     _shutdown: Arc<ShutdownGuard>,
 }
 
@@ -107,6 +112,7 @@ impl Admin {
             _shutdown: Arc::new(ShutdownGuard(cluster.clone())),
             cluster,
             timeout: Duration::from_secs(60),
+            pinned: None,
         })
     }
 

@@ -37,7 +37,8 @@ pub(crate) enum Lane {
     Data,
     /// Short requests: metadata, offsets, heartbeats and administration.
     Control,
-    /// JoinGroup and SyncGroup requests, which wait for other members.
+    /// JoinGroup and SyncGroup requests, which wait for other members, and health checks, which
+    /// wait for the quorum.
     Group,
 }
 

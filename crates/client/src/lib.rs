@@ -13,6 +13,7 @@
 //! | commit and fetch offsets | [`Consumer::commit_offsets`], [`Consumer::committed`] | `--example assign` |
 //! | write records and offsets atomically | [`TransactionalProducer`] | `--example copy` |
 //! | manage topics, configs and groups | [`Admin`] | `--example admin` |
+//! | check the cluster's health | [`Admin::health`] | |
 //! | connect with TLS or SASL | [`ClientConfig::security`] | |
 //!
 //! Records without a key use sticky partitioning (KIP-794).
@@ -34,13 +35,14 @@ mod connection;
 mod consumer;
 mod error;
 mod group;
+mod health;
 mod leaders;
 mod metadata;
 mod offsets;
 mod producer;
 
 pub use admin::{
-    Admin, AdminError, AlterConfig, ApiRange, BrokerError, BrokerVersions, ClusterDescription,
+    Admin, AdminError, AlterConfig, ApiRange, BlockingTransaction, BrokerError, BrokerVersions, ClusterDescription,
     ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, ElectionType, FeatureRange,
     FeatureUpdate, FetchedBatches, FinalizedFeature, GroupDescription, GroupListing, GroupMember,
     LogDir, LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset,
@@ -56,6 +58,7 @@ pub use consumer::{
 };
 pub use error::RequestError;
 pub use group::{CommittedOffset, GroupError, GroupOffsets};
+pub use health::{Health, NodeStatus, PartitionHealth, PartitionStatus, Problem};
 pub use leaders::PartitionError;
 pub use metadata::{Metadata, Node, Partition, Topic, TopicPartition};
 pub use offsets::{IsolationLevel, ListedOffset, OffsetSpec};

@@ -35,6 +35,9 @@ impl Admin {
         let deadline = self.deadline();
         let config = self.cluster.config();
         let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
+        if let Some(broker) = self.pinned {
+            return Ok((self.cluster.call(broker, Lane::Group, deadline, &build)).await?);
+        }
         let mut last = None;
         loop {
             for broker in self.brokers(deadline).await? {
@@ -85,6 +88,9 @@ impl Admin {
         let deadline = self.deadline();
         let config = self.cluster.config();
         let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
+        if self.pinned.is_some() {
+            return Ok((self.cluster.call(broker, Lane::Group, deadline, &build)).await?);
+        }
         self.brokers(deadline).await?;
         let (mut last_known, mut lost) = (Instant::now(), None);
         loop {

@@ -1,0 +1,379 @@
+//! Gathers the evidence for [`Health`], from every broker.
+//!
+//! A broker's metadata lags a failure by seconds, and stands still without a quorum. So a node counts
+//! as up only if it has responded, to this client or to the active controller, since the check began.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::future::{BoxFuture, join_all};
+use tokio::time::{Instant, sleep};
+
+use ottla_types::BrokerId;
+use ottla_wire::{
+    ErrorCode,
+    messages::{DescribeHealthRequest, DescribeHealthResponse},
+};
+
+use super::{
+    Admin, AdminError, ConfigResource, QuorumDescription,
+    route::{RetryPolicy, check_response},
+};
+use crate::{
+    error::RequestError,
+    health::{Health, NodeStatus, PartitionHealth, PartitionStatus},
+    metadata::{Metadata, TopicPartition},
+};
+
+/// A broker that does not respond to a small request within this time is unreachable.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(3);
+/// The limit for responses that list every partition.
+const LISTING_LIMIT: Duration = Duration::from_secs(10);
+/// How long the quorum gets to show that it works. Kafka's idle voters fetch every 500 ms.
+const QUORUM_LIMIT: Duration = Duration::from_secs(2);
+const QUORUM_POLL: Duration = Duration::from_millis(50);
+const TOPICS_PER_REQUEST: usize = 1000;
+
+/// What one responding broker knows.
+#[derive(Default)]
+struct Probe {
+    fenced: Vec<BrokerId>,
+    has_failed_disk: bool,
+    /// The topics of its replicas, including those that the caller may not describe.
+    topics: BTreeSet<Arc<str>>,
+    /// The default if the broker lacks the API.
+    own: DescribeHealthResponse,
+    /// The active controller and all controllers, if a majority has confirmed the former.
+    quorum: Option<(BrokerId, BTreeMap<BrokerId, NodeStatus>)>,
+    is_stale: bool,
+    unchecked: Vec<String>,
+}
+
+impl Admin {
+    /// Checks the quorum, every broker and every partition. It takes about 0.1 s on a healthy Ottla
+    /// cluster, and about 3 s if nodes do not respond. Failures are part of the result.
+    ///
+    /// The caller needs DESCRIBE on the cluster and on all topics. Only Ottla brokers after 0.2.0
+    /// report a full disk or a controlled shutdown.
+    pub fn health(&self) -> BoxFuture<'_, Health> {
+        Box::pin(async move {
+            let (mut health, began) = (Health::default(), Instant::now());
+            let ids = match self.current_brokers().await {
+                Ok(ids) => ids,
+                Err(error) => {
+                    health.unchecked = vec![format!("the cluster: no broker responded ({error})")];
+                    return health;
+                }
+            };
+            let probes = ids.iter().map(|id| self.pinned_to(*id).probe(*id, began));
+            let mut responding = BTreeMap::new();
+            for (id, probe) in ids.iter().zip(join_all(probes).await) {
+                health.brokers.insert(*id, NodeStatus::Unreachable);
+                responding.extend(probe.ok().map(|probe| (*id, probe)));
+            }
+            if let Some(source) = survey_nodes(&mut health, &responding) {
+                let topics = responding.values().flat_map(|probe| &probe.topics);
+                let admin = self.pinned_to(source).timeout(LISTING_LIMIT);
+                if let Err(error) = admin.survey_topics(&mut health, topics.collect()).await {
+                    health.unchecked.push(format!("the partitions: {error}"));
+                }
+            }
+            health
+        })
+    }
+
+    /// Returns why the metadata of the broker that serves this client is stale, if that broker
+    /// knows it to be. It costs one round trip.
+    pub fn staleness(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let admin = self.clone().timeout(self.timeout.min(RESPONSE_LIMIT));
+            let own = admin.describe_health(Duration::ZERO).await.ok()?;
+            own.stale.map(|reason| reason.to_string())
+        })
+    }
+
+    /// Returns the reasons to distrust the metadata, by broker: every broker that it lists as live
+    /// must respond, and confirm its metadata with the quorum. Unlike [`Admin::staleness`], this
+    /// notices a failure that the cluster has not detected yet.
+    pub fn doubts(&self) -> BoxFuture<'_, BTreeMap<BrokerId, (NodeStatus, String)>> {
+        Box::pin(async move {
+            let ids = Vec::from_iter(self.cluster.metadata().brokers.keys().copied());
+            let checks = ids.into_iter().map(|id| async move {
+                let doubt = match self.pinned_to(id).describe_health(QUORUM_LIMIT).await {
+                    Ok(own) => (NodeStatus::Stale, own.stale?.to_string()),
+                    Err(_) => {
+                        let reason = format!("broker {id} is listed as live, but does not respond");
+                        (NodeStatus::Unreachable, reason)
+                    }
+                };
+                Some((id, doubt))
+            });
+            join_all(checks).await.into_iter().flatten().collect()
+        })
+    }
+
+    /// Returns a client that sends each request once, to `broker`.
+    fn pinned_to(&self, broker: BrokerId) -> Admin {
+        let mut admin = self.clone().timeout(RESPONSE_LIMIT);
+        admin.pinned = Some(broker);
+        admin
+    }
+
+    async fn current_brokers(&self) -> Result<Vec<BrokerId>, AdminError> {
+        let deadline = Instant::now() + RESPONSE_LIMIT;
+        self.cluster.refresh(deadline).await?;
+        self.brokers(deadline).await
+    }
+
+    /// Gives the broker `confirm` to commit an entry to the metadata log and read it back.
+    async fn describe_health(
+        &self,
+        confirm: Duration,
+    ) -> Result<DescribeHealthResponse, AdminError> {
+        let timeout_ms = i32::try_from(confirm.as_millis()).unwrap_or(i32::MAX);
+        let build = |_| DescribeHealthRequest::default().with_confirm_timeout_ms(timeout_ms);
+        let sent = self.send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None);
+        match sent.await {
+            Ok(own) => check_response(own.error_code, own.error_message.as_ref()).map(|()| own),
+            Err(error) if is_unsupported(&error) => Ok(DescribeHealthResponse::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fails if the broker does not respond.
+    async fn probe(self, id: BrokerId, began: Instant) -> Result<Probe, AdminError> {
+        let mut probe = Probe {
+            own: self.describe_health(QUORUM_LIMIT).await?,
+            fenced: self.fenced_brokers().await?,
+            ..Probe::default()
+        };
+        probe.is_stale = probe.own.stale.is_some();
+        let lister = self.clone().timeout(LISTING_LIMIT);
+        match lister.describe_log_dirs(id).await {
+            Ok(dirs) => {
+                probe.has_failed_disk = dirs.iter().any(|dir| dir.error.is_some());
+                let replicas = dirs.iter().flat_map(|dir| dir.replicas.keys());
+                probe.topics = replicas.map(|it| Arc::clone(&it.topic)).collect();
+            }
+            Err(error) => probe.unchecked.push(unchecked("the disks", &error)),
+        }
+        if !probe.is_stale {
+            match self.confirm_quorum(began).await {
+                Err(error) if is_denied(&error) || is_unsupported(&error) => {
+                    probe
+                        .unchecked
+                        .push(unchecked("the controller quorum", &error));
+                }
+                Ok(Some(quorum)) => probe.quorum = Some(quorum),
+                Ok(None) | Err(_) => probe.is_stale = true,
+            }
+        }
+        Ok(probe)
+    }
+
+    /// Polls until the leader has heard from every voter since `began`, or the time is up. Returns
+    /// `None` without a majority.
+    async fn confirm_quorum(
+        &self,
+        began: Instant,
+    ) -> Result<Option<(BrokerId, BTreeMap<BrokerId, NodeStatus>)>, AdminError> {
+        let (deadline, mut committed) = (Instant::now() + QUORUM_LIMIT, None);
+        loop {
+            let elapsed = began.elapsed();
+            let quorum = self.describe_quorum().await?;
+            let committed = *committed.get_or_insert(quorum.high_watermark);
+            let statuses = quorum.statuses(elapsed, committed);
+            // A voter that has been silent for long is not worth the wait.
+            let is_settled = statuses == quorum.statuses(RESPONSE_LIMIT.max(elapsed), 0);
+            if is_settled || Instant::now() >= deadline {
+                let leader = quorum.leader.filter(|_| Health::has_majority(&statuses));
+                return Ok(leader.map(|leader| (leader, statuses)));
+            }
+            sleep(QUORUM_POLL).await;
+        }
+    }
+
+    /// Adds the partitions. `stored` are the topics that were found on the brokers' disks.
+    async fn survey_topics(
+        &self,
+        health: &mut Health,
+        mut stored: BTreeSet<&Arc<str>>,
+    ) -> Result<(), AdminError> {
+        let metadata = self.describe_topics(None).await?;
+        // The others are either hidden by an ACL or have just been deleted.
+        stored.retain(|name| !metadata.topics.contains_key(*name));
+        if !stored.is_empty() {
+            let names = Vec::from_iter(stored.iter().map(|name| &***name));
+            let others = self.describe_topics(Some(&names)).await?.topics;
+            let denied = Some(ErrorCode::TopicAuthorizationFailed);
+            if others.values().any(|topic| topic.error == denied) {
+                let reason = "every topic: it needs DESCRIBE on all topics";
+                health.unchecked.push(reason.to_owned());
+            }
+        }
+        let min_isrs = self.min_isrs(&metadata).await?;
+        let mut all = metadata
+            .topics
+            .values()
+            .flat_map(|it| it.partitions.values());
+        let moving = match all.any(|it| it.isr.len() < it.replicas.len()) {
+            true => self.list_reassignments().await.unwrap_or_default(),
+            false => BTreeMap::new(),
+        };
+        for (name, topic) in &metadata.topics {
+            if let (Some(error), true) = (topic.error, topic.partitions.is_empty()) {
+                health.unchecked.push(format!("topic {name}: {error}"));
+            }
+            for (index, state) in &topic.partitions {
+                let partition = TopicPartition::new(Arc::clone(name), *index);
+                let (adding, removing) = moving.get(&partition).map_or((0, 0), |it| {
+                    let behind = it.adding.iter().filter(|id| !state.isr.contains(id));
+                    (behind.count(), it.removing.len())
+                });
+                let (replicas, in_sync) = (state.replicas.len(), state.isr.len());
+                let factor = replicas.saturating_sub(adding.max(removing));
+                let min_isr = min_isrs.get(&**name).map(|min| factor.min(*min));
+                let (is_led, min) = (state.leader.is_some(), min_isr.unwrap_or(1));
+                health.partitions.push(PartitionHealth {
+                    status: PartitionStatus::of(is_led, replicas, in_sync, adding, min),
+                    isr: state.isr.clone(),
+                    partition,
+                    min_isr,
+                });
+                // Kafka lists fenced brokers only since 4.0.
+                for id in state
+                    .replicas
+                    .iter()
+                    .filter(|id| !metadata.brokers.contains_key(id))
+                {
+                    health.brokers.insert(*id, NodeStatus::Down);
+                }
+            }
+        }
+        for id in metadata.brokers.keys() {
+            if !health.brokers.contains_key(id) {
+                health
+                    .unchecked
+                    .push(format!("broker {id}: it has only just joined"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `min.insync.replicas` of the topics whose configs the caller may read.
+    async fn min_isrs(&self, metadata: &Metadata) -> Result<BTreeMap<String, usize>, AdminError> {
+        const KEY: &str = "min.insync.replicas";
+        let names = metadata.topics.keys();
+        let topics = Vec::from_iter(names.map(|name| ConfigResource::Topic(name.to_string())));
+        let mut found = BTreeMap::new();
+        for topics in topics.chunks(TOPICS_PER_REQUEST) {
+            for described in self
+                .describe_configs_of(topics, Some(&[KEY]), false)
+                .await?
+            {
+                if let (ConfigResource::Topic(name), Ok(configs)) = described
+                    && let Some(value) = configs.get(KEY).and_then(|it| it.value.as_ref())
+                    && let Ok(value) = value.parse()
+                {
+                    found.insert(name, value);
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Adds the quorum and the nodes. Returns the broker with the most recent metadata, unless all are
+/// stale.
+fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Option<BrokerId> {
+    let current = || probes.iter().filter(|(_, probe)| !probe.is_stale);
+    let is_leader = |id: &BrokerId, it: &Probe| it.quorum.as_ref().is_some_and(|it| it.0 == *id);
+    let source = current().max_by_key(|(id, it)| (is_leader(id, it), it.quorum.is_some()));
+    health.lacks_quorum = source.is_none() && !probes.is_empty();
+    for (id, probe) in probes {
+        let conditions = [
+            (probe.is_stale, NodeStatus::Stale),
+            (probe.has_failed_disk, NodeStatus::FailedDisk),
+            (probe.own.no_space, NodeStatus::FullDisk),
+            (probe.own.shutting_down, NodeStatus::ShuttingDown),
+        ];
+        let found = conditions.into_iter().find(|(applies, _)| *applies);
+        health
+            .brokers
+            .insert(*id, found.map_or(NodeStatus::Up, |it| it.1));
+        health.unchecked.extend(probe.unchecked.iter().cloned());
+    }
+    if probes.is_empty() {
+        let reason = "the cluster: no broker responded at its advertised address";
+        health.unchecked.push(reason.to_owned());
+    }
+    health.unchecked.sort_unstable();
+    health.unchecked.dedup();
+    let trusted = probes
+        .values()
+        .filter(|it| !it.is_stale || source.is_none());
+    for id in trusted.flat_map(|probe| &probe.fenced) {
+        health.brokers.insert(*id, NodeStatus::Down);
+    }
+    let (source, probe) = source?;
+    if let Some((leader, controllers)) = &probe.quorum {
+        (health.active_controller, health.controllers) = (Some(*leader), controllers.clone());
+        let is_removed = |id: &BrokerId| probe.own.removed_voters.contains(&id.get());
+        (health.controllers).retain(|id, it| *it != NodeStatus::NotVoter || !is_removed(id));
+    }
+    Some(*source)
+}
+
+impl QuorumDescription {
+    /// Returns the status of each controller. A voter is up if the leader has heard from it within
+    /// `silence_max`, and its log reaches `committed`. No two nodes' clocks are compared.
+    pub fn statuses(
+        &self,
+        silence_max: Duration,
+        committed: i64,
+    ) -> BTreeMap<BrokerId, NodeStatus> {
+        let contacts = self.voters.iter().filter_map(|it| it.last_fetch_timestamp);
+        let (now, limit) = (contacts.max(), i64::try_from(silence_max.as_millis()));
+        let voters = self.voters.iter().map(|voter| {
+            let silence = now
+                .zip(voter.last_fetch_timestamp)
+                .map(|(now, at)| now.saturating_sub(at));
+            let status = if self.leader == Some(voter.id) {
+                NodeStatus::Up
+            } else if silence.is_none_or(|silence| silence >= limit.unwrap_or(i64::MAX)) {
+                NodeStatus::Unreachable
+            } else if voter.log_end_offset < committed {
+                NodeStatus::Lagging
+            } else {
+                NodeStatus::Up
+            };
+            (voter.id, status)
+        });
+        // The observers without an endpoint are brokers.
+        let joining = (self.observers.iter()).filter(|it| self.endpoints.contains_key(&it.id));
+        let joining = joining.map(|it| (it.id, NodeStatus::NotVoter));
+        joining.chain(voters).collect()
+    }
+}
+
+fn is_unsupported(error: &AdminError) -> bool {
+    use RequestError::{NotOttla, UnsupportedVersion};
+    matches!(
+        error,
+        AdminError::Request(NotOttla { .. } | UnsupportedVersion { .. })
+    )
+}
+
+fn is_denied(error: &AdminError) -> bool {
+    matches!(error, AdminError::Rejected(it) if it.code == ErrorCode::ClusterAuthorizationFailed)
+}
+
+fn unchecked(what: &str, error: &AdminError) -> String {
+    match is_denied(error) {
+        true => format!("{what}: it needs DESCRIBE on the cluster"),
+        false => format!("{what}: {error}"),
+    }
+}

@@ -1,0 +1,307 @@
+//! Judges a cluster's health from observations. Nothing here does I/O.
+//!
+//! # Invariant
+//! Whatever could not be checked is a problem, and makes it unsafe to stop a node (P-55).
+
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, fmt};
+
+use ottla_types::BrokerId;
+
+use crate::metadata::TopicPartition;
+
+/// What is known about a cluster's nodes and partitions: see [`Admin::health`](crate::Admin::health).
+#[derive(Clone, Debug, Default)]
+pub struct Health {
+    /// Whether no broker has contact with an active controller that a majority follows.
+    pub lacks_quorum: bool,
+    /// The active controller, if known.
+    pub active_controller: Option<BrokerId>,
+    /// The registered brokers.
+    pub brokers: BTreeMap<BrokerId, NodeStatus>,
+    /// The controllers; empty if the quorum could not be described.
+    pub controllers: BTreeMap<BrokerId, NodeStatus>,
+    /// The partitions, including internal ones; empty if no broker has current metadata.
+    pub partitions: Vec<PartitionHealth>,
+    /// What could not be checked and why, as clauses that follow "could not check".
+    pub unchecked: Vec<String>,
+}
+
+/// The condition of a broker or a controller, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NodeStatus {
+    /// The controller has fenced the broker.
+    Down,
+    /// The node does not respond. A broker has not been fenced yet, or only the caller is cut off.
+    Unreachable,
+    /// The broker responds, but its metadata is not current.
+    Stale,
+    /// A log directory is offline.
+    FailedDisk,
+    /// The broker rejects writes because its disk is full or has stalled.
+    FullDisk,
+    /// The broker is in a controlled shutdown.
+    ShuttingDown,
+    /// The controller lacks committed entries of the metadata log.
+    Lagging,
+    /// The controller has yet to be added to the voters.
+    NotVoter,
+    /// Nothing is wrong.
+    Up,
+}
+
+impl NodeStatus {
+    /// Returns the words that follow "is".
+    pub const fn label(self) -> &'static str {
+        match self {
+            NodeStatus::Down => "down",
+            NodeStatus::Unreachable => "unreachable",
+            NodeStatus::Stale => "cut off from the quorum",
+            NodeStatus::FailedDisk => "on a failed disk",
+            NodeStatus::FullDisk => "on a full or stalled disk",
+            NodeStatus::ShuttingDown => "shutting down",
+            NodeStatus::Lagging => "catching up",
+            NodeStatus::NotVoter => "not voting",
+            NodeStatus::Up => "up",
+        }
+    }
+}
+
+/// The availability of a partition, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PartitionStatus {
+    /// The metadata is stale.
+    Unknown,
+    /// It has no leader.
+    Offline,
+    /// It rejects writes with `acks=all`.
+    BelowMinIsr,
+    /// A replica is out of sync.
+    UnderReplicated,
+    /// Only replicas that a reassignment adds are out of sync.
+    Reassigning,
+    /// All replicas are in sync.
+    InSync,
+}
+
+impl PartitionStatus {
+    /// Classifies a partition by its counts of replicas. `replicas` includes those in `adding`.
+    pub const fn of(
+        has_leader: bool,
+        replicas: usize,
+        in_sync: usize,
+        adding: usize,
+        min_isr: usize,
+    ) -> PartitionStatus {
+        if !has_leader {
+            PartitionStatus::Offline
+        } else if in_sync == replicas {
+            PartitionStatus::InSync
+        } else if in_sync < min_isr {
+            PartitionStatus::BelowMinIsr
+        } else if in_sync + adding < replicas {
+            PartitionStatus::UnderReplicated
+        } else {
+            PartitionStatus::Reassigning
+        }
+    }
+
+    /// Returns the words that follow "is".
+    pub const fn label(self) -> &'static str {
+        match self {
+            PartitionStatus::Unknown => "unknown",
+            PartitionStatus::Offline => "offline",
+            PartitionStatus::BelowMinIsr => "below min ISR",
+            PartitionStatus::UnderReplicated => "under-replicated",
+            PartitionStatus::Reassigning => "reassigning",
+            PartitionStatus::InSync => "in sync",
+        }
+    }
+}
+
+/// One partition's replication.
+#[derive(Clone, Debug)]
+pub struct PartitionHealth {
+    /// The topic and index.
+    pub partition: TopicPartition,
+    /// The result of [`PartitionStatus::of`].
+    pub status: PartitionStatus,
+    /// The in-sync replicas.
+    pub isr: Vec<BrokerId>,
+    /// `min.insync.replicas`, capped by the replication factor; `None` if it could not be read.
+    pub min_isr: Option<usize>,
+}
+
+/// A reason why a cluster is not healthy, or why a node must not be stopped. It displays as a
+/// lowercase clause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Problem {
+    /// Leaders cannot be elected, and the state of the partitions is unknown.
+    NoQuorum,
+    /// These brokers are impaired.
+    Brokers(NodeStatus, Vec<BrokerId>),
+    /// These controllers are impaired, and not already named as brokers.
+    Controllers(NodeStatus, Vec<BrokerId>),
+    /// These partitions are impaired.
+    Partitions(PartitionStatus, Vec<TopicPartition>),
+    /// An entry of [`Health::unchecked`].
+    Unchecked(String),
+    /// Without the node, too few voters would be up to date.
+    WouldLoseQuorum {
+        /// The other voters that are up to date.
+        remaining: usize,
+        /// All voters.
+        voters: usize,
+    },
+    /// Without the node, these partitions would be offline or below min ISR.
+    WouldImpair(PartitionStatus, Vec<TopicPartition>),
+}
+
+impl Health {
+    /// Returns whether everything was checked, and nothing is wrong.
+    pub fn is_healthy(&self) -> bool {
+        self.problems().is_empty()
+    }
+
+    /// Returns what is wrong: the quorum first, then nodes, partitions and gaps in the check.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
+        let impaired = |nodes: &BTreeMap<BrokerId, NodeStatus>| {
+            let all = nodes.iter().map(|(id, status)| (*status, *id));
+            Vec::from_iter(all.filter(|(status, _)| *status != NodeStatus::Up))
+        };
+        let (brokers, mut controllers) = (impaired(&self.brokers), impaired(&self.controllers));
+        // A node with both roles is named once.
+        controllers.retain(|(_, id)| {
+            self.brokers
+                .get(id)
+                .is_none_or(|it| *it > NodeStatus::Stale)
+        });
+        problems.extend(group(brokers, Problem::Brokers));
+        problems.extend(group(controllers, Problem::Controllers));
+        let partitions = (self.partitions.iter())
+            .filter(|it| it.status < PartitionStatus::Reassigning)
+            .map(|it| (it.status, it.partition.clone()));
+        problems.extend(group(partitions.collect(), Problem::Partitions));
+        problems.extend(self.unchecked.iter().cloned().map(Problem::Unchecked));
+        problems
+    }
+
+    /// Returns why stopping `node` now would, or might, cost the quorum or a partition's
+    /// availability. It is safe if the result is empty.
+    pub fn risks_of_stopping(&self, node: BrokerId) -> Vec<Problem> {
+        let mut risks = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
+        risks.extend(self.unchecked.iter().cloned().map(Problem::Unchecked));
+        if risks.is_empty() && !self.has_node(node) {
+            risks.push(Problem::Unchecked(format!(
+                "node {node}: the cluster has no such node"
+            )));
+        }
+        let voters = || (self.controllers.iter()).filter(|(_, it)| **it != NodeStatus::NotVoter);
+        let remaining = voters().filter(|(id, it)| **id != node && **it == NodeStatus::Up);
+        let (remaining, voters) = (remaining.count(), voters().count());
+        if !self.lacks_quorum && self.controllers.contains_key(&node) && 2 * remaining <= voters {
+            risks.push(Problem::WouldLoseQuorum { remaining, voters });
+        }
+        // An impaired broker is about to leave every ISR that still lists it.
+        let stays = |id: &&BrokerId| **id != node && self.brokers.get(id) == Some(&NodeStatus::Up);
+        let (mut impaired, mut unknown) = (Vec::new(), None);
+        for it in self.partitions.iter().filter(|it| it.isr.contains(&node)) {
+            match (it.isr.iter().filter(stays).count(), it.min_isr) {
+                (0, _) => impaired.push((PartitionStatus::Offline, it.partition.clone())),
+                (left, Some(min_isr)) if left < min_isr => {
+                    impaired.push((PartitionStatus::BelowMinIsr, it.partition.clone()));
+                }
+                (_, Some(_)) => {}
+                (_, None) => unknown = Some(&it.partition.topic),
+            }
+        }
+        risks.extend(group(impaired, Problem::WouldImpair));
+        risks.extend(unknown.map(|topic| {
+            Problem::Unchecked(format!(
+                "min.insync.replicas of {topic}: it needs DESCRIBE_CONFIGS on the topic"
+            ))
+        }));
+        risks
+    }
+
+    /// Returns whether `node` is a known broker or controller.
+    pub fn has_node(&self, node: BrokerId) -> bool {
+        self.brokers.contains_key(&node) || self.controllers.contains_key(&node)
+    }
+
+    /// Returns whether a majority of the voters is in contact with the leader.
+    pub fn has_majority(controllers: &BTreeMap<BrokerId, NodeStatus>) -> bool {
+        let voters = controllers
+            .values()
+            .filter(|it| **it != NodeStatus::NotVoter);
+        let silent = voters.clone().filter(|it| **it == NodeStatus::Unreachable);
+        2 * silent.count() < voters.count()
+    }
+}
+
+/// Returns one problem for each status, worst first.
+fn group<S: Ord, T>(items: Vec<(S, T)>, problem: fn(S, Vec<T>) -> Problem) -> Vec<Problem> {
+    let mut groups: BTreeMap<S, Vec<T>> = BTreeMap::new();
+    for (status, item) in items {
+        groups.entry(status).or_default().push(item);
+    }
+    let groups = groups.into_iter();
+    groups.map(|(status, all)| problem(status, all)).collect()
+}
+
+impl Problem {
+    /// Returns the partitions that the problem is about, if any.
+    pub fn partitions(&self) -> &[TopicPartition] {
+        match self {
+            Problem::Partitions(_, partitions) | Problem::WouldImpair(_, partitions) => partitions,
+            Problem::NoQuorum
+            | Problem::Brokers(..)
+            | Problem::Controllers(..)
+            | Problem::Unchecked(_)
+            | Problem::WouldLoseQuorum { .. } => &[],
+        }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let count = self.partitions().len();
+        let (plural, are) = if count == 1 { ("", "is") } else { ("s", "are") };
+        match self {
+            Problem::NoQuorum => f.write_str("the controller quorum is unavailable"),
+            Problem::Brokers(status, ids) => write_nodes(f, "broker", ids, *status),
+            Problem::Controllers(status, ids) => write_nodes(f, "controller", ids, *status),
+            Problem::Partitions(status, _) => {
+                write!(f, "{count} partition{plural} {are} {}", status.label())
+            }
+            Problem::Unchecked(what) => write!(f, "could not check {what}"),
+            Problem::WouldLoseQuorum { remaining, voters } => write!(
+                f,
+                "the controller quorum would lose its majority, with {remaining} of {voters} voters up to date"
+            ),
+            Problem::WouldImpair(status, _) => {
+                write!(f, "{count} partition{plural} would be {}", status.label())
+            }
+        }
+    }
+}
+
+/// Writes a clause such as "brokers 2 and 3 are down".
+fn write_nodes(
+    f: &mut fmt::Formatter<'_>,
+    role: &str,
+    ids: &[BrokerId],
+    status: NodeStatus,
+) -> fmt::Result {
+    match ids {
+        [] => Ok(()),
+        [id] => write!(f, "{role} {id} is {}", status.label()),
+        [others @ .., last] => {
+            let others = Vec::from_iter(others.iter().map(ToString::to_string)).join(", ");
+            write!(f, "{role}s {others} and {last} are {}", status.label())
+        }
+    }
+}
