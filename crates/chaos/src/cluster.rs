@@ -1,5 +1,6 @@
 //! The nodes that faults act on.
 
+mod compose;
 mod layout;
 mod node_log;
 mod processes;
@@ -8,7 +9,7 @@ mod relay;
 use async_trait::async_trait;
 use ottla_client::BrokerId;
 
-pub use self::processes::Processes;
+pub use self::{compose::Compose, processes::Processes};
 use crate::error::{ChaosError, Result};
 pub use crate::link::Link;
 
@@ -51,6 +52,14 @@ pub trait Cluster: Send + Sync {
     /// Whether `set_link` can delay the traffic between nodes. Otherwise it treats a delay as healthy.
     fn supports_delay(&self) -> bool {
         true
+    }
+    /// Says why `set_link` cannot cut a node off from the others.
+    fn cut_obstacle(&self) -> Option<String> {
+        None
+    }
+    /// Says why `wipe` cannot empty the disk of some node.
+    fn wipe_obstacle(&self) -> Option<String> {
+        None
     }
     async fn state(&self, node: BrokerId) -> Result<State>;
     /// Ends all of `nodes` at the same moment.

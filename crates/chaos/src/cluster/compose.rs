@@ -1,0 +1,359 @@
+//! The Ottla nodes of a running compose project, controlled through the `docker` command.
+//!
+//! A run creates one network per node, and cuts the node off by moving it there: Docker then still
+//! publishes its ports on the host. Delays would need `tc` in the image, so there are none.
+//!
+//! # Invariants
+//! * Only containers that run `ottla server` are touched.
+//! * A node's network exists for as long as the node may have a fault, and its label holds the networks
+//!   that the node belongs to. So the next run can undo the faults of one that was killed.
+
+mod discovery;
+mod docker;
+mod wipe;
+
+use std::{
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixDatagram},
+    },
+    path::Path,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use async_trait::async_trait;
+use ottla_client::BrokerId;
+
+use self::{
+    discovery::Configured,
+    docker::{Container, Docker, Networks},
+};
+use super::{Cluster, Halt, Link, Node, State, node_log};
+use crate::error::{ChaosError, Context, Result};
+
+/// A node's network has this name, followed by the id of its container.
+const NETWORK_PREFIX: &str = "ottla-chaos-";
+const PROJECT_LABEL: &str = "ottla.chaos.project";
+const NETWORKS_LABEL: &str = "ottla.chaos.networks";
+/// Longer than `ottla.shutdown.timeout.ms`. Docker's default is 10 s.
+const STOP_LIMIT_S: &str = "60";
+
+pub struct Compose {
+    docker: Docker,
+    project: String,
+    nodes: Vec<Node>,
+    members: Vec<Member>,
+    /// The engine's time when the run began, in the format of `docker logs --since`.
+    since: String,
+    /// Keeps a second run away from the project. The kernel releases it if this process dies.
+    _claim: UnixDatagram,
+}
+
+struct Member {
+    /// As it was before the first fault.
+    container: Container,
+    configured: Configured,
+    wipe_obstacle: Option<String>,
+    /// The restart count after the last start by this run. A higher one means that the node crashed.
+    restarts: AtomicU64,
+}
+
+impl Compose {
+    /// Finds the nodes of the project that was started from `file`, and first undoes the faults that a
+    /// killed run has left in it. `project` chooses among several such projects.
+    pub async fn attach(file: &Path, project: Option<&str>) -> Result<Compose> {
+        let docker = Docker::default();
+        let project = discovery::project_of(&docker.containers().await?, file, project)?;
+        let claim = SocketAddr::from_abstract_name(format!("{NETWORK_PREFIX}{project:.80}"))
+            .and_then(|name| UnixDatagram::bind_addr(&name))
+            .context(format_args!("another `ottla chaos` is testing {project}"))?;
+        if undo_faults(&docker, &project).await? {
+            eprintln!("Undid the faults that an interrupted run had left in project {project}.");
+        }
+        let since = docker.run(&["info", "--format={{.SystemTime}}"]).await?;
+        let mut compose = Compose {
+            docker,
+            project,
+            nodes: Vec::new(),
+            members: Vec::new(),
+            since: since.trim().to_owned(),
+            _claim: claim,
+        };
+        compose.discover().await?;
+        if let Err(error) = compose.create_networks().await {
+            let _ = compose.close().await;
+            return Err(error);
+        }
+        Ok(compose)
+    }
+
+    async fn discover(&mut self) -> Result {
+        let (all, project) = (self.docker.containers().await?, &self.project);
+        let is_node = |container: &&Container| {
+            container.label("project") == project
+                && container.label("oneoff") != "True"
+                && discovery::server_arguments(container).is_some()
+        };
+        for container in all.iter().filter(is_node) {
+            let (name, status) = (container.name(), container.status());
+            if status != "running" {
+                let verb = if status == "paused" {
+                    "unpause"
+                } else {
+                    "start"
+                };
+                return Err(ChaosError(format!(
+                    "{name} is {status}, and a run begins with all nodes up: `docker {verb} {name}`"
+                )));
+            }
+            let configured = discovery::configuration(&self.docker, container).await?;
+            let (id, roles) = (configured.server.node_id, configured.server.roles);
+            let mut address = None;
+            if roles.broker {
+                let listeners = &configured.server.listeners.clients;
+                address = Some(discovery::client_address(container, listeners).await?);
+            }
+            let Err(at) = self.nodes.binary_search_by_key(&id, |node| node.id) else {
+                return Err(ChaosError(format!(
+                    "project {project} has two nodes with id {id}, but a run tests one cluster"
+                )));
+            };
+            let node = Node {
+                id,
+                address,
+                is_controller: roles.controller,
+            };
+            let member = Member {
+                wipe_obstacle: wipe::obstacle(container, &configured, &all),
+                restarts: container.restarts().into(),
+                container: container.clone(),
+                configured,
+            };
+            self.nodes.insert(at, node);
+            self.members.insert(at, member);
+        }
+        if self.nodes.iter().all(|node| node.address.is_none()) {
+            return Err(ChaosError(format!(
+                "project {project} has no Ottla broker: no container runs `ottla server` in that role"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn create_networks(&self) -> Result {
+        let project = format!("--label={PROJECT_LABEL}={}", self.project);
+        for Member { container, .. } in &self.members {
+            let home = serde_json::to_string(&container.networks()).context("encode networks")?;
+            let (home, name) = (
+                format!("--label={NETWORKS_LABEL}={home}"),
+                own_network(container),
+            );
+            (self
+                .docker
+                .run(&["network", "create", &project, &home, &name]))
+            .await?;
+        }
+        Ok(())
+    }
+
+    fn member(&self, node: BrokerId) -> Result<&Member> {
+        Ok(&self.members[super::index_of(&self.nodes, node)?])
+    }
+
+    async fn inspect(&self, node: BrokerId) -> Result<Container> {
+        self.docker.inspect(self.member(node)?.container.id()).await
+    }
+
+    /// Returns the node's log since the run began, or nothing if its logging driver cannot be read.
+    async fn log(&self, container: &Container, tail: &str) -> String {
+        let command = [
+            "logs",
+            "--since",
+            &self.since,
+            "--tail",
+            tail,
+            container.id(),
+        ];
+        let output = self.docker.output(&command).await;
+        let bytes = output.map(|it| [it.stdout, it.stderr].concat());
+        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+    }
+}
+
+fn own_network(container: &Container) -> String {
+    format!("{NETWORK_PREFIX}{:.12}", container.id())
+}
+
+/// Makes `wanted` the networks of a container, whatever they are now.
+async fn move_to(docker: &Docker, container: &Container, wanted: &Networks) -> Result {
+    let (id, current) = (container.id(), container.networks());
+    // Leaving a network removes the container's own name from its /etc/hosts, so that comes first.
+    for name in (current.0.keys()).filter(|name| !wanted.0.contains_key(*name)) {
+        docker.run(&["network", "disconnect", name, id]).await?;
+    }
+    for (name, options) in (wanted.0.iter()).filter(|(name, _)| !current.0.contains_key(*name)) {
+        let mut command = vec!["network", "connect", name, id];
+        command.extend(options.iter().map(String::as_str));
+        docker.run(&command).await?;
+    }
+    Ok(())
+}
+
+/// Reconnects, thaws and starts each node that has a network of a run, and removes that network.
+/// Returns whether there was any. One node's failure does not keep the others down.
+async fn undo_faults(docker: &Docker, project: &str) -> Result<bool> {
+    let filter = format!("--filter=label={PROJECT_LABEL}={project}");
+    let list = ["network", "ls", &filter, "--format={{.Name}}"];
+    let (names, all) = (docker.run(&list).await?, docker.containers().await?);
+    let mut result = Ok(!names.is_empty());
+    for name in names.lines() {
+        let container = all.iter().find(|container| own_network(container) == name);
+        if let Err(error) = restore(docker, name, container).await {
+            result = Err(error).context(format_args!(
+                "restore project {project} (`docker compose up -d --force-recreate` does it too)"
+            ));
+        }
+    }
+    result
+}
+
+async fn restore(docker: &Docker, network: &str, container: Option<&Container>) -> Result {
+    if let Some(container) = container {
+        let label = format!("--format={{{{index .Labels \"{NETWORKS_LABEL}\"}}}}");
+        let home = docker.run(&["network", "inspect", &label, network]).await?;
+        let home = serde_json::from_str(&home).context(format_args!("read {network}"))?;
+        move_to(docker, container, &home).await?;
+        if container.status() == "paused" {
+            docker.run(&["unpause", container.id()]).await?;
+        } else if !container.has_process() {
+            docker.run(&["start", container.id()]).await?;
+        }
+    }
+    docker.run(&["network", "rm", network]).await.map(drop)
+}
+
+#[async_trait]
+impl Cluster for Compose {
+    fn description(&self) -> String {
+        match self.nodes.len() {
+            1 => format!("1 container of project {}", self.project),
+            count => format!("{count} containers of project {}", self.project),
+        }
+    }
+
+    fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    fn supports_power_loss(&self) -> bool {
+        false
+    }
+
+    fn supports_delay(&self) -> bool {
+        false
+    }
+
+    fn cut_obstacle(&self) -> Option<String> {
+        let obstacle = |it: &Member| discovery::cut_obstacle(&it.container, &it.configured.server);
+        (self.members.iter().find_map(obstacle)).filter(|_| self.members.len() > 1)
+    }
+
+    fn wipe_obstacle(&self) -> Option<String> {
+        (self.members.iter()).find_map(|member| member.wipe_obstacle.clone())
+    }
+
+    async fn state(&self, node: BrokerId) -> Result<State> {
+        let container = self.inspect(node).await?;
+        let has_crashed =
+            container.restarts() > self.member(node)?.restarts.load(Ordering::Relaxed);
+        let status = match container.status() {
+            "paused" => return Ok(State::Frozen),
+            "running" if !has_crashed => return Ok(State::Running),
+            "running" => "exited, and its restart policy started it again".to_owned(),
+            _ => format!("exit status: {}", container.0["State"]["ExitCode"]),
+        };
+        let log = self.log(&container, "1000").await;
+        let lines = log.lines().map(str::to_owned);
+        Ok(State::Exited(node_log::describe_exit(&status, lines)))
+    }
+
+    async fn halt(&self, nodes: &[BrokerId], how: Halt) -> Result {
+        // Both commands also suspend the restart policy until the next `docker start`.
+        let command: &[&str] = match how {
+            Halt::Kill => &["kill"],
+            Halt::Stop => &["stop", "-t", STOP_LIMIT_S],
+            Halt::PowerLoss => return Err(ChaosError("a container cannot lose power".to_owned())),
+        };
+        let mut ids = Vec::new();
+        for node in nodes {
+            if how == Halt::Stop {
+                self.set_frozen(*node, false).await?;
+            }
+            if self.inspect(*node).await?.has_process() {
+                ids.push(self.member(*node)?.container.id());
+            }
+        }
+        if !ids.is_empty() {
+            self.docker.run(&[command, &ids].concat()).await?;
+            self.docker.run(&[&["wait"], &ids[..]].concat()).await?;
+        }
+        Ok(())
+    }
+
+    async fn start(&self, node: BrokerId) -> Result {
+        let member = self.member(node)?;
+        self.docker.run(&["start", member.container.id()]).await?;
+        let restarts = self.inspect(node).await?.restarts();
+        member.restarts.store(restarts, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn set_frozen(&self, node: BrokerId, is_frozen: bool) -> Result {
+        let container = self.inspect(node).await?;
+        let verb = match (container.status(), is_frozen) {
+            ("running", true) => "pause",
+            ("paused", false) => "unpause",
+            _ => return Ok(()),
+        };
+        self.docker.run(&[verb, container.id()]).await.map(drop)
+    }
+
+    async fn wipe(&self, node: BrokerId) -> Result {
+        let container = self.inspect(node).await?;
+        if container.has_process() {
+            return Err(ChaosError(format!("node {node} is still running")));
+        }
+        wipe::wipe(&self.docker, &container, &self.member(node)?.configured).await
+    }
+
+    async fn set_link(&self, node: BrokerId, link: Link) -> Result {
+        let original = &self.member(node)?.container;
+        let mut wanted = original.networks();
+        if link == Link::Cut && self.members.len() > 1 {
+            if let Some(obstacle) = self.cut_obstacle() {
+                return Err(ChaosError(format!("cut off node {node}: {obstacle}")));
+            }
+            // A combined node reaches its own controller by one of these names.
+            let options = wanted.0.into_values().flatten();
+            let mut aliases: Vec<_> = options.filter(|it| it.starts_with("--alias=")).collect();
+            aliases.push(format!("--alias={}", original.hostname()));
+            wanted = Networks([(own_network(original), aliases)].into());
+        }
+        move_to(&self.docker, &self.inspect(node).await?, &wanted).await
+    }
+
+    async fn panics(&self) -> Vec<String> {
+        let mut panics = Vec::new();
+        for (node, member) in self.nodes.iter().zip(&self.members) {
+            let log = self.log(&member.container, "all").await;
+            let lines = log.lines().filter(|line| node_log::is_panic(line));
+            panics.extend(lines.map(|line| format!("node {}: {line}", node.id)));
+        }
+        panics
+    }
+
+    async fn close(&self) -> Result {
+        self.docker.settle().await;
+        undo_faults(&self.docker, &self.project).await.map(drop)
+    }
+}

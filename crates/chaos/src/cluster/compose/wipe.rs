@@ -1,0 +1,111 @@
+//! Empties the data directories of a stopped container, from a second one with the same image and user.
+
+use std::path::{Component, Path};
+
+use super::{
+    discovery::Configured,
+    docker::{Container, Docker, Mount, text},
+};
+use crate::error::{ChaosError, Result};
+
+fn directories(configured: &Configured) -> Vec<&Path> {
+    let server = &configured.server;
+    let logs = server.roles.broker.then_some(&*server.log_dir);
+    let metadata = server.roles.controller.then_some(&*server.metadata_log_dir);
+    let mut directories: Vec<&Path> = logs.into_iter().chain(metadata).collect();
+    directories.dedup();
+    directories
+}
+
+/// Says why the node's data cannot be deleted, or not without touching something else.
+pub(super) fn obstacle(
+    node: &Container,
+    configured: &Configured,
+    all: &[Container],
+) -> Option<String> {
+    directories(configured).into_iter().find_map(|directory| {
+        let reason = check(node, directory, configured.file.as_deref(), all).err()?;
+        Some(format!(
+            "{} of {} {reason}",
+            directory.display(),
+            node.name()
+        ))
+    })
+}
+
+fn check(node: &Container, directory: &Path, file: Option<&Path>, all: &[Container]) -> Result {
+    let reject = |reason: &str| Err(ChaosError(reason.to_owned()));
+    let is_plain = !directory.components().any(|it| it == Component::ParentDir);
+    let holders = (node.mounts()).filter(|it| is_plain && directory.starts_with(&it.destination));
+    let Some(holder) = holders.max_by_key(|mount| mount.destination.components().count()) else {
+        return reject("is not on a volume");
+    };
+    let is_inside = |path: &Path| path != directory && path.starts_with(directory);
+    if node.mounts().any(|mount| is_inside(&mount.destination)) || file.is_some_and(is_inside) {
+        return reject("also holds another mount or the configuration");
+    }
+    let below = directory.strip_prefix(&holder.destination);
+    let on_host = holder.source.join(below.unwrap_or(directory));
+    // A monitoring agent that mounts the host's root read-only keeps nothing in the directory.
+    let overlaps = |mount: Mount| {
+        let contains = on_host.starts_with(&mount.source);
+        mount.source.starts_with(&on_host) || contains && mount.is_writable
+    };
+    let mut others = all.iter().filter(|other| other.id() != node.id());
+    match others.find(|other| other.mounts().any(overlaps)) {
+        Some(other) => reject(&format!("is shared with {}", other.name())),
+        None => Ok(()),
+    }
+}
+
+pub(super) async fn wipe(docker: &Docker, node: &Container, configured: &Configured) -> Result {
+    if let Some(obstacle) = obstacle(node, configured, &docker.containers().await?) {
+        return Err(ChaosError(format!("nothing was wiped: {obstacle}")));
+    }
+    let user = format!("--user={}", text(&node.0["Config"]["User"]));
+    let volumes = format!("--volumes-from={}", node.id());
+    let options = ["run", "--rm", "--network=none", "--entrypoint=find"];
+    let image = text(&node.0["Image"]);
+    // If one directory contains the other, the outer one goes last and takes the inner one with it.
+    let mut directories = directories(configured);
+    directories.sort();
+    for directory in directories.into_iter().rev() {
+        let directory = directory.to_string_lossy();
+        let entries = "-mindepth 1 -maxdepth 1 ! -name lost+found -exec rm -rf {} +".split(' ');
+        let command = (options.into_iter())
+            .chain([&*user, &*volumes, image, "-H", &*directory])
+            .chain(entries);
+        docker.run(&command.collect::<Vec<_>>()).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn container(name: &str, source: &str, is_writable: bool) -> Container {
+        let mount = json!({"Source": source, "Destination": "/data", "RW": is_writable});
+        Container(json!({"Id": name, "Name": name, "Mounts": [mount]}))
+    }
+
+    #[test]
+    fn only_a_directory_of_the_node_alone_is_wiped() {
+        let node = container("node", "/volumes/one", true);
+        let is_wiped = |directory: &str, source, is_writable| {
+            let all = [node.clone(), container("other", source, is_writable)];
+            check(&node, Path::new(directory), None, &all).is_ok()
+        };
+        assert!(is_wiped("/data", "/volumes/one-more", true));
+        assert!(is_wiped("/data/logs", "/", false));
+        assert!(!is_wiped("/data", "/volumes/one", false));
+        assert!(!is_wiped("/data", "/volumes/one/inner", false));
+        assert!(!is_wiped("/data/logs", "/volumes", true));
+        assert!(!is_wiped("/tmp/logs", "/volumes/two", true));
+        assert!(!is_wiped("/data/../etc", "/volumes/two", true));
+        let file = Path::new("/data/server.properties");
+        assert!(check(&node, Path::new("/data"), Some(file), &[]).is_err());
+    }
+}
