@@ -11,6 +11,7 @@
 //!   timeout exits immediately.
 
 mod access;
+mod chaos_node;
 mod credentials;
 mod dev;
 mod dynamic_configs;

@@ -9,6 +9,7 @@ use ottla_admin::Loggers;
 use ottla_config::{ConfigFile, ServerConfig, Sources};
 
 use crate::{
+    chaos_node,
     dev::{DevOptions, dev_sources},
     exit::ExitReason,
     hostname,
@@ -132,8 +133,11 @@ async fn serve(
     for config in &configs {
         log_startup(config);
     }
-    let checks = configs.iter().map(|config| Preflight::check(config));
-    let preflights = checks.collect::<Result<Vec<_>, _>>()?;
+    let checks = configs.iter().map(|config| {
+        let files = chaos_node::log_dir_files(&config.log_dir)?;
+        Ok((Preflight::check(config)?, files))
+    });
+    let preflights = checks.collect::<Result<Vec<_>, ExitReason>>()?;
     let stopping = CancellationToken::new();
     // Start the nodes concurrently, because the quorum forms only when all voters are running.
     let starts =
@@ -141,13 +145,14 @@ async fn serve(
             .into_iter()
             .zip(bound)
             .zip(preflights)
-            .map(|((config, bound), preflight)| {
+            .map(|((config, bound), (preflight, files))| {
                 Node::start(
                     config,
                     bound,
                     Arc::clone(&loggers),
                     control,
                     preflight,
+                    files,
                     &stopping,
                 )
             });

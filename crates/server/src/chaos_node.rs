@@ -1,0 +1,230 @@
+//! What a node does only if `ottla chaos` started it: it dies with that process, and it can lose power.
+//!
+//! The switch is `OTTLA_CHAOS_NODE=PARENT_PID:BOOT`. SIGKILL leaves the page cache intact, so the node
+//! records how to undo each change to its log directory before it makes it, and forgets the record
+//! when a sync has covered the change. A start with another `BOOT` applies the records first. So the
+//! power can fail at any instruction, and the dying process has nothing to do.
+//!
+//! # Not modelled
+//! * Files that are not written through the log directory's [`Files`] lose nothing: the controller's
+//!   RocksDB store, and the coordinators' checkpoints.
+//! * Unsynced changes are all lost, never torn or reordered. The simulator covers those cases.
+//! * The kernel's background writeback saves nothing, except that a restart with the same `BOOT` keeps
+//!   all that the previous process wrote.
+
+mod contents;
+mod names;
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use tracing::warn;
+
+use ottla_storage::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
+
+use self::{contents::Contents, names::Names};
+use crate::exit::ExitReason;
+
+const VARIABLE: &str = "OTTLA_CHAOS_NODE";
+
+/// Returns the file system for `log_dir`, which is the real one unless the switch is set. Must be
+/// called on the main thread, before anything reads the directory.
+pub(crate) fn log_dir_files(log_dir: &Path) -> Result<Arc<dyn Files>, ExitReason> {
+    let Ok(switch) = std::env::var(VARIABLE) else {
+        return Ok(Arc::new(OsFiles));
+    };
+    let failed = |error: io::Error| ExitReason::Start(format!("{VARIABLE}: {error}"));
+    set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| failed(error.into()))?;
+    // This also notices a parent that died before the call above.
+    let parent = format!("{}:", Pid::as_raw(getppid()));
+    let Some(boot) = switch.strip_prefix(&parent) else {
+        return Err(ExitReason::Config(format!(
+            "{VARIABLE} is only for the nodes that `ottla chaos` starts: unset it"
+        )));
+    };
+    warn!(
+        boot,
+        "this is a test node of ottla chaos: a simulated power loss deletes its unsynced data"
+    );
+    Ok(Arc::new(
+        VolatileFiles::boot(log_dir, boot).map_err(failed)?,
+    ))
+}
+
+/// The real file system, with a record of all that is not durable yet.
+#[derive(Debug)]
+struct VolatileFiles {
+    boot: String,
+    contents: Contents,
+    names: Names,
+}
+
+impl VolatileFiles {
+    /// Undoes the unsynced changes of another boot. Can be killed and repeated at any point.
+    fn boot(log_dir: &Path, boot: &str) -> io::Result<VolatileFiles> {
+        // One subdirectory per boot, beside the log directory: hard links need the same file system.
+        let boots = log_dir.with_extension("unsynced");
+        let current = boots.join(boot);
+        for records in entries(&boots)? {
+            if records != current {
+                let files = contents::undo(&records.join("contents"))?;
+                let names = names::undo(&records.join("names"))?;
+                warn!(files, names, "dropped unsynced changes after a power loss");
+            }
+            // A partly deleted set of records must never be applied.
+            let obsolete = log_dir.with_extension("obsolete");
+            remove_if_present(&obsolete)?;
+            fs::rename(records, &obsolete)?;
+            remove_if_present(&obsolete)?;
+        }
+        Ok(VolatileFiles {
+            boot: format!("chaos-{boot}"),
+            contents: Contents::create(current.join("contents"))?,
+            names: Names::create(current.join("names"))?,
+        })
+    }
+}
+
+/// Lists a directory in the order of its names. A missing one is empty.
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    if !directory.exists() {
+        return Ok(Vec::new());
+    }
+    let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
+    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+    paths.sort();
+    Ok(paths)
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(_) => Ok(()),
+    }
+}
+
+impl Files for VolatileFiles {
+    fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
+        let file = match access {
+            Access::Read => return OsFiles.open(path, access),
+            // Direct I/O would need aligned buffers to save the bytes that a write replaces.
+            Access::ReadWrite | Access::Direct => OsFiles.open(path, Access::ReadWrite)?,
+            Access::Create | Access::Replace => {
+                self.names.add(path)?;
+                OsFiles.open(path, Access::Create)?
+            }
+        };
+        let file = self.contents.track(path, file)?;
+        if access == Access::Replace {
+            file.set_size(0)?;
+        }
+        Ok(file)
+    }
+
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        OsFiles.open_uncached(path)
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.names.create_dir(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+        OsFiles.list(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.names.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        if path.is_dir() {
+            return OsFiles.remove_file(path);
+        }
+        self.names.remove(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.names.remove(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        if self.names.sync(&|| OsFiles.sync_dir(path))? {
+            self.contents.forget_removed()?;
+        }
+        Ok(())
+    }
+
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        OsFiles.space(path)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
+        OsFiles.lock(path)
+    }
+
+    fn open_files_max(&self) -> usize {
+        OsFiles.open_files_max()
+    }
+
+    fn boot_id(&self) -> Option<String> {
+        Some(self.boot.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::IoSlice;
+
+    use super::*;
+
+    fn write(files: &VolatileFiles, path: &Path, at: u64, text: &str) -> Arc<dyn File> {
+        let file = files.open(path, Access::Create).unwrap();
+        file.write_at(&[IoSlice::new(text.as_bytes())], at).unwrap();
+        file
+    }
+
+    /// Leaves three synced files, each with unsynced changes, and a file with an unsynced name.
+    fn change(directory: &Path) {
+        let files = VolatileFiles::boot(directory, "0").unwrap();
+        let path = |name| directory.join(name);
+        files.create_dir(directory).unwrap();
+        for name in ["edited", "replaced", "removed"] {
+            write(&files, &path(name), 0, name).sync().unwrap();
+        }
+        files.sync_dir(directory).unwrap();
+        write(&files, &path("edited"), 6, "!").sync().unwrap();
+        write(&files, &path("edited"), 7, "appended");
+        write(&files, &path("edited"), 4, "XXXX")
+            .set_size(2)
+            .unwrap();
+        write(&files, &path("new"), 0, "new").sync().unwrap();
+        files.rename(&path("new"), &path("replaced")).unwrap();
+        files.open(&path("removed"), Access::Replace).unwrap();
+        files.remove_file(&path("removed")).unwrap();
+        files.create_dir(&path("a/b")).unwrap();
+    }
+
+    #[test]
+    fn only_a_new_boot_drops_what_was_not_synced() {
+        let kept = ["a:", "edited:ed", "replaced:new"];
+        let dropped = ["edited:edited!", "removed:removed", "replaced:replaced"];
+        for (boot, expected) in [("0", kept), ("1", dropped)] {
+            let root = tempfile::tempdir().unwrap();
+            let directory = root.path().join("data");
+            change(&directory);
+            VolatileFiles::boot(&directory, boot).unwrap();
+            let describe = |path: PathBuf| {
+                let text = fs::read_to_string(&path).unwrap_or_default();
+                format!("{}:{text}", path.file_name().unwrap().display())
+            };
+            let found = entries(&directory).unwrap().into_iter().map(describe);
+            assert_eq!(found.collect::<Vec<_>>(), expected);
+        }
+    }
+}
