@@ -28,6 +28,13 @@ groups:
           summary: "The cluster has no single active controller."
           runbook: docs/operations/runbook.md#ottlanoactivecontroller
 
+      - alert: OttlaStaleMetadata
+        expr: ottla_metadata_stale_seconds > 60
+        labels: {severity: critical}
+        annotations:
+          summary: "The metadata of {{ $labels.instance }} is stale."
+          runbook: docs/operations/runbook.md#ottlastalemetadata
+
       - alert: OttlaOfflinePartitions
         expr: >-
           max by (kafka_cluster) (kafka_controller_kafkacontroller_offlinepartitionscount

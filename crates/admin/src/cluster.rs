@@ -4,6 +4,8 @@ pub(crate) mod add_raft_voter;
 pub(crate) mod describe_cluster;
 pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;
+pub(crate) mod events;
+pub(crate) mod health;
 pub(crate) mod remove_raft_voter;
 pub(crate) mod scrub;
 pub(crate) mod unregister_broker;

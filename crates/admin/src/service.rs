@@ -9,12 +9,12 @@ use ottla_translate::denial;
 use ottla_wire::{Api, ErrorCode};
 
 use crate::{
-    cluster::scrub,
+    cluster::{events, health, scrub},
     topics::{strays, undelete},
 };
 
 /// Like [`routes!`], for handlers that succeed or fail as a whole. A rule is a permission on the
-/// cluster, an `each` rule, or both.
+/// cluster, an `each` rule, both, or `open`.
 macro_rules! operations {
     ($($api:ident $min:literal..=$max:literal => $handler:path [$($rule:tt)+];)*) => {
         &[$(Route::new(Api::$api, [$min, $max], routes!(@items $($rule)+), |cx, body| {
@@ -34,6 +34,7 @@ macro_rules! operations {
         })),*]
     };
 
+    (@authorize $cx:ident open) => {};
     (@authorize $cx:ident each $($rule:tt)+) => {};
     (@authorize $cx:ident $operation:ident Cluster $(, each $($rule:tt)+)?) => {
         $cx.authorize(Operation::$operation, Resource::CLUSTER).map_err(denial)?
@@ -50,4 +51,6 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     PurgeTopic 0..=0 => undelete::purge [each Delete Topic | Cluster];
     StartScrub 0..=0 => scrub::start [Alter Cluster];
     DescribeScrub 0..=0 => scrub::describe [Describe Cluster];
+    DescribeEvents 0..=0 => events::describe [each Describe Topic | Group | Cluster];
+    DescribeHealth 0..=0 => health::describe [open];
 };

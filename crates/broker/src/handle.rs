@@ -151,6 +151,11 @@ impl BrokerHandle {
                 .any_disk(|disk| disk.log_dir.failed() || disk.space.stalled())
     }
 
+    /// Returns why [`BrokerHandle::image`] may be out of date, if it may be.
+    pub fn staleness(&self) -> Option<crate::Staleness> {
+        self.shared.link.staleness()
+    }
+
     /// Returns the reason if the controllers have permanently rejected this broker.
     pub fn refused(&self) -> Option<String> {
         self.shared.link.rejection().borrow().clone()

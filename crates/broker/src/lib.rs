@@ -78,7 +78,7 @@ pub use metrics::{
     TopicMetrics,
 };
 pub use ottla_link::{
-    Connectors, ControllerError, QuorumDescription, QuorumReplica, check_cluster,
+    Connectors, ControllerError, QuorumDescription, QuorumReplica, Staleness, check_cluster,
 };
 pub use ottla_storage::{
     AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,

@@ -81,8 +81,13 @@ impl Contact {
 
     /// Returns whether a leader's message was accepted within `limit`.
     pub(crate) fn is_within(&self, limit: Duration) -> bool {
+        self.renewed_at().is_some_and(|at| at.elapsed() <= limit)
+    }
+
+    /// Returns when a leader's message was last accepted.
+    pub(crate) fn renewed_at(&self) -> Option<Instant> {
         let last = *self.last.lock();
-        last.leader.is_some() && last.at.elapsed() <= limit
+        last.leader.map(|_| last.at)
     }
 
     /// Waits until the leader's process is found to be dead.

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use ottla_types::BrokerId;
 use uuid::Uuid;
@@ -88,6 +88,11 @@ pub struct ControllerMetrics {
 impl ControllerHandle {
     pub fn is_active(&self) -> bool {
         self.active.borrow().is_some()
+    }
+
+    /// Returns when this controller last heard from a leader, or the current time if it is active.
+    pub fn last_contact(&self) -> Option<Instant> {
+        (self.is_active().then(Instant::now)).or_else(|| self.contact.renewed_at())
     }
 
     pub fn leader(&self) -> Option<BrokerId> {

@@ -4,13 +4,14 @@
 
 mod clock;
 mod session;
+mod staleness;
 mod subscription;
 mod thread;
 
 use std::{
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -36,6 +37,8 @@ use crate::{
     outbox::{Outbox, Report, RequestId},
     registration::OwnRegistration,
 };
+
+pub use staleness::Staleness;
 
 #[derive(Clone)]
 pub struct Link {
@@ -63,6 +66,10 @@ struct Inner {
     session: watch::Sender<SessionState>,
     /// The time at which a controller last accepted a heartbeat.
     accepted_at: Mutex<Option<Instant>>,
+    /// Whether the open metadata stream has delivered an update.
+    is_subscribed: AtomicBool,
+    /// The time at which the metadata was last known to be current.
+    current_at: Mutex<Instant>,
     rejection: watch::Sender<Option<String>>,
     outbox: Mutex<Outbox>,
     outbox_changed: Notify,
@@ -108,6 +115,8 @@ impl Link {
             heartbeat_due: Notify::new(),
             session: watch::Sender::default(),
             accepted_at: Mutex::default(),
+            is_subscribed: AtomicBool::new(false),
+            current_at: Mutex::new(Instant::now()),
             rejection: watch::Sender::default(),
             outbox: Mutex::default(),
             outbox_changed: Notify::new(),

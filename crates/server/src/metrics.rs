@@ -22,13 +22,14 @@ mod series;
 mod share;
 mod topics;
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use ottla_broker::{BrokerState, LogDirInfo, MetricsSnapshot};
 use ottla_controller::ControllerMetrics;
 use ottla_coordinator_runtime::{
     groups::GroupMetrics, share::ShareMetrics, transactions::TransactionMetrics,
 };
+use ottla_events::Kind;
 use ottla_gateway::GatewaySnapshot;
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 
@@ -40,12 +41,16 @@ pub(crate) use recent::Recent;
 #[derive(Debug, Default)]
 pub(crate) struct NodeMetrics {
     pub(crate) started_at_seconds: f64,
+    /// For how long the metadata has been stale. Gauges that would pass for current are then left out.
+    pub(crate) stale_for: Option<Duration>,
     /// The level of `ottla.version` in this node's metadata; zero until it has any.
     pub(crate) finalized_level: i16,
     pub(crate) supported_level_max: i16,
     /// The certificate expiry of each TLS listener, in Unix seconds.
     pub(crate) certificate_expiries: Vec<(String, i64)>,
     pub(crate) budgets: Vec<ottla_budget::Usage>,
+    /// The events recorded since the start, by kind.
+    pub(crate) events: Option<[u64; Kind::ALL.len()]>,
     pub(crate) recent: recent::Window,
     pub(crate) named: Option<NamedMetrics>,
     pub(crate) health: Option<(BrokerState, Vec<LogDirInfo>)>,
@@ -75,6 +80,8 @@ impl Collector for NodeMetrics {
                 "Finalized level of ottla.version, as far as this node knows.";
             gauge "ottla_feature_level_supported_max" = i32::from(self.supported_level_max),
                 "Highest level of ottla.version that this node supports.";
+            gauge "ottla_metadata_stale_seconds" = self.stale_for.unwrap_or_default().as_secs_f64(),
+                "Time since this node's metadata was last known to be current; 0 if it is (P-55).";
         }?;
         encode::gauge_family(
             encoder,
@@ -85,8 +92,19 @@ impl Collector for NodeMetrics {
                 .map(|(name, expiry)| ([("listener", name.as_str())], *expiry)),
         )?;
         budgets::encode(encoder, &self.budgets)?;
+        if let Some(counts) = self.events {
+            encode::counter_family(
+                encoder,
+                "ottla_events_total",
+                "Events that this broker added to its history, by kind.",
+                Kind::ALL.map(|kind| ([("kind", kind.name())], counts[kind as usize])),
+            )?;
+        }
         if let Some(stats) = &self.broker {
             broker::encode(encoder, stats)?;
+            if self.stale_for.is_none() {
+                broker::isr_sizes(encoder, stats)?;
+            }
             self.recent.broker(encoder)?;
         }
         if let Some((state, log_dirs)) = &self.health {
@@ -113,6 +131,9 @@ impl Collector for NodeMetrics {
         }
         if let Some(stats) = &self.controller {
             controller::encode(encoder, stats)?;
+            if self.stale_for.is_none() || stats.active {
+                controller::availability(encoder, stats)?;
+            }
             self.recent.controller(encoder)?;
         }
         Ok(())

@@ -2,8 +2,10 @@
 
 mod backlog;
 mod console;
+mod events;
 mod http;
 mod registry;
+mod staleness;
 mod state;
 
 use std::{sync::Arc, time::Duration};
@@ -18,14 +20,14 @@ use ottla_client::ClientConfig;
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::Controller;
 use ottla_coordinator_runtime::{
-    groups::{Groups, GroupsHandle},
+    groups::{Groups, GroupsConfig, GroupsHandle},
     peer_routes,
     transactions::{Transactions, TransactionsHandle},
 };
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener};
 use ottla_monitor::Monitor;
 use ottla_security::{Principal, Stream};
-use ottla_storage::{LogDir, OsFiles};
+use ottla_storage::{Files, LogDir, OsFiles};
 
 use crate::{
     access::Role,
@@ -74,6 +76,7 @@ impl Node {
         loggers: Arc<dyn Loggers>,
         control: &Handle,
         preflight: Preflight,
+        files: Arc<dyn Files>,
         stopping: &CancellationToken,
     ) -> Result<Node, ExitReason> {
         let security = Arc::new(NodeSecurity::load(&config).await?);
@@ -95,8 +98,11 @@ impl Node {
         let shutdown = node.shutdown.clone();
         node.tasks
             .spawn(shutdown.run_until_cancelled_owned(security.maintain()));
+        let logging = staleness::log_changes(Arc::clone(&node.state));
+        let logging = node.shutdown.clone().run_until_cancelled_owned(logging);
+        node.tasks.spawn_on(logging, control);
         match node
-            .start_roles(bound, loggers, control, &preflight, stopping)
+            .start_roles(bound, loggers, control, &preflight, files, stopping)
             .await
         {
             Ok(()) => Ok(node),
@@ -119,8 +125,10 @@ impl Node {
         loggers: Arc<dyn Loggers>,
         control: &Handle,
         preflight: &Preflight,
+        files: Arc<dyn Files>,
         stopping: &CancellationToken,
     ) -> Result<(), ExitReason> {
+        let event_file = self.load_events().await;
         let (client, local_sockets) =
             wiring::client_config(&self.config, &bound, &self.state.security).unzip();
         self.client = client;
@@ -148,7 +156,9 @@ impl Node {
         let config = Arc::clone(&self.config);
         let broker_config = if config.roles.broker {
             let mut broker_config = wiring::broker_config(&config, &bound)?;
+            broker_config.log_dirs[0].files = files;
             broker_config.connectors = self.peers.connectors.clone();
+            broker_config.events = self.state.events.clone();
             Some(broker_config)
         } else {
             None
@@ -170,6 +180,7 @@ impl Node {
             );
             self.start_broker(broker_config, bound.clients, loggers, control)
                 .await?;
+            self.save_events(event_file, control);
         }
         if let Some((gateway, sockets)) = self.gateway.as_ref().zip(local_sockets) {
             gateway.serve_local(sockets);
@@ -255,7 +266,10 @@ impl Node {
         self.tasks.spawn_on(following, control);
         let groups = Groups::start(
             Arc::new(broker.handle()),
-            wiring::groups_config(&self.config),
+            GroupsConfig {
+                events: self.state.events.clone(),
+                ..wiring::groups_config(&self.config)
+            },
             CancellationToken::new(),
         );
         let transactions =
@@ -413,6 +427,7 @@ fn start_gateway(
     }
     let mut config = GatewayConfig::new(Arc::clone(config));
     let mut admin = Admin::new(loggers);
+    admin.events = state.events.clone();
     admin.initial_users = state.security.initial_users.clone();
     admin.own_credentials = [&state.security.controller, &state.security.inter_broker]
         .into_iter()

@@ -9,6 +9,8 @@ tests:
         values: 1+0x60 0+0x60
       - series: kafka_controller_controllerstats_uncleanleaderelections_total{kafka_cluster="a"}
         values: 0+0x90 1+0x30
+      - series: ottla_metadata_stale_seconds{kafka_cluster="a"}
+        values: 60+0x60 61+0x60
       - series: ottla_controller_possible_loss_elections_total{kafka_cluster="a"}
         values: 0+0x120
       - series: kafka_log_logmanager_offlinelogdirectorycount{kafka_cluster="a"}
@@ -50,6 +52,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="OttlaBrokerFenced"}', value: 1}
           - {labels: '{alertname="OttlaNoActiveController"}', value: 1}
+          - {labels: '{alertname="OttlaStaleMetadata"}', value: 1}
           - {labels: '{alertname="OttlaPossibleDataLoss"}', value: 1}
           - {labels: '{alertname="OttlaLogDirectoryOffline"}', value: 1}
           - {labels: '{alertname="OttlaDiskFilling"}', value: 1}

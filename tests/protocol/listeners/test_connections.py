@@ -45,7 +45,7 @@ def test_the_shared_port_refuses_connections_until_the_broker_is_live(start_clus
     topics.create(cluster.bootstrap, "t", 3)
     cluster.kill(1, 2, 3)
     cluster.start_node(1)
-    until("node 1 waits for the quorum", 30, lambda: "fenced" in str(http.get(cluster.nodes[1].http, "/readyz")))
+    until("node 1 waits for the quorum", 30, lambda: "is recovering" in str(http.get(cluster.nodes[1].http, "/readyz")))
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(address(cluster, 1))
     cluster.start_node(2)

@@ -48,19 +48,25 @@ pub(super) fn health(
     }
 }
 
-fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
-    let counters = &stats.counters;
+/// Encodes the gauges that are true only with current metadata.
+pub(super) fn isr_sizes(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
     metrics! { encoder;
         gauge "kafka_server_replicamanager_underreplicatedpartitions"
             = stats.under_replicated_partitions,
             "Partitions led by this broker whose ISR is smaller than the replica set.";
-        gauge "kafka_server_replicamanager_reassigningpartitions" = stats.reassigning_partitions,
-            "Partitions led by this broker that are being reassigned.";
         gauge "kafka_server_replicamanager_underminisrpartitioncount"
             = stats.under_min_isr_partitions,
             "Partitions led by this broker whose ISR is smaller than min.insync.replicas.";
         gauge "kafka_server_replicamanager_atminisrpartitioncount" = stats.at_min_isr_partitions,
             "Partitions led by this broker whose ISR size equals min.insync.replicas.";
+    }
+}
+
+fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
+    let counters = &stats.counters;
+    metrics! { encoder;
+        gauge "kafka_server_replicamanager_reassigningpartitions" = stats.reassigning_partitions,
+            "Partitions led by this broker that are being reassigned.";
         gauge "kafka_server_replicamanager_offlinereplicacount" = stats.offline_replicas,
             "Replicas on this broker that are offline after a log failure.";
         gauge "kafka_server_replicamanager_straypartitionscount" = stats.stray_partitions,

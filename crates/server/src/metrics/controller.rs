@@ -12,12 +12,6 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
     metrics! { encoder;
         gauge "kafka_controller_kafkacontroller_activecontrollercount" = u64::from(stats.active),
             "1 on the active controller, 0 on others.";
-        gauge "kafka_controller_kafkacontroller_offlinepartitionscount" = stats.offline_partitions,
-            "Partitions in the cluster without a leader.";
-        gauge "kafka_controller_kafkacontroller_activebrokercount" = stats.active_brokers,
-            "Registered brokers that are not fenced.";
-        gauge "kafka_controller_kafkacontroller_fencedbrokercount" = stats.fenced_brokers,
-            "Registered brokers that are fenced.";
         gauge "kafka_controller_kafkacontroller_globaltopiccount" = stats.topics,
             "Topics in the cluster.";
         gauge "kafka_controller_kafkacontroller_globalpartitioncount" = stats.partitions,
@@ -48,6 +42,21 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
             "Elections by longest log after every replica lost power (P-13).";
         gauge "kafka_server_raftmetrics_current_epoch" = stats.term,
             "Current Raft term of the controller quorum.";
+    }
+}
+
+/// Encodes the gauges that are true only with current metadata.
+pub(super) fn availability(
+    encoder: &mut DescriptorEncoder,
+    stats: &ControllerMetrics,
+) -> fmt::Result {
+    metrics! { encoder;
+        gauge "kafka_controller_kafkacontroller_offlinepartitionscount" = stats.offline_partitions,
+            "Partitions in the cluster without a leader.";
+        gauge "kafka_controller_kafkacontroller_activebrokercount" = stats.active_brokers,
+            "Registered brokers that are not fenced.";
+        gauge "kafka_controller_kafkacontroller_fencedbrokercount" = stats.fenced_brokers,
+            "Registered brokers that are fenced.";
     }
 }
 

@@ -24,16 +24,23 @@ impl NamedMetrics {
         config: MetricsConfig,
         broker: &BrokerHandle,
         monitor: &Monitor,
+        is_stale: bool,
     ) -> NamedMetrics {
         // A broker that has lost the controller would duplicate the series of its successors.
-        let exporter = broker.is_ready().then(|| Exporter {
+        let exporter = (broker.is_ready() && !is_stale).then(|| Exporter {
             image: broker.image(),
             offsets: monitor.local_offsets(),
             broker: Some(broker.broker_id()),
         });
+        // An empty image leaves out the gauges of the ISRs.
+        let image = if is_stale {
+            Arc::default()
+        } else {
+            broker.image()
+        };
         NamedMetrics {
             config,
-            local: Some((LocalTopics::read(broker), broker.image())),
+            local: Some((LocalTopics::read(broker), image)),
             exporter,
         }
     }

@@ -44,9 +44,11 @@ fn page(api: &'static str) -> String {
         usable_bytes: Some(1),
     };
     let metrics = NodeMetrics {
+        stale_for: None,
         finalized_level: 1,
         supported_level_max: 1,
         budgets: vec![Default::default()],
+        events: Some(Default::default()),
         recent: Default::default(),
         named: Some(NamedMetrics {
             config,

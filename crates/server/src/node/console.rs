@@ -71,6 +71,10 @@ impl ottla_console::Node for ConsoleNode {
         })
     }
 
+    fn staleness(&self) -> Option<String> {
+        Some(self.state.broker.lock().as_ref()?.staleness()?.to_string())
+    }
+
     fn stats(&self) -> Option<Box<dyn ottla_stats::ClusterStats>> {
         Some(Box::new(self.state.monitor.lock().clone()?))
     }

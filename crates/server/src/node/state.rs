@@ -8,20 +8,21 @@ use std::{
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_broker::{BrokerHandle, BrokerState, Staleness};
 use ottla_budget::Usage;
 use ottla_config::{MetricsConfig, ServerConfig};
 use ottla_controller::ControllerHandle;
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
+use ottla_events::Events;
 use ottla_gateway::GatewayMetrics;
 use ottla_metadata::{CatchUp, Image};
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
 use ottla_types::{Level, PartitionId};
 
-use super::backlog;
+use super::{backlog, staleness::QuorumContact};
 use crate::{
     metrics::{NamedMetrics, NodeMetrics, Recent},
     routes::NodeStatus,
@@ -36,7 +37,9 @@ pub(super) struct NodeState {
     /// Whether `/readyz`, which needs no login, must not reveal topic names.
     hides_names: bool,
     catch_up: Mutex<CatchUp>,
+    contact: QuorumContact,
     pub(super) security: Arc<NodeSecurity>,
+    pub(super) events: Events,
     started_at_seconds: f64,
     supported_level_max: Level,
     metrics_config: MetricsConfig,
@@ -64,7 +67,12 @@ impl NodeState {
             has_broker: config.roles.broker,
             hides_names: hides_names(config),
             catch_up: Mutex::default(),
+            contact: QuorumContact::new(config),
             security,
+            events: match config.roles.broker {
+                true => Events::new(config.node_id),
+                false => Events::default(),
+            },
             started_at_seconds: now
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
@@ -105,6 +113,12 @@ impl NodeState {
         sums
     }
 
+    pub(super) fn staleness(&self) -> Option<Staleness> {
+        let broker = self.broker.lock().clone();
+        let controller = self.controller.lock().clone();
+        self.contact.staleness(&(broker, controller))
+    }
+
     fn monitored_broker(&self) -> Option<(BrokerHandle, Monitor)> {
         let broker = self.broker.lock().clone();
         broker.zip(self.monitor.lock().clone())
@@ -114,23 +128,28 @@ impl NodeState {
         let Some(broker) = self.broker.lock().clone() else {
             return Some("broker is starting and looking for the controller quorum".to_owned());
         };
-        if broker.is_ready() {
+        let stale = self.staleness();
+        if broker.is_ready() && stale.is_none() {
             let gateway = self.gateway.lock();
             let open = gateway.as_ref().is_some_and(|gateway| gateway.is_open());
             return (!open).then(|| "client listeners are not open yet".to_owned());
         }
         Some(match broker.state() {
             BrokerState::Starting => "broker is looking for the controller quorum".to_owned(),
+            BrokerState::Recovering if stale.is_some_and(|stale| !stale.has_quorum) => {
+                "broker is recovering and has no contact with the controller quorum".to_owned()
+            }
             BrokerState::Recovering => {
                 "broker is recovering its logs or still fenced by the controller".to_owned()
             }
             BrokerState::Running if broker.log_dirs().iter().any(|dir| dir.failed) => {
                 "broker's log directory has failed".to_owned()
             }
-            BrokerState::Running => {
-                "broker is fenced, has no contact with the active controller, or its disk is stalled"
-                    .to_owned()
-            }
+            BrokerState::Running => match (stale, broker.image().broker(broker.broker_id())) {
+                (Some(stale), _) => format!("broker's metadata is stale: {stale}"),
+                (None, Some(own)) if !own.fenced => "broker's disk has stalled".to_owned(),
+                (None, _) => "broker is fenced".to_owned(),
+            },
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => {
                 "broker is shutting down".to_owned()
             }
@@ -165,7 +184,11 @@ impl NodeState {
             return Some("controller is starting".to_owned());
         };
         let formed = controller.cluster_id().is_some() && controller.leader().is_some();
-        (!formed).then(|| "the controller quorum has no leader".to_owned())
+        if !formed {
+            return Some("the controller quorum has no leader".to_owned());
+        }
+        let stale = self.staleness()?;
+        Some(format!("controller's metadata is stale: {stale}"))
     }
 }
 
@@ -198,6 +221,7 @@ impl NodeStatus for NodeState {
         let broker = self.broker.lock().clone();
         let mut budgets = self.port_budgets();
         budgets.extend(self.state_usage());
+        budgets.extend(self.events.usage());
         budgets.extend(self.gateway.lock().iter().flat_map(|it| it.budgets()));
         budgets.extend(self.registry.lock().iter().flat_map(Registry::budgets));
         let finalized = |image: &Image| image.features.get(Level::FEATURE).copied();
@@ -209,13 +233,21 @@ impl NodeStatus for NodeState {
         let on_broker = broker
             .as_ref()
             .and_then(|broker| finalized(&broker.image()));
+        let stale_for = self.staleness().map(|stale| stale.age);
         NodeMetrics {
+            stale_for,
             finalized_level: on_controller.max(on_broker).unwrap_or(0),
             supported_level_max: self.supported_level_max.0,
             budgets,
+            events: self.has_broker.then(|| self.events.counts()),
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),
             named: self.monitored_broker().map(|(broker, monitor)| {
-                NamedMetrics::local(self.metrics_config.clone(), &broker, &monitor)
+                NamedMetrics::local(
+                    self.metrics_config.clone(),
+                    &broker,
+                    &monitor,
+                    stale_for.is_some(),
+                )
             }),
             health: broker
                 .as_ref()

@@ -1,0 +1,47 @@
+//! DescribeHealth: whether this broker's metadata is current, and what no Kafka API reports.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use ottla_access::{Operation, Resource};
+use ottla_broker::BrokerState;
+use ottla_gateway::RequestContext;
+use ottla_translate::Rejection;
+use ottla_wire::messages::{DescribeHealthRequest, DescribeHealthResponse};
+
+pub(crate) async fn describe(
+    cx: &RequestContext,
+    request: DescribeHealthRequest,
+) -> Result<DescribeHealthResponse, Rejection> {
+    let broker = cx.broker();
+    // Every client may learn that it is served stale metadata, but not write to the metadata log.
+    let sees_cluster = cx.allows(Operation::Describe, Resource::CLUSTER);
+    let timeout = Duration::from_millis(request.confirm_timeout_ms.try_into().unwrap_or(0));
+    let reason = match broker.staleness() {
+        // A short gap may be an election, which the barrier waits for.
+        known if sees_cluster && known.map_or(Duration::ZERO, |it| it.age) < timeout => {
+            let deadline = cx.default_deadline().min(Instant::now() + timeout);
+            let failed = broker.barrier(deadline).await.err();
+            failed.map(|_| match broker.staleness() {
+                Some(staleness) => staleness.to_string(),
+                None => "the controller quorum did not confirm it in time".to_owned(),
+            })
+        }
+        known => known.map(|staleness| staleness.to_string()),
+    };
+    let id = broker.broker_id();
+    let stale = reason.map(|it| format!("the metadata of broker {id} is stale: {it}").into());
+    let response = DescribeHealthResponse::default().with_stale(stale);
+    if !sees_cluster {
+        return Ok(response);
+    }
+    let image = cx.image();
+    Ok(response
+        .with_no_space(image.broker(id).is_some_and(|own| own.no_space))
+        .with_shutting_down(matches!(
+            broker.state(),
+            BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown
+        ))
+        .with_removed_voters(image.quorum.removed.iter().map(|id| id.get()).collect()))
+}

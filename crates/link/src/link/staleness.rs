@@ -1,0 +1,54 @@
+//! Decides whether the broker's metadata is current, from its contact with the active controller.
+
+use std::{fmt, sync::atomic::Ordering, time::Duration};
+
+use tokio::time::Instant;
+
+use super::Link;
+
+/// Why a node's metadata may be out of date, and since when (P-55).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Staleness {
+    /// Whether the node reaches an active controller, and only has to catch up.
+    pub has_quorum: bool,
+    /// The time since the metadata was last known to be current, or since the node started.
+    pub age: Duration,
+}
+
+impl fmt::Display for Staleness {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = match self.has_quorum {
+            true => "behind the metadata log",
+            false => "no contact with the controller quorum",
+        };
+        write!(f, "{cause} for {:.1} s", self.age.as_secs_f64())
+    }
+}
+
+impl Link {
+    /// Returns `None` while an active controller accepts the heartbeats and streams its metadata.
+    /// A controller that hangs is noticed after the session timeout; [`Link::barrier`] is exact.
+    pub fn staleness(&self) -> Option<Staleness> {
+        let session = *self.inner.session.borrow();
+        let has_session = session.connected && self.has_live_session();
+        let is_subscribed = self.inner.is_subscribed.load(Ordering::Relaxed);
+        // After a pause, the heartbeats can report a fencing before the metadata does.
+        let image = self.metadata().load();
+        let agrees = image
+            .broker(self.inner.config.broker_id)
+            .is_some_and(|own| {
+                Some(own.epoch) == self.broker_epoch() && own.fenced != session.unfenced
+            });
+        (!has_session || !is_subscribed || !agrees).then(|| Staleness {
+            has_quorum: has_session || (is_subscribed && self.broker_epoch().is_none()),
+            age: self.inner.current_at.lock().elapsed(),
+        })
+    }
+
+    /// Restarts the age of [`Link::staleness`], if the metadata is current.
+    pub(super) fn note_if_current(&self) {
+        if self.staleness().is_none() {
+            *self.inner.current_at.lock() = Instant::now();
+        }
+    }
+}
