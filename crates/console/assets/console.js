@@ -57,7 +57,9 @@
         if (isSubmitting) continue;
         // The session has ended, or the subject of the page is gone.
         if (response.redirected || [401, 403, 404].includes(response.status)) return location.reload();
-        fresh = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("[data-live]");
+        const page = new DOMParser().parseFromString(await response.text(), "text/html");
+        fresh = page.querySelector("[data-live]");
+        if (fresh) patch(document.getElementById("outdated"), page.getElementById("outdated"));
       } catch {
         // The node is unreachable, which the notice reports.
       }

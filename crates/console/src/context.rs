@@ -1,6 +1,9 @@
 //! The user and the location of one request, for handlers and templates.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+};
 
 use axum::{
     extract::FromRequestParts,
@@ -9,7 +12,7 @@ use axum::{
 };
 use ottla_access::{Operation, Resource, Subject};
 use ottla_budget::Tenant;
-use ottla_client::{Admin, Identity};
+use ottla_client::{Admin, BrokerId, Identity};
 use ottla_metadata::Image;
 use ottla_registry::Snapshot;
 use ottla_security::Principal;
@@ -36,6 +39,10 @@ pub(crate) struct Context {
     pub(crate) address: IpAddr,
     principal: Principal,
     image: Arc<Image>,
+    /// Why `image` may be out of date.
+    staleness: OnceLock<String>,
+    /// The brokers that `image` lists as live, and that did not respond during this request.
+    unreachable: OnceLock<Vec<i32>>,
 }
 
 impl Context {
@@ -50,6 +57,8 @@ impl Context {
             full_access: false,
             principal: Principal::anonymous(),
             image: Arc::default(),
+            staleness: OnceLock::new(),
+            unreachable: OnceLock::new(),
             console,
             address,
         }
@@ -58,6 +67,38 @@ impl Context {
     pub(crate) fn admit(&mut self, principal: Principal, image: Arc<Image>) {
         self.user = (principal != Principal::anonymous()).then(|| principal.name().to_owned());
         (self.principal, self.image, self.signed_out) = (principal, image, false);
+        self.check_staleness();
+    }
+
+    fn check_staleness(&self) {
+        if let Some(reason) = self.console.node.staleness() {
+            self.set_stale(reason);
+        }
+    }
+
+    /// Makes the page show the banner, and the state of all replicas as unknown.
+    pub(crate) fn set_stale(&self, reason: String) {
+        self.staleness.get_or_init(|| reason);
+    }
+
+    pub(crate) fn staleness(&self) -> Option<&str> {
+        self.staleness.get().map(String::as_str)
+    }
+
+    /// Records which brokers did not respond, so that their replicas are shown as unknown before
+    /// the controller has noticed.
+    pub(crate) fn set_unreachable(&self, brokers: &[i32]) {
+        self.unreachable.get_or_init(|| brokers.to_vec());
+        self.check_staleness();
+    }
+
+    pub(crate) fn is_unreachable(&self, broker: BrokerId) -> bool {
+        (self.unreachable.get()).is_some_and(|ids| ids.contains(&broker.get()))
+    }
+
+    /// Returns whether the metadata may be wrong about a broker's replicas.
+    pub(crate) fn doubts(&self, broker: BrokerId) -> bool {
+        self.staleness().is_some() || self.is_unreachable(broker)
     }
 
     /// Returns the metadata at the start of the request. Filter it with [`Context::allows`].

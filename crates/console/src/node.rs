@@ -52,6 +52,9 @@ pub trait Node: Send + Sync + 'static {
     /// Returns the broker's current metadata, or the reason why it has none.
     fn image(&self) -> Result<Arc<Image>, String>;
 
+    /// Returns why the broker's metadata may be out of date, if it may be.
+    fn staleness(&self) -> Option<String>;
+
     /// Returns the cluster's statistics, or `None` until the broker has started.
     fn stats(&self) -> Option<Box<dyn ClusterStats>>;
 

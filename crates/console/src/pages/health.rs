@@ -1,81 +1,49 @@
-//! Summarizes the cluster's health in one sentence.
+//! Words for the cluster's health, which [`ottla_client::Health`] judges.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use ottla_client::{QuorumDescription, QuorumReplica};
+use ottla_client::{BrokerId, Health, NodeStatus, Problem, QuorumDescription};
 use ottla_metadata::BrokerRecord;
 
 use super::replicas::Status;
-use crate::format::{Figure, series};
+use crate::{context::Context, format::series};
 
 /// A voter counts as unreachable once the active controller has not heard from it for this long.
-const VOTER_SILENCE_MS: i64 = 3_000;
+const VOTER_SILENCE: Duration = Duration::from_secs(3);
 
-/// The facts that decide the cluster's health.
-#[derive(Default)]
-pub(super) struct Health {
-    /// The ids of the impaired brokers, by [`broker_problem`].
-    pub(super) brokers: BTreeMap<&'static str, Vec<i32>>,
-    pub(super) unreachable_voters: Vec<i32>,
-    pub(super) lacks_quorum: bool,
-    /// The number of partitions in each status worse than reassigning.
-    pub(super) partitions: BTreeMap<Status, usize>,
-}
-
-impl Health {
-    pub(super) fn sentence(&self) -> String {
-        let problems = self.problems();
-        if problems.is_empty() {
-            return "The cluster is healthy.".to_owned();
-        }
-        let mut sentence = format!("{}.", series(&problems));
-        sentence[..1].make_ascii_uppercase();
-        sentence
-    }
-
-    /// Returns a CSS class and what the state means for clients.
-    pub(super) fn impact(&self) -> (&'static str, &'static str) {
-        match self.partitions.keys().next() {
-            _ if self.lacks_quorum => (
-                "bad",
-                "Leaders cannot be elected. This page shows the last known metadata.",
-            ),
-            Some(Status::Offline) => ("bad", "Offline partitions cannot be read or written."),
-            Some(Status::BelowMinIsr) => (
-                "bad",
-                "Partitions below min ISR reject writes with acks=all.",
-            ),
-            _ if self.problems().is_empty() => (
-                "ok",
-                "All brokers are up and all partitions are fully replicated.",
-            ),
-            _ => (
-                "warn",
-                "Every partition has a leader and enough in-sync replicas.",
-            ),
-        }
-    }
-
-    fn problems(&self) -> Vec<String> {
-        let mut problems = Vec::new();
-        if self.lacks_quorum {
-            problems.push("the controller quorum is unavailable".to_owned());
-        }
-        problems.extend(
-            self.brokers
-                .iter()
-                .filter_map(|(state, ids)| nodes_are("broker", ids, state)),
-        );
-        // A node with both roles is named once.
-        let mut voters = self.unreachable_voters.clone();
-        voters.retain(|voter| !self.brokers.values().any(|ids| ids.contains(voter)));
-        problems.extend(nodes_are("controller", &voters, "unreachable"));
-        problems.extend(self.partitions.iter().map(|(status, count)| match count {
-            1 => format!("1 partition is {}", status.label()),
-            _ => format!("{} partitions are {}", count.grouped(), status.label()),
-        }));
-        problems
-    }
+/// Returns the headline, its CSS class, and what the state means for clients. `is_complete` says
+/// whether the user may see the quorum and every topic.
+pub(super) fn summary(health: &Health, is_complete: bool) -> (String, &'static str, &'static str) {
+    let problems = health.problems();
+    let worst = health.partitions.iter().map(|it| it.status).min();
+    let (tone, impact) = match worst {
+        _ if problems.contains(&Problem::NoQuorum) => (
+            "bad",
+            "Leaders cannot be elected, and the state of the partitions is unknown.",
+        ),
+        Some(Status::Offline) => ("bad", "Offline partitions cannot be read or written."),
+        Some(Status::BelowMinIsr) => (
+            "bad",
+            "Partitions below min ISR reject writes with acks=all.",
+        ),
+        _ if !health.unchecked.is_empty() => ("warn", "The state of some partitions is unknown."),
+        _ if !is_complete => ("", "Your ACLs hide the quorum or some topics."),
+        _ if problems.is_empty() => (
+            "ok",
+            "All brokers are up and all partitions are fully replicated.",
+        ),
+        _ => (
+            "warn",
+            "Every partition has a leader and enough in-sync replicas.",
+        ),
+    };
+    let mut sentence = match (problems.is_empty(), is_complete) {
+        (true, true) => "the cluster is healthy.".to_owned(),
+        (true, false) => "nothing that you may see has a problem.".to_owned(),
+        (false, _) => format!("{}.", series(&problems)),
+    };
+    sentence[..1].make_ascii_uppercase();
+    (sentence, tone, impact)
 }
 
 /// Returns a clause such as "brokers 2 and 3 are down", or `None` without ids.
@@ -87,49 +55,31 @@ pub(super) fn nodes_are(role: &str, ids: &[i32], state: &str) -> Option<String> 
     }
 }
 
-/// Returns what is wrong with a broker, in words that follow "is".
-pub(super) fn broker_problem(broker: &BrokerRecord, unreachable: &[i32]) -> Option<&'static str> {
-    let problems = [
-        (broker.fenced, "down"),
-        (unreachable.contains(&broker.broker_id.get()), "unreachable"),
-        (!broker.offline_directories.is_empty(), "on a failed disk"),
-        (broker.no_space, "on a full or stalled disk"),
-        (broker.in_controlled_shutdown, "shutting down"),
+/// Call [`Context::set_unreachable`] first.
+pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
+    let is_own = broker.broker_id.get() == cx.console.node_id;
+    let conditions = [
+        (is_own && cx.staleness().is_some(), NodeStatus::Stale),
+        (broker.fenced, NodeStatus::Down),
+        (cx.is_unreachable(broker.broker_id), NodeStatus::Unreachable),
+        (
+            !broker.offline_directories.is_empty(),
+            NodeStatus::FailedDisk,
+        ),
+        (broker.no_space, NodeStatus::FullDisk),
+        (broker.in_controlled_shutdown, NodeStatus::ShuttingDown),
     ];
-    problems
-        .into_iter()
-        .find_map(|(applies, problem)| applies.then_some(problem))
+    let found = conditions.into_iter().find(|(applies, _)| *applies);
+    found.map_or(NodeStatus::Up, |(_, status)| status)
 }
 
-/// Compares with the most recent contact, so that the nodes' clocks need not agree.
-pub(super) fn is_reachable(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
-    let newest = quorum
-        .voters
-        .iter()
-        .filter_map(|voter| voter.last_fetch_timestamp)
-        .max();
-    let contact = voter.last_fetch_timestamp.zip(newest);
-    quorum.leader == Some(voter.id)
-        || contact.is_some_and(|(last, newest)| newest - last < VOTER_SILENCE_MS)
+/// Returns what is wrong with a broker, in words that follow "is".
+pub(super) fn broker_problem(cx: &Context, broker: &BrokerRecord) -> Option<&'static str> {
+    let status = broker_status(cx, broker);
+    (status != NodeStatus::Up).then(|| status.label())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_sentence_names_each_failed_part_once() {
-        let mut health = Health::default();
-        assert_eq!(health.impact().0, "ok");
-        health.brokers.insert("down", vec![2, 3]);
-        health.unreachable_voters = vec![2, 101];
-        assert_eq!(health.impact().0, "warn");
-        health.partitions = [(Status::UnderReplicated, 1200), (Status::Offline, 1)].into();
-        assert_eq!(health.impact().0, "bad");
-        assert_eq!(
-            health.sentence(),
-            "Brokers 2 and 3 are down, controller 101 is unreachable, 1 partition is offline \
-             and 1,200 partitions are under-replicated."
-        );
-    }
+/// One description cannot tell a lagging voter from an entry in flight, so none counts as lagging.
+pub(super) fn controllers(quorum: &QuorumDescription) -> BTreeMap<BrokerId, NodeStatus> {
+    quorum.statuses(VOTER_SILENCE, i64::MIN)
 }

@@ -4,13 +4,14 @@ use askama::Template;
 use axum::response::Response;
 
 use ottla_access::{Operation, Resource};
-use ottla_client::{BrokerId, QuorumDescription};
+use ottla_client::{
+    BrokerId, Health, NodeStatus, PartitionHealth, QuorumDescription, TopicPartition,
+};
 use ottla_metadata::{BrokerRecord, Image, PartitionRecord, TopicImage};
-use ottla_stats::{Rates, ThroughputSample};
 
 use super::{
-    chart::Chart,
-    health::{self, Health},
+    chart::{self, Chart},
+    health,
     replicas::{self, Status},
     sources,
 };
@@ -28,7 +29,12 @@ const MAP_PARTITIONS_MAX: usize = 24;
 struct Overview<'a> {
     cx: &'a Context,
     image: &'a Image,
+    /// Lists only the impaired partitions.
     health: Health,
+    /// Whether the user may see the quorum and every topic.
+    is_complete: bool,
+    /// The brokers whose traffic the charts lack.
+    outage: Option<String>,
     charts: Vec<Chart>,
     /// Sorted by id.
     brokers: Vec<BrokerRow<'a>>,
@@ -65,11 +71,19 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
     let (quorum, throughput, dirs) =
         tokio::join!(quorum, stats.throughput(), sources::log_dirs(&cx, &[]));
     let image = cx.image();
+    cx.set_unreachable(&throughput.unreachable);
+    let mut controllers = quorum.as_ref().map(health::controllers).unwrap_or_default();
+    controllers.retain(|id, it| *it != NodeStatus::NotVoter || !image.quorum.removed.contains(id));
+    // An active controller that has lost its majority still describes the quorum for a moment.
+    let lacks_quorum = sees_cluster && !Health::has_majority(&controllers);
+    if lacks_quorum {
+        cx.set_stale("no contact with the controller quorum".to_owned());
+    }
     let brokers = image.brokers.values().map(|record| {
         let dir = dirs.iter().find(|(id, _)| *id == record.broker_id);
         BrokerRow {
             record,
-            problem: health::broker_problem(record, &throughput.unreachable),
+            problem: health::broker_problem(&cx, record),
             leaders: 0,
             replicas: 0,
             free_bytes: dir.and_then(|(_, dir)| dir.usable_bytes),
@@ -79,11 +93,17 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
         cx: &cx,
         image: &image,
         health: Health {
-            lacks_quorum: sees_cluster && quorum.is_none(),
+            brokers: (image.brokers.iter())
+                .map(|(id, record)| (*id, health::broker_status(&cx, record)))
+                .collect(),
+            lacks_quorum,
+            controllers,
             ..Health::default()
         },
+        is_complete: sees_cluster,
+        outage: health::nodes_are("broker", &throughput.unreachable, "not included"),
         charts: if sees_cluster {
-            charts(&throughput.value)
+            chart::throughput(&throughput.value)
         } else {
             Vec::new()
         },
@@ -93,34 +113,11 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
         topics: 0,
         partitions: 0,
     };
-    page.survey_nodes();
     page.survey_topics();
     render(&page)
 }
 
 impl Overview<'_> {
-    fn survey_nodes(&mut self) {
-        for row in &self.brokers {
-            if let Some(problem) = row.problem {
-                self.health
-                    .brokers
-                    .entry(problem)
-                    .or_default()
-                    .push(row.record.broker_id.get());
-            }
-        }
-        if let Some(quorum) = &self.quorum {
-            let silent = quorum
-                .voters
-                .iter()
-                .filter(|voter| !health::is_reachable(quorum, voter));
-            self.health.unreachable_voters = silent.map(|voter| voter.id.get()).collect();
-            // An active controller that has lost its majority still describes the quorum.
-            self.health.lacks_quorum =
-                2 * self.health.unreachable_voters.len() >= quorum.voters.len();
-        }
-    }
-
     /// Counts the partitions of the visible topics, and puts the least healthy topics on the map.
     fn survey_topics(&mut self) {
         let (cx, image) = (self.cx, self.image);
@@ -132,8 +129,8 @@ impl Overview<'_> {
         {
             let statuses = topic
                 .partitions
-                .values()
-                .map(|partition| self.count(&topic.name, partition));
+                .iter()
+                .map(|(index, partition)| self.count(&topic.name, index.get(), partition));
             ranked.push((
                 (
                     statuses.min(),
@@ -144,6 +141,7 @@ impl Overview<'_> {
             ));
         }
         self.topics = ranked.len();
+        self.is_complete &= self.topics == image.topics.len();
         if ranked.len() > MAP_TOPICS_MAX {
             ranked.select_nth_unstable_by_key(MAP_TOPICS_MAX, |(rank, _)| *rank);
             ranked.truncate(MAP_TOPICS_MAX);
@@ -152,11 +150,11 @@ impl Overview<'_> {
         ranked.sort_unstable_by_key(|((_, is_internal, name), _)| (*is_internal, *name));
         self.map = ranked
             .into_iter()
-            .map(|(_, topic)| MapTopic::new(image, topic))
+            .map(|(_, topic)| MapTopic::new(cx, topic))
             .collect();
     }
 
-    fn count(&mut self, topic: &str, partition: &PartitionRecord) -> Status {
+    fn count(&mut self, topic: &str, index: i32, partition: &PartitionRecord) -> Status {
         self.partitions += 1;
         for replica in &partition.replicas {
             if let Ok(at) = self
@@ -167,22 +165,31 @@ impl Overview<'_> {
                 self.brokers[at].leaders += usize::from(partition.leader == Some(*replica));
             }
         }
-        let status = Status::of(self.image, topic, partition);
-        if status < Status::Reassigning {
-            *self.health.partitions.entry(status).or_default() += 1;
+        let status = replicas::status(self.cx, topic, partition);
+        if status == Status::Unknown {
+            if !self.health.lacks_quorum && self.health.unchecked.is_empty() {
+                self.health.unchecked.push("every partition".to_owned());
+            }
+        } else if status < Status::Reassigning {
+            self.health.partitions.push(PartitionHealth {
+                partition: TopicPartition::new(topic, index),
+                isr: partition.isr.clone(),
+                min_isr: None,
+                status,
+            });
         }
         status
     }
 }
 
 impl<'a> MapTopic<'a> {
-    fn new(image: &Image, topic: &'a TopicImage) -> MapTopic<'a> {
+    fn new(cx: &Context, topic: &'a TopicImage) -> MapTopic<'a> {
         let mut partitions: Vec<_> = topic
             .partitions
             .iter()
             .map(|(index, state)| (index.get(), state))
             .collect();
-        partitions.sort_by_cached_key(|(_, state)| Status::of(image, &topic.name, state));
+        partitions.sort_by_cached_key(|(_, state)| replicas::status(cx, &topic.name, state));
         partitions.truncate(MAP_PARTITIONS_MAX);
         partitions.sort_unstable_by_key(|(index, _)| *index);
         let mut brokers: Vec<BrokerId> = partitions
@@ -198,30 +205,4 @@ impl<'a> MapTopic<'a> {
             partitions,
         }
     }
-}
-
-fn charts(samples: &[ThroughputSample]) -> Vec<Chart> {
-    let series = |pick: fn(Rates) -> f64| {
-        samples
-            .iter()
-            .map(|sample| (sample.time_ms, pick(sample.rates)))
-            .collect()
-    };
-    vec![
-        Chart::new(
-            "Produced per second",
-            series(|rates| rates.bytes_in),
-            Figure::byte_size,
-        ),
-        Chart::new(
-            "Consumed per second",
-            series(|rates| rates.bytes_out),
-            Figure::byte_size,
-        ),
-        Chart::new(
-            "Records produced per second",
-            series(|rates| rates.records_in),
-            Figure::grouped,
-        ),
-    ]
 }

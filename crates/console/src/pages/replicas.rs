@@ -1,68 +1,57 @@
-//! The replication state of partitions, as the metadata image records it.
+//! The replication state of partitions, as the metadata image records it. Where the image cannot be
+//! trusted, the state is unknown (P-55).
 
 use ottla_client::BrokerId;
-use ottla_metadata::{Image, PartitionRecord, TopicImage};
+pub(super) use ottla_client::PartitionStatus as Status;
+use ottla_metadata::{PartitionRecord, TopicImage};
 
-/// The availability of a partition, from worst to best.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Status {
-    Offline,
-    BelowMinIsr,
-    UnderReplicated,
-    Reassigning,
-    InSync,
+use crate::context::Context;
+
+pub(super) fn status(cx: &Context, topic: &str, partition: &PartitionRecord) -> Status {
+    if cx.staleness().is_some() || partition.isr.iter().any(|id| cx.doubts(*id)) {
+        return Status::Unknown;
+    }
+    Status::of(
+        partition.leader.is_some(),
+        partition.replicas.len(),
+        partition.isr.len(),
+        partition.adding_replicas.len(),
+        (cx.image()).min_insync_replicas(topic, partition.replication_factor()),
+    )
 }
 
-impl Status {
-    pub(super) fn of(image: &Image, topic: &str, partition: &PartitionRecord) -> Status {
-        let in_sync = partition.isr.len();
-        if partition.leader.is_none() {
-            Status::Offline
-        } else if in_sync == partition.replicas.len() {
-            Status::InSync
-        } else if in_sync < image.min_insync_replicas(topic, partition.replication_factor()) {
-            Status::BelowMinIsr
-        } else if in_sync + partition.adding_replicas.len() < partition.replicas.len() {
-            Status::UnderReplicated
-        } else {
-            Status::Reassigning
-        }
-    }
+/// Returns the status of the topic's worst partition.
+pub(super) fn topic_status(cx: &Context, topic: &TopicImage) -> Status {
+    let all = topic.partitions.values();
+    let all = all.map(|partition| status(cx, &topic.name, partition));
+    all.min().unwrap_or(Status::InSync)
+}
 
-    /// Returns the status of the topic's worst partition.
-    pub(super) fn of_topic(image: &Image, topic: &TopicImage) -> Status {
-        let all = topic
-            .partitions
-            .values()
-            .map(|partition| Status::of(image, &topic.name, partition));
-        all.min().unwrap_or(Status::InSync)
+/// Returns the text to put before a sum over the topic's leaders, if one of them may be missing.
+pub(super) fn sum_mark(cx: &Context, topic: &TopicImage) -> &'static str {
+    let mut leaders = topic.partitions.values().map(|partition| partition.leader);
+    match leaders.any(|leader| leader.is_none_or(|id| cx.doubts(id))) {
+        true => "≥ ",
+        false => "",
     }
+}
 
-    pub(super) fn label(self) -> &'static str {
-        match self {
-            Status::Offline => "offline",
-            Status::BelowMinIsr => "below min ISR",
-            Status::UnderReplicated => "under-replicated",
-            Status::Reassigning => "reassigning",
-            Status::InSync => "in sync",
-        }
-    }
-
-    /// Returns the CSS class that colors the status.
-    pub(super) fn tone(self) -> &'static str {
-        match self {
-            Status::Offline | Status::BelowMinIsr => "bad",
-            Status::UnderReplicated => "warn",
-            Status::Reassigning | Status::InSync => "ok",
-        }
+/// Returns the CSS class that colors a status.
+pub(super) fn tone(status: &Status) -> &'static str {
+    match status {
+        Status::Offline | Status::BelowMinIsr => "bad",
+        Status::Unknown | Status::UnderReplicated => "warn",
+        Status::Reassigning | Status::InSync => "ok",
     }
 }
 
 /// Returns a broker's role in a partition, which is also its CSS class.
-pub(super) fn role(image: &Image, partition: &PartitionRecord, broker: &BrokerId) -> &'static str {
+pub(super) fn role(cx: &Context, partition: &PartitionRecord, broker: &BrokerId) -> &'static str {
     if !partition.replicas.contains(broker) {
         "absent"
-    } else if image.is_replica_offline(*broker) {
+    } else if cx.doubts(*broker) {
+        "unknown"
+    } else if cx.image().is_replica_offline(*broker) {
         "offline"
     } else if partition.leader == Some(*broker) {
         "leader"
