@@ -2,7 +2,9 @@
 
 mod brokers;
 mod debug_check;
+mod events;
 mod features;
+mod health;
 mod upgrade;
 
 use clap::{Args, Subcommand};
@@ -17,8 +19,10 @@ use crate::{
 
 const EXAMPLES: &str = "\
 Examples:
+  ottla cluster health
   ottla cluster describe
   ottla cluster describe-quorum -o json
+  ottla cluster events --since 10m
   ottla cluster log-dirs --broker 1
   ottla cluster api-versions --broker 2
   ottla cluster features
@@ -39,12 +43,16 @@ pub struct ClusterArguments {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Show the cluster id, the live brokers and the controller id
+    /// Check the quorum, the nodes and the partitions (exit code 0 only if healthy)
+    Health(health::HealthArguments),
+    /// Show the cluster id, the live and dead brokers, and the controller id
     #[command(after_help = "Examples:\n  ottla cluster describe -b kafka-1:9092")]
     Describe,
     /// Show the controller quorum (the same as `ottla quorum describe`)
     #[command(after_help = "Examples:\n  ottla cluster describe-quorum")]
     DescribeQuorum,
+    /// Show the history of failures, elections, rebalances and administrative changes
+    Events(events::EventsArguments),
     /// Show log directories and their disk usage
     LogDirs(brokers::LogDirsArguments),
     /// Show the API versions that each broker supports
@@ -63,10 +71,18 @@ enum ClusterCommand {
 }
 
 pub(crate) async fn run(arguments: ClusterArguments) -> Outcome {
-    let session = Session::open(&arguments.common).await?;
+    let session = match arguments.command {
+        // A cluster that does not respond is a result of this command, and may be worth the wait.
+        ClusterCommand::Health(_) => {
+            Session::unconnected(&arguments.common.connection, arguments.common.output)?
+        }
+        _ => Session::open(&arguments.common).await?,
+    };
     match arguments.command {
+        ClusterCommand::Health(arguments) => health::run(&session, &arguments).await,
         ClusterCommand::Describe => brokers::describe(&session).await,
         ClusterCommand::DescribeQuorum => quorum::describe(&session).await,
+        ClusterCommand::Events(arguments) => events::run(&session, arguments).await,
         ClusterCommand::LogDirs(arguments) => brokers::log_dirs(&session, &arguments).await,
         ClusterCommand::ApiVersions(arguments) => brokers::api_versions(&session, &arguments).await,
         ClusterCommand::Features(arguments) => features::run(&session, arguments).await,

@@ -1,8 +1,8 @@
 //! Parses the bootstrap list and connects an admin client.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use ottla_client::{Admin, AdminError, BrokerId, ClientConfig, RequestError};
+use ottla_client::{Admin, AdminError, BrokerId, ClientConfig, NodeStatus, RequestError};
 
 use crate::{
     arguments::{Common, Connection, Format},
@@ -18,6 +18,8 @@ pub(crate) struct Session {
     pub(crate) admin: Admin,
     pub(crate) format: Format,
     pub(crate) timeout: Duration,
+    /// Whether the user has been warned of stale metadata.
+    pub(crate) is_stale: bool,
     bootstrap: String,
 }
 
@@ -26,18 +28,57 @@ impl Session {
         Session::with_format(&common.connection, common.output).await
     }
 
+    /// Connects, and warns if the broker knows its metadata to be stale (P-55).
     pub(crate) async fn with_format(connection: &Connection, format: Format) -> Outcome<Session> {
+        let mut session = Session::unconnected(connection, format)?;
+        session.connect().await?;
+        if let Some(reason) = session.admin.staleness().await {
+            eprintln!("ottla: warning: {reason}; see `ottla cluster health`");
+            session.is_stale = true;
+        }
+        Ok(session)
+    }
+
+    /// Fails unless every live broker responds and confirms its metadata with the quorum. For
+    /// commands whose exit code says that nothing is wrong.
+    pub(crate) async fn require_current(&self) -> Outcome {
+        Session::distrust(&self.admin.doubts().await)
+    }
+
+    /// Warns if partitions of a coordinator's topic are offline, since no broker lists their state.
+    pub(crate) async fn warn_if_offline(&self, topic: &str) {
+        let metadata = self.admin.describe_topics(Some(&[topic])).await;
+        let topics = metadata.iter().filter_map(|it| it.topics.get(topic));
+        let partitions = topics.flat_map(|topic| topic.partitions.values());
+        let offline = partitions.filter(|it| it.leader.is_none()).count();
+        if offline > 0 {
+            eprintln!(
+                "ottla: warning: the list may be incomplete: {topic} has {offline} offline partitions"
+            );
+        }
+    }
+
+    /// Turns the result of [`Admin::doubts`] into a failure.
+    pub(crate) fn distrust(doubts: &BTreeMap<BrokerId, (NodeStatus, String)>) -> Outcome {
+        if doubts.is_empty() {
+            return Ok(());
+        }
+        let reasons = Vec::from_iter(doubts.values().map(|(_, reason)| reason.as_str()));
+        let message = format!("the cluster's state is unknown: {}", reasons.join("; "));
+        Err(Failure::failed(message).hint("`ottla cluster health` shows what is wrong"))
+    }
+
+    pub(crate) fn unconnected(connection: &Connection, format: Format) -> Outcome<Session> {
         let config = client_config(connection)?;
         let bootstrap = config.bootstrap.join(",");
         let admin = Admin::new(config).map_err(|error| Failure::usage(error.to_string()))?;
-        let session = Session {
+        Ok(Session {
+            is_stale: false,
             admin: admin.timeout(connection.timeout),
             format,
             timeout: connection.timeout,
             bootstrap,
-        };
-        session.connect().await?;
-        Ok(session)
+        })
     }
 
     /// Returns the brokers to ask: those selected, or else all live ones and those that are down.
@@ -61,6 +102,13 @@ impl Session {
                     .hint("check the settings in the --command-config file");
             }
             let message = format!("no broker responded at {}: {error}", self.bootstrap);
+            if self.bootstrap == "localhost:9092" {
+                return Failure::failed(message).hint(
+                    "is the cluster up? If only this broker is down, name the others with -b or \
+                     OTTLA_BOOTSTRAP: for the compose cluster, -b localhost:19092,localhost:29092. \
+                     TLS or SASL needs matching settings in --command-config",
+                );
+            }
             Failure::failed(message).hint(
                 "is the cluster up? Set its address with -b HOST:PORT or OTTLA_BOOTSTRAP; a \
                  listener with TLS or SASL needs matching settings in --command-config",

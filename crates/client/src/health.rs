@@ -200,7 +200,8 @@ impl Health {
             )));
         }
         let voters = || (self.controllers.iter()).filter(|(_, it)| **it != NodeStatus::NotVoter);
-        let remaining = voters().filter(|(id, it)| **id != node && **it == NodeStatus::Up);
+        let leaves = |id| id == node || self.brokers.get(&id) == Some(&NodeStatus::ShuttingDown);
+        let remaining = voters().filter(|(id, it)| !leaves(**id) && **it == NodeStatus::Up);
         let (remaining, voters) = (remaining.count(), voters().count());
         if !self.lacks_quorum && self.controllers.contains_key(&node) && 2 * remaining <= voters {
             risks.push(Problem::WouldLoseQuorum { remaining, voters });

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_client::{BrokerId, LogDir, RequestError};
+use ottla_client::{BrokerId, LogDir, Node, NodeStatus, RequestError};
 use serde::Serialize;
 
 use crate::{
     arguments::Format,
+    confirm::Confirm,
     failure::Outcome,
     items::{or_dash, parse_broker},
     output::{Columns, Report, print, print_json},
@@ -20,6 +21,7 @@ struct Described {
     cluster_id: String,
     controller: Option<i32>,
     brokers: Vec<Broker>,
+    fenced_brokers: Vec<Broker>,
 }
 
 #[derive(Serialize)]
@@ -28,44 +30,62 @@ struct Broker {
     host: String,
     port: i32,
     rack: Option<String>,
+    state: &'static str,
+    #[serde(skip)]
+    address: String,
 }
 
+/// Lists the registered brokers, and then fails if the list may be stale.
 pub(crate) async fn describe(session: &Session) -> Outcome {
-    let mut cluster = session.admin.describe_cluster().await?;
-    cluster.brokers.sort_by_key(|broker| broker.id);
+    let doubts = &session.admin.doubts().await;
+    let cluster = session.admin.describe_cluster().await?;
+    let rows = |mut nodes: Vec<Node>, status| {
+        nodes.sort_by_key(|node| node.id);
+        let status = move |id| doubts.get(&id).map_or(status, |doubt| doubt.0);
+        Vec::from_iter(nodes.into_iter().map(|node| Broker {
+            id: node.id.get(),
+            address: node.address(),
+            state: status(node.id).label(),
+            host: node.host,
+            port: node.port,
+            rack: node.rack,
+        }))
+    };
+    let described = Described {
+        cluster_id: cluster.cluster_id,
+        controller: cluster.controller.map(BrokerId::get),
+        brokers: rows(cluster.brokers, NodeStatus::Up),
+        fenced_brokers: rows(cluster.fenced, NodeStatus::Down),
+    };
     if session.format == Format::Json {
-        let brokers = cluster.brokers.into_iter().map(|broker| Broker {
-            id: broker.id.get(),
-            host: broker.host,
-            port: broker.port,
-            rack: broker.rack,
-        });
-        return print_json(&Described {
-            cluster_id: cluster.cluster_id,
-            controller: cluster.controller.map(BrokerId::get),
-            brokers: brokers.collect(),
-        });
+        print_json(&described)?;
+        return Session::distrust(doubts);
     }
-    let controller = or_dash(cluster.controller);
+    let controller = or_dash(described.controller);
     print(&format!(
         "cluster {}, controller {controller}\n",
-        cluster.cluster_id
+        described.cluster_id
     ))?;
-    let mut columns = Columns::new(&["BROKER#", "ADDRESS", "RACK"]);
-    for broker in &cluster.brokers {
+    let mut columns = Columns::new(&["BROKER#", "ADDRESS", "RACK", "STATE"]);
+    for broker in described.brokers.iter().chain(&described.fenced_brokers) {
         columns.row([
             broker.id.to_string(),
-            broker.address(),
+            broker.address.clone(),
             or_dash(broker.rack.as_ref()),
+            broker.state.to_owned(),
         ]);
     }
-    columns.print()
+    columns.print()?;
+    Session::distrust(doubts)
 }
 
 /// Returns the `named` brokers, or all live brokers if none is named. Fails if a named broker is
 /// down.
 async fn select_brokers(session: &Session, named: &[BrokerId]) -> Outcome<Vec<BrokerId>> {
-    let mut live = session.admin.broker_ids().await?;
+    let (mut live, down) = session.brokers(&[]).await?;
+    for broker in down.iter().filter(|_| named.is_empty()) {
+        eprintln!("ottla: warning: broker {broker} is down and not included");
+    }
     live.sort_unstable();
     for broker in named {
         if !live.contains(broker) {
@@ -259,9 +279,15 @@ pub(crate) struct UnregisterArguments {
     /// Id of the broker to unregister
     #[arg(value_name = "ID", value_parser = parse_broker)]
     broker: BrokerId,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(crate) async fn unregister(session: &Session, arguments: &UnregisterArguments) -> Outcome {
+    arguments.confirm.ask(&format!(
+        "remove broker {} from the cluster",
+        arguments.broker
+    ))?;
     let result = session.admin.unregister_broker(arguments.broker).await;
     let mut report = Report::new(session.format);
     report.add(

@@ -41,7 +41,8 @@ pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome
                 .iter()
                 .any(|wanted| wanted.eq_ignore_ascii_case(value))
     };
-    let groups = session.admin.list_groups().await?;
+    let warning = session.warn_if_offline("__consumer_offsets");
+    let groups = tokio::join!(session.admin.list_groups(), warning).0?;
     let rows: Vec<Row> = groups
         .into_iter()
         .filter(|(name, group)| {

@@ -1,17 +1,24 @@
 //! `quorum describe`, also known as `cluster describe-quorum`.
 
-use ottla_client::{BrokerId, QuorumDescription, QuorumReplica};
+use std::time::Duration;
+
+use ottla_client::{AdminError, BrokerId, QuorumDescription, QuorumReplica, RequestError};
 use ottla_config::address;
 use serde::Serialize;
 
 use crate::{
     arguments::Format,
-    failure::Outcome,
+    failure::{Failure, Outcome},
     items::or_dash,
     output::{Columns, print, print_json},
     session::Session,
     time::show_timestamp,
 };
+
+/// How long to wait for an active controller. It outlasts an election.
+const ELECTION_LIMIT: Duration = Duration::from_secs(5);
+/// The same, if the broker has already lost contact.
+const STALE_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 struct Quorum {
@@ -34,7 +41,19 @@ struct Replica {
 }
 
 pub(crate) async fn describe(session: &Session) -> Outcome {
-    let quorum = session.admin.describe_quorum().await?;
+    let limit = if session.is_stale {
+        STALE_LIMIT
+    } else {
+        ELECTION_LIMIT
+    };
+    let admin = session.admin.clone().timeout(session.timeout.min(limit));
+    let quorum = admin.describe_quorum().await.map_err(|error| match error {
+        AdminError::TimedOut(_) | AdminError::Request(RequestError::NotSentInTime) => {
+            Failure::failed("the controller quorum is unavailable: no active controller responded")
+                .hint("most controllers must be up and connected; `ottla cluster health` names the nodes")
+        }
+        error => error.into(),
+    })?;
     let all = quorum.voters.iter().chain(&quorum.observers);
     let leader = quorum.leader;
     let end = all

@@ -20,7 +20,8 @@ Examples:
   ottla topic list --deleted
   ottla topic list --topic 'orders-*' --exclude-internal
   ottla topic list --under-replicated -o json
-      exits with code 3 if no topic is under-replicated";
+      exits with code 3 if no topic is under-replicated, and 1 if that is unknown;
+      to gate a restart, use `ottla cluster health`";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -39,8 +40,9 @@ struct Row {
     partitions: usize,
     replication_factor: usize,
     internal: bool,
-    under_replicated: usize,
-    unavailable: usize,
+    /// Like `unavailable`, unknown if the metadata is stale.
+    under_replicated: Option<usize>,
+    unavailable: Option<usize>,
 }
 
 pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome {
@@ -68,7 +70,9 @@ pub(crate) async fn run(session: &Session, arguments: &ListArguments) -> Outcome
             continue;
         }
         let count = |holds: fn(&PartitionDescription) -> bool| {
-            own.iter().filter(|partition| holds(partition)).count()
+            // With a filter, the metadata has been confirmed since the warning.
+            let is_known = !session.is_stale || filters.filters_partitions();
+            is_known.then(|| own.iter().filter(|partition| holds(partition)).count())
         };
         rows.push(Row {
             topic: name.to_string(),
@@ -99,13 +103,14 @@ fn show(session: &Session, rows: &[Row]) -> Outcome {
         "UNAVAILABLE#",
         "INTERNAL",
     ]);
+    let count = |count: Option<usize>| count.map_or("?".to_owned(), |count| count.to_string());
     for row in rows {
         columns.row([
             row.topic.clone(),
             row.partitions.to_string(),
             row.replication_factor.to_string(),
-            row.under_replicated.to_string(),
-            row.unavailable.to_string(),
+            count(row.under_replicated),
+            count(row.unavailable),
             if row.internal { "yes" } else { "-" }.to_owned(),
         ]);
     }

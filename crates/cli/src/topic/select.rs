@@ -57,8 +57,12 @@ impl Filters {
         self.under_replicated || self.unavailable || self.under_min_isr
     }
 
-    /// Returns the topics that match the name filters. Fails if a literal name does not exist.
+    /// Returns the topics that match the name filters. Fails if a literal name does not exist, or
+    /// if a filter on partitions would be applied to metadata that may be stale.
     pub(crate) async fn topics(&self, session: &Session) -> Outcome<BTreeMap<Arc<str>, Topic>> {
+        if self.filters_partitions() {
+            session.require_current().await?;
+        }
         let metadata = all_metadata(session, &self.topics).await?;
         filter_topics(metadata, &self.topics, self.exclude_internal)
     }

@@ -92,7 +92,11 @@ pub(crate) async fn list(session: &Session, arguments: &ListArguments) -> Outcom
         return list_open(session, arguments).await;
     }
     let ListArguments { ids, states, .. } = arguments;
-    let mut listings = session.admin.list_transactions().await?;
+    let mut listings = tokio::join!(
+        session.admin.list_transactions(),
+        session.warn_if_offline("__transaction_state")
+    )
+    .0?;
     listings.retain(|id, listing| {
         let is_current = |state: &String| state.eq_ignore_ascii_case(&listing.state);
         any_matches(ids, id) && (states.is_empty() || states.iter().any(is_current))

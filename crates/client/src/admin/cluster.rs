@@ -35,6 +35,8 @@ pub struct ClusterDescription {
     pub controller: Option<BrokerId>,
     /// The live brokers.
     pub brokers: Vec<Node>,
+    /// The registered brokers that are fenced; empty before Kafka 4.0 (KIP-1073).
+    pub fenced: Vec<Node>,
 }
 
 /// One of a broker's log directories.
@@ -105,26 +107,34 @@ pub struct QuorumReplica {
 }
 
 impl Admin {
-    /// Returns the cluster id, the controller and the live brokers.
+    /// Returns the cluster id, the controller and the brokers.
     ///
     /// # Errors
     /// The request failed.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, AdminError> {
-        let build = |_version: i16| DescribeClusterRequest::default();
+        let build =
+            |version| DescribeClusterRequest::default().with_include_fenced_brokers(version >= 2);
         let response = self
             .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
             .await?;
         check_response(response.error_code, response.error_message.as_ref())?;
-        let brokers = response.brokers.iter().map(|broker| Node {
-            id: BrokerId(broker.broker_id.0),
-            host: broker.host.to_string(),
-            port: broker.port,
-            rack: broker.rack.as_ref().map(ToString::to_string),
-        });
+        let nodes = |is_fenced: bool| {
+            let brokers = response
+                .brokers
+                .iter()
+                .filter(|it| it.is_fenced == is_fenced);
+            Vec::from_iter(brokers.map(|broker| Node {
+                id: BrokerId(broker.broker_id.0),
+                host: broker.host.to_string(),
+                port: broker.port,
+                rack: broker.rack.as_ref().map(ToString::to_string),
+            }))
+        };
         Ok(ClusterDescription {
             cluster_id: response.cluster_id.to_string(),
             controller: BrokerId::new(response.controller_id.0),
-            brokers: brokers.collect(),
+            brokers: nodes(false),
+            fenced: nodes(true),
         })
     }
 

@@ -64,7 +64,16 @@ impl Admin {
             let ids = match self.current_brokers().await {
                 Ok(ids) => ids,
                 Err(error) => {
-                    health.unchecked = vec![format!("the cluster: no broker responded ({error})")];
+                    let reason = match error {
+                        AdminError::Request(RequestError::NotSentInTime) => {
+                            format!(
+                                "no response from {}",
+                                self.cluster.config().bootstrap.join(",")
+                            )
+                        }
+                        error => error.to_string(),
+                    };
+                    health.unchecked.push(format!("the cluster: {reason}"));
                     return health;
                 }
             };

@@ -8,9 +8,9 @@ use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
     messages::{
-        CheckDeletedTopicRequest, DescribeClusterRequest, DescribeScrubRequest,
-        DescribeScrubResponse, ImportStraysRequest, ListDeletedTopicsRequest, ListStraysRequest,
-        PurgeStraysRequest, PurgeTopicRequest, StartScrubRequest, UndeleteTopicRequest,
+        CheckDeletedTopicRequest, DescribeScrubRequest, DescribeScrubResponse, ImportStraysRequest,
+        ListDeletedTopicsRequest, ListStraysRequest, PurgeStraysRequest, PurgeTopicRequest,
+        StartScrubRequest, UndeleteTopicRequest,
         import_strays_request::{ImportConfig, StrayImport},
         list_deleted_topics_response::DeletedTopic,
         list_strays_response::StrayPartition,
@@ -50,14 +50,8 @@ impl Admin {
     /// # Errors
     /// The request failed.
     pub async fn fenced_brokers(&self) -> Result<Vec<BrokerId>, AdminError> {
-        let build =
-            |version| DescribeClusterRequest::default().with_include_fenced_brokers(version >= 2);
-        let response = self
-            .send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None)
-            .await?;
-        check_response(response.error_code, response.error_message.as_ref())?;
-        let fenced = response.brokers.iter().filter(|broker| broker.is_fenced);
-        Ok(fenced.map(|broker| BrokerId(broker.broker_id.0)).collect())
+        let fenced = self.describe_cluster().await?.fenced;
+        Ok(fenced.iter().map(|node| node.id).collect())
     }
 
     /// Lists the stray partitions of one broker: logs that the cluster metadata does not know.

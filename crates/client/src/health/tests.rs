@@ -57,6 +57,9 @@ fn p55_what_was_not_checked_is_neither_healthy_nor_safe() {
 
 #[test]
 fn only_voters_that_are_up_to_date_keep_the_majority() {
+    let mut health = cluster(&[]);
+    health.brokers.insert(BrokerId(2), ShuttingDown);
+    assert!(risks(&health, 1).contains("lose its majority"));
     for status in [Unreachable, Lagging, NotVoter] {
         let mut health = cluster(&[]);
         health.controllers.insert(BrokerId(3), status);

@@ -1,12 +1,14 @@
 """Tests ACL administration, the information that denied clients get, and the audit log."""
 
+import subprocess
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
 from features.security.access.authorized import AuthorizedNode
 from harness import requests
-from harness.codec import Client, errors
+from harness.codec import Client, Message, errors
 from harness.ottla import OttlaProcesses
 from harness.requests import CLUSTER, DENIED, INVALID_REQUEST, UNKNOWN_TOPIC, Kind, Op, acl
 from harness.waiting import until
@@ -222,3 +224,20 @@ def test_ten_thousand_acls_cost_under_three_percent(node: AuthorizedNode) -> Non
         seconds[user] += node.cpu_seconds() - before
     print(f"broker CPU seconds for 100,000 Produce requests: {seconds}")
     assert seconds["alice"] < 1.03 * seconds["admin"]
+
+
+@also_on_kafka
+@pytest.mark.full
+def test_a_cluster_that_the_user_cannot_see_whole_is_not_healthy(node: AuthorizedNode, binary: Path) -> None:
+    def health(*acls: Message) -> subprocess.CompletedProcess[str]:
+        node.set_acls(*acls)
+        guests = f"127.0.0.1:{node.address[1] + 1}"
+        return subprocess.run([binary, "cluster", "health", "-b", guests], capture_output=True, text=True, timeout=60)
+
+    node.ensure_topic("present")
+    cluster = acl("ANONYMOUS", Op.DESCRIBE, Kind.CLUSTER, CLUSTER)
+    all_topics = acl("ANONYMOUS", Op.DESCRIBE, Kind.TOPIC, "*")
+    for granted, missing in (all_topics, "the cluster"), (cluster, "all topics"):
+        done = health(granted)
+        assert done.returncode == 1 and f"needs DESCRIBE on {missing}" in done.stdout, done
+    until("a healthy cluster", 30, lambda: health(cluster, all_topics).returncode == 0)

@@ -1,0 +1,155 @@
+//! `ottla cluster health`: whether the cluster is healthy, or a node may be stopped.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use clap::Args;
+use ottla_client::{BrokerId, Health, NodeStatus, Problem};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    arguments::Format,
+    failure::{Exit, Failure, Outcome},
+    items::{or_dash, parse_broker},
+    output::{Columns, print, print_json},
+    session::Session,
+    time::parse_duration,
+};
+
+const EXAMPLES: &str = "\
+Exit code 0 means yes. Anything that could not be checked means no, so the user needs DESCRIBE on the
+cluster and on all topics, and DESCRIBE_CONFIGS on the topics for --safe-to-stop.
+
+Examples:
+  ottla cluster health
+  ottla cluster health --wait 2m -o json
+  ottla cluster health --safe-to-stop 2 --wait && systemctl restart ottla";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of topics that are named for one problem.
+const TOPICS_SHOWN: usize = 5;
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct HealthArguments {
+    /// Check again until the answer is yes, for at most this long (default: 5m)
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "5m", value_parser = parse_duration)]
+    wait: Option<Duration>,
+    /// Check instead that the quorum and every partition would work without this node
+    #[arg(long, value_name = "NODE", value_parser = parse_broker)]
+    safe_to_stop: Option<BrokerId>,
+}
+
+pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outcome {
+    let (began, mut reported) = (Instant::now(), String::new());
+    loop {
+        let health = session.admin.health().await;
+        let obstacles = match arguments.safe_to_stop {
+            Some(node) => health.risks_of_stopping(node),
+            None => health.problems(),
+        };
+        let left = arguments
+            .wait
+            .unwrap_or_default()
+            .saturating_sub(began.elapsed());
+        if obstacles.is_empty() || left.is_zero() {
+            match session.format {
+                Format::Json => print_json(&to_json(&health, arguments.safe_to_stop))?,
+                Format::Table => show(&health, arguments.safe_to_stop, &obstacles)?,
+            }
+            return match obstacles.is_empty() {
+                true => Ok(()),
+                false => Err(Failure::already_reported(Exit::Failed)),
+            };
+        }
+        let reason = Vec::from_iter(obstacles.iter().map(ToString::to_string)).join("; ");
+        if reason != reported {
+            eprintln!("waiting: {reason}");
+            reported = reason;
+        }
+        sleep(POLL_INTERVAL.min(left)).await;
+    }
+}
+
+fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outcome {
+    let not = if obstacles.is_empty() { "" } else { "NOT " };
+    let mut text = match node {
+        Some(node) => format!("it is {not}safe to stop node {node}\n"),
+        None => format!("the cluster is {not}healthy\n"),
+    };
+    for problem in obstacles {
+        text += &format!("  {problem}{}\n", details(problem));
+    }
+    if obstacles.is_empty() {
+        text += &format!("  {} partitions checked\n", health.partitions.len());
+    }
+    print(&text)?;
+    if health.brokers.is_empty() {
+        return Ok(());
+    }
+    print("\n")?;
+    let mut columns = Columns::new(&["NODE#", "BROKER", "CONTROLLER"]);
+    for id in node_ids(health) {
+        let controller = match health.controllers.get(&id) {
+            _ if health.controllers.is_empty() => Some("unknown"),
+            Some(_) if health.active_controller == Some(id) => Some("active"),
+            status => status.map(|status| status.label()),
+        };
+        let broker = health.brokers.get(&id).map(|status| status.label());
+        columns.row([id.to_string(), or_dash(broker), or_dash(controller)]);
+    }
+    columns.print()
+}
+
+/// Returns the text that follows a problem: its consequence, or the first topics that it affects.
+fn details(problem: &Problem) -> String {
+    if *problem == Problem::NoQuorum {
+        return ": no leader can be elected, and the state of the partitions is unknown".to_owned();
+    }
+    let topics = problem.partitions().chunk_by(|a, b| a.topic == b.topic);
+    let mut names = Vec::from_iter(topics.map(|partitions| match partitions {
+        [only] => only.to_string(),
+        _ => format!("{} of {}", partitions.len(), partitions[0].topic),
+    }));
+    if names.len() > TOPICS_SHOWN {
+        names.truncate(TOPICS_SHOWN);
+        names.push("and more (see -o json)".to_owned());
+    }
+    match names.is_empty() {
+        true => String::new(),
+        false => format!(": {}", names.join(", ")),
+    }
+}
+
+fn node_ids(health: &Health) -> BTreeSet<BrokerId> {
+    let ids = health.brokers.keys().chain(health.controllers.keys());
+    ids.copied().collect()
+}
+
+fn to_json(health: &Health, node: Option<BrokerId>) -> Value {
+    let list = |problems: &[Problem]| {
+        Vec::from_iter(problems.iter().map(|problem| {
+            let partitions = problem.partitions().iter().map(ToString::to_string);
+            json!({"message": problem.to_string(), "partitions": Vec::from_iter(partitions)})
+        }))
+    };
+    let nodes = node_ids(health).into_iter().map(|id| {
+        json!({
+            "id": id.get(),
+            "broker": health.brokers.get(&id).copied().map(NodeStatus::label),
+            "controller": health.controllers.get(&id).copied().map(NodeStatus::label),
+        })
+    });
+    let mut result = json!({
+        "healthy": health.is_healthy(),
+        "problems": list(&health.problems()),
+        "active_controller": health.active_controller.map(BrokerId::get),
+        "nodes": Vec::from_iter(nodes),
+    });
+    if let Some(node) = node {
+        let risks = health.risks_of_stopping(node);
+        result["safe_to_stop"] = json!(risks.is_empty());
+        result["risks"] = json!(list(&risks));
+    }
+    result
+}

@@ -1,0 +1,1 @@
+"""Health checks and stale views under real faults (P-55)."""

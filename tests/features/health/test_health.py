@@ -1,0 +1,144 @@
+"""Nothing reports a healthy cluster while nodes are dead or frozen, not even just after the fault (P-55)."""
+
+import json
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from confluent_kafka.admin import NewTopic
+
+from features.console import data
+from features.console.site import Site
+from harness import http, topics
+from harness.cluster import Cluster
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+STALE = "ottla_metadata_stale_seconds"
+UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions"
+LOST, BACK = "no contact with the controller quorum", "in contact with the controller quorum again"
+Ottla = Callable[..., subprocess.CompletedProcess[str]]
+
+
+@pytest.fixture
+def ottla(binary: Path) -> Ottla:
+    def run(cluster: Cluster, command: str, code: int, via: int | None = None) -> subprocess.CompletedProcess[str]:
+        servers = cluster.bootstrap if via is None else cluster.bootstrap.split(",")[via - 1]
+        done = subprocess.run([binary, *command.split(), "-b", servers], capture_output=True, text=True, timeout=120)
+        assert done.returncode == code, done
+        return done
+
+    return run
+
+
+def _wait_for_log(cluster: OttlaProcesses, node: int, text: str) -> None:
+    until(f"node {node} logs {text!r}", 40, lambda: text in cluster.log_path(node).read_text(), poll_s=0.1)
+
+
+@pytest.mark.parametrize(
+    ("fault", "leader_survives"), [("kill", True), pytest.param("pause", False, marks=pytest.mark.full)]
+)
+def test_the_last_of_three_nodes_says_that_it_is_stale(
+    cluster: OttlaProcesses, ottla: Ottla, fault: str, leader_survives: bool
+) -> None:
+    topics.create(cluster.bootstrap, "orders", 3)
+    ottla(cluster, "cluster health --wait 60s", 0)
+    active = until("an active controller", 30, cluster.active_controller)
+    survivor = active if leader_survives else active % 3 + 1
+    victims, address = [node for node in cluster.nodes if node != survivor], cluster.nodes[survivor].http
+    for node in victims:
+        getattr(cluster, fault)(node)
+
+    assert "state is unknown" in ottla(cluster, "topic list --under-replicated", 1, survivor).stderr
+    _wait_for_log(cluster, survivor, LOST)
+    report = ottla(cluster, "cluster health", 1, survivor).stdout
+    assert "quorum is unavailable" in report and "brokers {} and {} are unreachable".format(*victims) in report
+    ottla(cluster, f"cluster health --safe-to-stop {survivor}", 1, survivor)
+    listed = ottla(cluster, "topic list -o json", 0, survivor)
+    assert LOST in listed.stderr and {row["under_replicated"] for row in json.loads(listed.stdout)} == {None}
+    assert ottla(cluster, "cluster describe", 1, survivor).stdout.count("unreachable") == 2
+    assert "quorum is unavailable" in ottla(cluster, "quorum describe", 1, survivor).stderr
+    assert LOST in until("/readyz", 30, lambda: http.get(address, "/readyz"))[1]
+    metrics = until("/metrics", 30, lambda: http.get(address, "/metrics"))[1]
+    assert f"\n{STALE} " in metrics and f"\n{STALE} 0.0\n" not in metrics
+    assert UNDER_REPLICATED not in metrics and "kafka_cluster_partition_underreplicated{" not in metrics
+    site = Site(address)
+    assert LOST in site.get("topics/+new").texts("#outdated")[0]
+    page = site.get("topics")
+    assert page.column("Status") == ["unknown"] and page.column("Records")[0].startswith("≥")
+    assert {cell["class"][0] for cell in site.get().html.select(".lane i")} == {"unknown"}
+
+    for node in victims:
+        (cluster.start_node if fault == "kill" else cluster.resume)(node)
+    ottla(cluster, "cluster health --wait 90s", 0)
+    _wait_for_log(cluster, survivor, BACK)
+    until("current metrics", 30, lambda: http.metric(address, STALE) == 0 == http.metric(address, UNDER_REPLICATED))
+    until("no banner", 30, lambda: site.get("topics").texts("#outdated") == [""])
+
+
+@pytest.mark.full
+@pytest.mark.targets("kafka")
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_one_failed_node_is_named_and_protects_the_others(cluster: Cluster, ottla: Ottla, fault: str) -> None:
+    topics.create(cluster.bootstrap, "orders", 3, {"min.insync.replicas": "2"})
+    ottla(cluster, "cluster health --wait 60s", 0)
+    ottla(cluster, "cluster health --safe-to-stop 1 --wait 60s", 0)
+    assert "no such node" in ottla(cluster, "cluster health --safe-to-stop 9", 1).stdout
+    getattr(cluster, fault)(3)
+    # The cluster has not noticed yet, and the failed node is a bootstrap server.
+    ottla(cluster, "cluster health --safe-to-stop 1", 1)
+
+    def settled() -> dict | None:
+        report = json.loads(ottla(cluster, "cluster health --safe-to-stop 1 -o json", 1).stdout)
+        problems = [problem["message"] for problem in report["problems"]]
+        return report if problems == ["broker 3 is down", "3 partitions are under-replicated"] else None
+
+    majority, min_isr = until("broker 3 is fenced", 90, settled)["risks"]
+    assert "lose its majority" in majority["message"]
+    assert min_isr == dict(message="3 partitions would be below min ISR", partitions=[f"orders-{n}" for n in range(3)])
+    ottla(cluster, "cluster health --safe-to-stop 3 --wait 60s", 0)
+    described = json.loads(ottla(cluster, "cluster describe -o json", 0).stdout)
+    assert [(row["id"], row["state"]) for row in described["fenced_brokers"]] == [(3, "down")]
+    assert "broker 3 is down" in ottla(cluster, "cluster log-dirs", 0).stderr
+    assert "waiting: " in ottla(cluster, "cluster health --wait 5s", 1).stderr
+    (cluster.start_node if fault == "kill" else cluster.resume)(3)
+    ottla(cluster, "cluster health --wait 110s", 0)
+
+
+@pytest.mark.full
+def test_dedicated_controllers_and_sole_replicas(start_cluster: Callable[..., OttlaProcesses], ottla: Ottla) -> None:
+    cluster = start_cluster({}, brokers=2, controllers=3)
+    client = topics.admin(cluster.bootstrap)
+    client.create_topics([NewTopic("single", 1, replica_assignment=[[2]])])["single"].result(30)
+    ottla(cluster, "cluster health --wait 60s", 0)
+    assert "would be offline: single-0" in ottla(cluster, "cluster health --safe-to-stop 2", 1).stdout
+    cluster.kill(2)
+    until("an offline partition", 30, lambda: "is offline: single-0" in ottla(cluster, "cluster health", 1).stdout)
+    cluster.restart(2)
+    cluster.kill(103)
+    named = "controller 103 is unreachable"
+    until(named, 30, lambda: named in ottla(cluster, "cluster health", 1).stdout)
+    ottla(cluster, "cluster health --safe-to-stop 1 --wait 60s", 0)
+    ottla(cluster, "cluster health --safe-to-stop 101", 1)
+    cluster.kill(102)
+    assert "quorum is unavailable" in ottla(cluster, "cluster health", 1).stdout
+    _wait_for_log(cluster, 101, LOST)
+    assert not http.is_serving(cluster.nodes[101].http)
+    until("the gauge", 30, lambda: http.metric(cluster.nodes[101].http, STALE))
+    # A node that starts without a quorum has never had contact to lose.
+    cluster.kill(1)
+    cluster.log_path(1).unlink()
+    cluster.start_node(1)
+    _wait_for_log(cluster, 1, LOST)
+    cluster.start_node(102)
+    _wait_for_log(cluster, 101, BACK)
+
+
+@pytest.mark.full
+def test_a_list_without_some_coordinators_says_so(start_cluster: Callable[..., OttlaProcesses], ottla: Ottla) -> None:
+    cluster = start_cluster({"offsets.topic.replication.factor": "1"})
+    data.lagging_group(cluster, "billing", "orders")
+    assert ottla(cluster, "group list", 0).stderr == ""
+    cluster.kill(3)
+    until("the warning", 30, lambda: "may be incomplete" in ottla(cluster, "group list", 0).stderr)
