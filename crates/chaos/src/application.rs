@@ -1,0 +1,237 @@
+//! Runs the user's command as the workload.
+//!
+//! # Invariants
+//! * The command has its own process group, so signals also reach what a wrapper such as `sh` or
+//!   `mvn` started. None of its processes outlives the [`Application`], or this process.
+
+use std::{
+    collections::BTreeSet,
+    ffi::OsString,
+    fs,
+    io::{self, IsTerminal},
+    os::unix::process::ExitStatusExt,
+    process::{ExitStatus, Stdio},
+    time::Duration,
+};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::{
+    process::{Child, Command},
+    time::{sleep, timeout},
+};
+
+use crate::error::{ChaosError, Context, Result};
+
+const POLL: Duration = Duration::from_millis(50);
+/// SIGKILL does not end a process at once if it waits for a disk.
+const KILL_WAIT: Duration = Duration::from_secs(5);
+
+/// A running command.
+pub struct Application {
+    child: Child,
+    /// Its process group, and those that its descendants have started. Empty once they have ended.
+    groups: BTreeSet<i32>,
+    /// Kills the process group when this process dies, which closes the watchdog's standard input.
+    _watchdog: Option<Child>,
+}
+
+/// How the command ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// It exited with code 0 by itself.
+    Finished,
+    /// It obeyed SIGTERM.
+    Stopped,
+    /// It needed SIGKILL after the grace period.
+    Killed,
+    /// The application's own failure, such as "exited with code 3".
+    Failed(String),
+}
+
+impl Application {
+    /// Starts `command` with `KAFKA_BOOTSTRAP_SERVERS` set to `bootstrap`.
+    pub fn start(
+        command: &[OsString],
+        bootstrap: &str,
+        stdout: Stdio,
+        stderr: Stdio,
+    ) -> Result<Application> {
+        let (program, arguments) =
+            (command.split_first()).ok_or_else(|| ChaosError("the command is empty".to_owned()))?;
+        // A background process group that reads from the terminal is suspended.
+        let stdin = match io::stdin().is_terminal() {
+            true => Stdio::null(),
+            false => Stdio::inherit(),
+        };
+        let child = Command::new(program)
+            .args(arguments)
+            .env("KAFKA_BOOTSTRAP_SERVERS", bootstrap)
+            .stdin(stdin)
+            .stdout(stdout)
+            .stderr(stderr)
+            .process_group(0)
+            .spawn()
+            .context(format!("start the application `{}`", program.display()))?;
+        let group = child.id().and_then(|pid| i32::try_from(pid).ok());
+        Ok(Application {
+            child,
+            groups: BTreeSet::from_iter(group),
+            _watchdog: group.and_then(|group| watchdog(group).ok()),
+        })
+    }
+
+    /// Waits until the command exits by itself. Cancel-safe, and repeatable.
+    pub async fn exited(&mut self) -> Ending {
+        ending(self.child.wait().await, "")
+    }
+
+    /// Sends SIGTERM to all of the command's processes, and SIGKILL to those left after `grace`.
+    pub async fn stop(mut self, grace: Duration) -> Ending {
+        let earlier = self.child.try_wait().transpose();
+        self.signal(Signal::TERM);
+        let is_graceful = timeout(grace, self.all_ended()).await.is_ok();
+        let status = self.child.try_wait().transpose();
+        if !is_graceful {
+            self.signal(Signal::KILL);
+            let _ = timeout(KILL_WAIT, self.all_ended()).await;
+        }
+        match (earlier, status) {
+            (Some(status), _) => ending(status, ""),
+            (None, Some(status)) if !status.as_ref().is_ok_and(obeys_sigterm) => {
+                ending(status, " after SIGTERM")
+            }
+            (None, Some(_)) if is_graceful => Ending::Stopped,
+            (None, _) => Ending::Killed,
+        }
+    }
+
+    fn signal(&mut self, signal: Signal) {
+        self.find_groups();
+        for group in self.groups.iter().copied().filter_map(Pid::from_raw) {
+            let _ = kill_process_group(group, signal);
+        }
+    }
+
+    async fn all_ended(&mut self) {
+        let _ = self.child.wait().await;
+        while self.find_groups() {
+            sleep(POLL).await;
+        }
+    }
+
+    /// Updates `groups` from `/proc`, and returns whether any process is left.
+    fn find_groups(&mut self) -> bool {
+        if self.groups.is_empty() {
+            return false;
+        }
+        let Ok(processes) = live_processes() else {
+            return matches!(self.child.try_wait(), Ok(None));
+        };
+        let (mut members, mut groups) = (BTreeSet::new(), BTreeSet::new());
+        loop {
+            let count = members.len();
+            for &[pid, parent, group] in &processes {
+                if self.groups.contains(&group) || members.contains(&parent) {
+                    members.insert(pid);
+                    groups.insert(group);
+                }
+            }
+            if members.len() == count {
+                break;
+            }
+        }
+        groups.remove(&rustix::process::getpgrp().as_raw_nonzero().get());
+        self.groups = groups;
+        !self.groups.is_empty()
+    }
+}
+
+impl Drop for Application {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+    }
+}
+
+fn watchdog(group: i32) -> io::Result<Child> {
+    Command::new("sh")
+        .args(["-c", &format!("read line; kill -s KILL -- -{group}")])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()
+}
+
+/// Shells and the JVM report a signal as the exit code 128 + its number.
+fn obeys_sigterm(status: &ExitStatus) -> bool {
+    let term = Signal::TERM.as_raw();
+    status.success() || status.signal() == Some(term) || status.code() == Some(128 + term)
+}
+
+fn ending(status: io::Result<ExitStatus>, when: &str) -> Ending {
+    Ending::Failed(match status.map(|status| (status.code(), status)) {
+        Ok((Some(0), _)) => return Ending::Finished,
+        Ok((Some(code), _)) => format!("exited with code {code}{when}"),
+        Ok((None, status)) => format!("was ended by {status}{when}"),
+        Err(error) => format!("could not be waited for: {error}"),
+    })
+}
+
+/// Returns `[pid, parent, process group]` of each process that is not a zombie (proc_pid_stat(5)).
+fn live_processes() -> io::Result<Vec<[i32; 3]>> {
+    let parse = |entry: fs::DirEntry| {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let stat = fs::read(entry.path().join("stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+        fields.next().filter(|state| *state != "Z")?;
+        Some([
+            pid,
+            fields.next()?.parse().ok()?,
+            fields.next()?.parse().ok()?,
+        ])
+    };
+    Ok(fs::read_dir("/proc")?.flatten().filter_map(parse).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, BufReader};
+
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    /// Runs a script, and returns once it has printed its first line.
+    async fn shell(script: &str) -> (Application, String) {
+        let command = ["sh", "-c", script].map(OsString::from);
+        let started = Application::start(&command, "a:1", Stdio::piped(), Stdio::null());
+        let mut application = started.unwrap();
+        let mut lines = BufReader::new(application.child.stdout.take().unwrap()).lines();
+        (application, lines.next_line().await.unwrap().unwrap())
+    }
+
+    #[tokio::test]
+    async fn only_the_applications_own_exit_is_a_failure() {
+        let (mut failing, line) = shell("echo $KAFKA_BOOTSTRAP_SERVERS; exit 3").await;
+        let failed = Ending::Failed("exited with code 3".to_owned());
+        assert_eq!((&*line, failing.exited().await), ("a:1", failed.clone()));
+        assert_eq!(failing.stop(LONG).await, failed);
+
+        let (obeying, _) = shell("echo; exec sleep 600").await;
+        assert_eq!(obeying.stop(LONG).await, Ending::Stopped);
+
+        let missing = Application::start(&["/missing".into()], "", Stdio::null(), Stdio::null());
+        assert!(missing.err().unwrap().0.contains("`/missing`"));
+    }
+
+    #[tokio::test]
+    async fn a_descendant_that_ignores_sigterm_in_another_group_is_killed() {
+        let script = r#"setsid sh -c 'trap "" TERM; echo $$; exec sleep 600' & wait"#;
+        let (application, pid) = shell(script).await;
+        assert_eq!(application.stop(POLL).await, Ending::Killed);
+        let pid: i32 = pid.parse().unwrap();
+        assert!(live_processes().unwrap().iter().all(|row| row[0] != pid));
+    }
+}

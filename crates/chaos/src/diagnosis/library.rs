@@ -1,0 +1,100 @@
+//! How each client library spells the settings that the findings recommend.
+
+use super::trace::Peer;
+
+/// A setting with its recommended value, or only the name of a timeout.
+pub(super) struct Settings {
+    pub acks_all: &'static str,
+    pub idempotence: &'static str,
+    pub delivery_timeout: &'static str,
+    pub request_timeout: &'static str,
+    pub session_timeout: &'static str,
+    pub read_committed: &'static str,
+    pub reset_earliest: &'static str,
+    pub commit_after_processing: &'static str,
+}
+
+const JAVA: Settings = Settings {
+    acks_all: "acks=all",
+    idempotence: "enable.idempotence=true",
+    delivery_timeout: "delivery.timeout.ms (and retries)",
+    request_timeout: "request.timeout.ms",
+    session_timeout: "session.timeout.ms",
+    read_committed: "isolation.level=read_committed",
+    reset_earliest: "auto.offset.reset=earliest",
+    commit_after_processing: "set enable.auto.commit=false, and call commitSync() after processing",
+};
+
+const LIBRDKAFKA: Settings = Settings {
+    request_timeout: "socket.timeout.ms",
+    commit_after_processing: "set enable.auto.offset.store=false, and store or commit each offset after processing",
+    ..JAVA
+};
+
+const KAFKA_PYTHON: Settings = Settings {
+    acks_all: "acks='all'",
+    idempotence: "enable_idempotence=True",
+    delivery_timeout: "delivery_timeout_ms (and retries)",
+    request_timeout: "request_timeout_ms",
+    session_timeout: "session_timeout_ms",
+    read_committed: "isolation_level='read_committed'",
+    reset_earliest: "auto_offset_reset='earliest'",
+    commit_after_processing: "set enable_auto_commit=False, and call commit() after processing",
+};
+
+const AIOKAFKA: Settings = Settings {
+    delivery_timeout: "request_timeout_ms",
+    ..KAFKA_PYTHON
+};
+
+const SARAMA: Settings = Settings {
+    acks_all: "Producer.RequiredAcks = sarama.WaitForAll",
+    idempotence: "Producer.Idempotent = true, with Net.MaxOpenRequests = 1",
+    delivery_timeout: "Producer.Retry.Max",
+    request_timeout: "Net.ReadTimeout",
+    session_timeout: "Consumer.Group.Session.Timeout",
+    read_committed: "Consumer.IsolationLevel = sarama.ReadCommitted",
+    reset_earliest: "Consumer.Offsets.Initial = sarama.OffsetOldest",
+    commit_after_processing: "call MarkMessage after processing",
+};
+
+const FRANZ_GO: Settings = Settings {
+    acks_all: "kgo.RequiredAcks(kgo.AllISRAcks())",
+    idempotence: "idempotence (remove kgo.DisableIdempotentWrite())",
+    delivery_timeout: "kgo.RecordDeliveryTimeout (and kgo.RecordRetries)",
+    request_timeout: "kgo.RequestTimeoutOverhead (and kgo.ProduceRequestTimeout)",
+    session_timeout: "kgo.SessionTimeout",
+    read_committed: "kgo.FetchIsolationLevel(kgo.ReadCommitted())",
+    reset_earliest: "kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())",
+    commit_after_processing: "use kgo.DisableAutoCommit(), and call CommitRecords after processing",
+};
+
+const KAFKAJS: Settings = Settings {
+    acks_all: "acks: -1",
+    idempotence: "idempotent: true, with maxInFlightRequests: 1",
+    delivery_timeout: "retry.retries",
+    request_timeout: "requestTimeout",
+    session_timeout: "sessionTimeout",
+    read_committed: "readUncommitted: false",
+    reset_earliest: "fromBeginning: true",
+    commit_after_processing: "await the processing in eachMessage",
+};
+
+/// Parts of the name that a library reports (KIP-511), or else of its default `client.id`.
+const LIBRARIES: [(&str, &Settings); 8] = [
+    ("rdkafka", &LIBRDKAFKA),
+    ("confluent-kafka", &LIBRDKAFKA),
+    ("kafka-python", &KAFKA_PYTHON),
+    ("aiokafka", &AIOKAFKA),
+    ("sarama", &SARAMA),
+    ("kgo", &FRANZ_GO),
+    ("franz-go", &FRANZ_GO),
+    ("kafkajs", &KAFKAJS),
+];
+
+/// Returns the Java client's spelling for an unknown library.
+pub(super) fn settings(peer: &Peer) -> &'static Settings {
+    let name = peer.software.as_ref().map_or(&peer.id, |(name, _)| name);
+    let known = LIBRARIES.iter().find(|(part, _)| name.contains(part));
+    known.map_or(&JAVA, |(_, settings)| settings)
+}

@@ -1,0 +1,222 @@
+//! What can go wrong for a client, in the words of the report.
+
+use super::{library::Settings, log::Durability, trace::Peer};
+use crate::{clock::RunMs, observed::Finding};
+
+const CLUSTER_FAULT: &str = "No client setting prevents this. Unless the faults exceeded what the \
+    cluster promises to survive, it is a bug in Ottla: please report it with this run's files.";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Problem {
+    Lost { acks: i16, durability: Durability },
+    Duplicated { is_idempotent: bool },
+    Reordered { is_idempotent: bool },
+    Skipped { is_before_faults: bool },
+    AbortedDelivered,
+    HangingTransaction,
+    OpenTransaction,
+    Abandoned,
+    Redelivered,
+    StalledOnLeader,
+    StalledOnGroup,
+    RiskyAcks,
+    RiskyRetries,
+}
+
+/// The occurrences of one problem.
+pub(super) struct Tally {
+    pub count: u64,
+    /// The time and description of the first, such as "orders-0 at offset 17".
+    pub at_ms: RunMs,
+    pub example: String,
+}
+
+impl Problem {
+    pub(super) fn explain(self, tally: &Tally, peer: &Peer, settings: &Settings) -> Finding {
+        let (kind, is_failure) = match self {
+            Problem::Lost { .. } => ("lost", true),
+            Problem::Duplicated { .. } => ("duplicated", true),
+            Problem::Reordered { .. } => ("reordered", true),
+            Problem::Skipped { is_before_faults } => ("skipped", !is_before_faults),
+            Problem::AbortedDelivered => ("aborted-delivered", true),
+            Problem::HangingTransaction => ("hanging-transaction", true),
+            Problem::OpenTransaction => ("open-transaction", false),
+            Problem::Abandoned => ("abandoned", false),
+            Problem::Redelivered => ("redelivered", false),
+            Problem::StalledOnLeader | Problem::StalledOnGroup => ("stalled", false),
+            Problem::RiskyAcks | Problem::RiskyRetries => ("risky-setting", false),
+        };
+        Finding {
+            kind,
+            is_failure,
+            count: tally.count,
+            description: self.description(tally),
+            fix: self.fix(peer, settings),
+            at_ms: tally.at_ms,
+        }
+    }
+
+    fn description(self, Tally { count, example, .. }: &Tally) -> String {
+        let records = records(*count);
+        let (what, why) = match self {
+            Problem::Lost { acks: 0, .. } => (
+                format!("{records} sent with acks=0 and never stored"),
+                "With acks=0 the client does not learn whether a broker received a record.",
+            ),
+            Problem::Lost { acks: 1, .. } => (
+                format!("{records} acknowledged and then lost"),
+                "With acks=1 the leader acknowledges before its followers have the record, and a new leader lacks it.",
+            ),
+            Problem::Lost { durability, .. } => (
+                format!("{records} acknowledged with acks=all and then lost"),
+                durability.explain().0,
+            ),
+            Problem::Duplicated { is_idempotent } => (
+                format!("{records} stored twice"),
+                match is_idempotent {
+                    true => {
+                        "The producer is idempotent, so the broker should have recognized the retry."
+                    }
+                    false => {
+                        "The first attempt was stored without an acknowledgement, and the client retried it without idempotence."
+                    }
+                },
+            ),
+            Problem::Reordered { is_idempotent } => (
+                format!("{records} stored behind records that were sent later"),
+                match is_idempotent {
+                    true => "The producer is idempotent, so the broker should have kept the order.",
+                    false => "The first attempt failed, and later records overtook the retry.",
+                },
+            ),
+            Problem::Skipped { is_before_faults } => (
+                format!("{records} never delivered to the group, which committed a later offset"),
+                match is_before_faults {
+                    true => "No fault had begun, so the application may have meant it.",
+                    false => {
+                        "The consumer's position jumped ahead, by a reset or a seek, or it committed a wrong offset."
+                    }
+                },
+            ),
+            Problem::AbortedDelivered => (
+                format!("{records} delivered from aborted transactions"),
+                "The consumer reads uncommitted records.",
+            ),
+            Problem::HangingTransaction => (
+                format!("{records} left in a transaction that no coordinator will end"),
+                "It blocks read_committed consumers until it is aborted by hand.",
+            ),
+            Problem::OpenTransaction => (
+                format!("{records} left in an open transaction at the end"),
+                "It blocks read_committed consumers until it times out or the producer starts again.",
+            ),
+            Problem::Abandoned => (
+                format!("{records} never acknowledged and never stored"),
+                "The client gave up or exited. It may have told the application.",
+            ),
+            Problem::Redelivered => (
+                format!("Up to {records} delivered to the group again"),
+                "A group resumes at its committed offset. The count includes prefetched records that the application never saw.",
+            ),
+            Problem::StalledOnLeader => {
+                return format!(
+                    "The client waited {example} for a node that did not answer, and then went on with another leader. \
+                 With a quorum, the cluster replaces a silent leader after broker.session.timeout.ms (2 s by default)."
+                );
+            }
+            Problem::StalledOnGroup => {
+                return format!(
+                    "The consumer waited {example} to join its group. A group waits for a silent member, also for \
+                 the consumer's own earlier session, until that session times out."
+                );
+            }
+            Problem::RiskyAcks => {
+                return format!(
+                    "No loss was seen in this run, but with {example} a failover can lose records."
+                );
+            }
+            Problem::RiskyRetries => {
+                return "No duplicate was seen in this run, but without idempotence a retry can \
+                 store records twice or out of order."
+                    .to_owned();
+            }
+        };
+        format!("{what} (first: {example}). {why}")
+    }
+
+    fn fix(self, peer: &Peer, settings: &Settings) -> String {
+        let Settings {
+            acks_all,
+            idempotence,
+            ..
+        } = settings;
+        match self {
+            Problem::Lost { acks: -1, durability } => durability.explain().1.to_owned(),
+            Problem::Lost { durability: Durability::Full, .. } | Problem::RiskyAcks => format!("Set {acks_all}."),
+            Problem::Lost { durability, .. } => format!("Set {acks_all}. {}", durability.explain().1),
+            Problem::Duplicated { is_idempotent: true }
+            | Problem::Reordered { is_idempotent: true }
+            | Problem::HangingTransaction => CLUSTER_FAULT.to_owned(),
+            Problem::Duplicated { .. } | Problem::Reordered { .. } | Problem::RiskyRetries => {
+                format!("Set {idempotence}. It needs {acks_all}.")
+            }
+            Problem::Skipped { .. } => format!(
+                "Set {}, do not seek forward, and commit the last processed offset plus one.",
+                settings.reset_earliest
+            ),
+            Problem::AbortedDelivered => format!("Set {}.", settings.read_committed),
+            Problem::OpenTransaction => {
+                "Commit or abort on SIGTERM. A lower transaction timeout shortens the block after a crash.".to_owned()
+            }
+            Problem::Abandoned => format!(
+                "Check the result of every send, flush before exiting, and raise {} to outlast a failover.",
+                settings.delivery_timeout
+            ),
+            Problem::Redelivered => {
+                "Make processing idempotent, or commit offsets in a transaction with the results.".to_owned()
+            }
+            Problem::StalledOnLeader => format!("Lower {}, for example to 5 s.", settings.request_timeout),
+            Problem::StalledOnGroup => match peer.session_timeout_ms {
+                Some(ms) => format!("Lower {} (now {ms} ms; brokers accept 6 s by default).", settings.session_timeout),
+                None => "Lower the group's consumer.session.timeout.ms, and the brokers' \
+                    group.consumer.min.session.timeout.ms.".to_owned(),
+            },
+        }
+    }
+}
+
+impl Durability {
+    /// Returns the cause of a loss, and its fix.
+    fn explain(self) -> (&'static str, &'static str) {
+        match self {
+            Durability::Full => (
+                "The client's and the topic's settings are safe.",
+                CLUSTER_FAULT,
+            ),
+            Durability::OneReplica => (
+                "The partition has only one replica.",
+                "Create the topic with replication factor 3.",
+            ),
+            Durability::OneInSyncReplica => (
+                "With min.insync.replicas=1 the leader acknowledges alone while its followers are away.",
+                "Set min.insync.replicas=2 on the topic.",
+            ),
+            Durability::UncleanElection => (
+                "The topic lets a replica that lacks records become leader.",
+                "Set unclean.leader.election.enable=false on the topic.",
+            ),
+            Durability::NoFsync => (
+                "The topic acknowledges before fsync, so a power loss of all replicas loses records.",
+                "Set flush.messages=1 on the topic.",
+            ),
+        }
+    }
+}
+
+/// Returns "1 record was" or "2 records were".
+pub(super) fn records(count: u64) -> String {
+    match count {
+        1 => "1 record was".to_owned(),
+        _ => format!("{count} records were"),
+    }
+}

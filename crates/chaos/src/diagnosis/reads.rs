@@ -1,0 +1,284 @@
+//! Judges what consumers were delivered, and what their groups committed.
+//!
+//! A Fetch names no group. A record counts as delivered to a group if any client got it that runs
+//! in the process of one of the group's clients. That can hide a skip, but cannot invent one.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use ottla_client::TopicPartition;
+
+use super::{
+    log::{Log, State},
+    problem::Problem,
+    report::Report,
+    trace::{ClientIndex, Commit, Delivery, GroupOffsets, Trace, Traffic},
+};
+use crate::clock::RunMs;
+
+pub(super) fn first_offset_needed(trace: &Trace, traffic: &Traffic) -> Option<i64> {
+    let groups = traffic
+        .groups
+        .keys()
+        .map(|name| Group::new(trace, traffic, name));
+    let skipped = groups.filter_map(|group| Some(group.undelivered()?.1.first()?.start));
+    let uncommitted = traffic
+        .deliveries
+        .iter()
+        .filter(|delivery| delivery.may_be_aborted);
+    skipped
+        .chain(uncommitted.map(|delivery| delivery.offsets.start))
+        .min()
+}
+
+pub(super) fn judge(
+    trace: &Trace,
+    partition: &TopicPartition,
+    traffic: &Traffic,
+    log: Option<&Log>,
+    reports: &mut [Report<'_>],
+) {
+    for client in traffic.first_positions.keys() {
+        reports[*client].has_fetched = true;
+    }
+    follow_deliveries(trace, partition, traffic, reports);
+    for name in traffic.groups.keys() {
+        let group = Group::new(trace, traffic, name);
+        group.measure_commits(reports);
+        if let Some(log) = log {
+            group.find_skips(partition, log, reports);
+        }
+    }
+    let Some(log) = log else {
+        return;
+    };
+    for delivery in traffic
+        .deliveries
+        .iter()
+        .filter(|delivery| delivery.may_be_aborted)
+    {
+        if let Some((offset, count)) = count(log, &delivery.offsets, State::Aborted) {
+            let example = || format!("{partition} at offset {offset}");
+            reports[delivery.client].add(
+                Problem::AbortedDelivered,
+                count,
+                delivery.at_ms,
+                &example,
+            );
+        }
+    }
+}
+
+/// Returns the first offset and the number of the records in `offsets` that are in `state`.
+fn count(log: &Log, offsets: &Range<i64>, state: State) -> Option<(i64, u64)> {
+    let batches = log
+        .overlapping(offsets)
+        .iter()
+        .filter(|batch| batch.state == state);
+    let first = batches.clone().next()?.offsets.start.max(offsets.start);
+    Some((first, batches.map(|batch| batch.count_in(offsets)).sum()))
+}
+
+/// Whose progress a delivery continues.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Reader<'a> {
+    Group(&'a str),
+    Client(ClientIndex),
+}
+
+/// Counts deliveries and redeliveries, and measures how long each record waited for its reader.
+fn follow_deliveries(
+    trace: &Trace,
+    partition: &TopicPartition,
+    traffic: &Traffic,
+    reports: &mut [Report<'_>],
+) {
+    let acknowledged = traffic.attempts.iter().filter_map(|sent| {
+        let base = sent.offset()?;
+        Some((
+            base.saturating_add_unsigned(sent.count),
+            base,
+            sent.ended_ms,
+        ))
+    });
+    let mut acknowledged = Vec::from_iter(acknowledged);
+    acknowledged.sort_unstable();
+    let available_ms = |offsets: Range<i64>| {
+        let index = acknowledged.partition_point(|(end, ..)| *end <= offsets.start);
+        let (_, base, at_ms) = acknowledged.get(index)?;
+        (*base < offsets.end).then_some(*at_ms)
+    };
+    // The highest offset so far, and the last delivery.
+    let mut progress = BTreeMap::<Reader<'_>, (i64, &Delivery)>::new();
+    for delivery in &traffic.deliveries {
+        let (peer, report) = (
+            &trace.clients[delivery.client],
+            &mut reports[delivery.client],
+        );
+        let Range { start, end } = delivery.offsets;
+        report.delivered += delivery.count;
+        let reader = match peer.groups.first() {
+            Some(group) if peer.groups.len() == 1 => Reader::Group(group),
+            _ => Reader::Client(delivery.client),
+        };
+        let (highest, last_ms) = match progress.get(&reader) {
+            Some((highest, last)) => (*highest, last.at_ms),
+            None => (start, 0),
+        };
+        if let (Reader::Group(group), Ok(again)) =
+            (&reader, u64::try_from(highest.min(end) - start))
+        {
+            report.add(
+                Problem::Redelivered,
+                again.min(delivery.count),
+                delivery.at_ms,
+                &|| format!("{partition} at offset {start}, group {group}"),
+            );
+        }
+        let started_ms = peer.active.map_or(0, |(first_ms, _)| first_ms);
+        let ready_ms = available_ms(start..end).unwrap_or(delivery.created_ms);
+        let since_ms = ready_ms.max(last_ms).max(started_ms).min(delivery.at_ms);
+        report.stall(since_ms..delivery.at_ms, Some(delivery.node), true);
+        progress.insert(reader, (highest.max(end), delivery));
+    }
+    // A group that never resumed.
+    for (reader, (highest, last)) in progress {
+        let times = available_ms(highest..i64::MAX).zip(trace.clients[last.client].last_read_ms);
+        if let (Reader::Group(_), Some((ready_ms, until_ms))) = (reader, times)
+            && ready_ms.max(last.at_ms) < until_ms
+        {
+            reports[last.client].stall(ready_ms.max(last.at_ms)..until_ms, None, true);
+        }
+    }
+}
+
+/// One group on one partition.
+struct Group<'a> {
+    name: &'a str,
+    trace: &'a Trace,
+    traffic: &'a Traffic,
+    offsets: &'a GroupOffsets,
+    /// What the group's processes were delivered.
+    deliveries: Vec<&'a Delivery>,
+    /// Where the group began to read.
+    start: Option<i64>,
+}
+
+impl<'a> Group<'a> {
+    fn new(trace: &'a Trace, traffic: &'a Traffic, name: &'a str) -> Group<'a> {
+        let offsets = &traffic.groups[name];
+        let is_member = |client: ClientIndex| trace.clients[client].groups.contains(name);
+        let members = (0..trace.clients.len()).filter(|client| is_member(*client));
+        let clients = members.chain(offsets.commits.iter().map(|commit| commit.client));
+        let pids = BTreeSet::from_iter(clients.map(|client| trace.clients[client].pid));
+        let is_related = |client: ClientIndex| {
+            let pid = trace.clients[client].pid;
+            pid.is_none() || pids.contains(&None) || pids.contains(&pid)
+        };
+        let first_position = |counts: &dyn Fn(ClientIndex) -> bool| {
+            let positions = traffic
+                .first_positions
+                .iter()
+                .filter(|(client, _)| counts(**client));
+            positions.map(|(_, offset)| *offset).min()
+        };
+        Group {
+            name,
+            trace,
+            traffic,
+            offsets,
+            deliveries: Vec::from_iter(
+                traffic
+                    .deliveries
+                    .iter()
+                    .filter(|got| is_related(got.client)),
+            ),
+            start: first_position(&is_member).or_else(|| first_position(&is_related)),
+        }
+    }
+
+    /// Returns the last commit, and the offsets below it that the group was never delivered.
+    /// Offsets that a tool or an unseen member has moved the group past do not count.
+    fn undelivered(&self) -> Option<(&'a Commit, Vec<Range<i64>>)> {
+        let (commits, clients) = (&self.offsets.commits, &self.trace.clients);
+        let last = commits.iter().rfind(|commit| commit.is_accepted)?;
+        let has_members = commits.iter().any(|commit| !commit.is_standalone);
+        let readers = self.traffic.first_positions.keys();
+        let readers = BTreeSet::from_iter(readers.map(|client| clients[*client].pid));
+        let resets = commits.iter().filter(|commit| {
+            commit.is_standalone && (has_members || !readers.contains(&clients[commit.client].pid))
+        });
+        let seen = BTreeSet::from_iter(commits.iter().map(|commit| commit.offset));
+        let unseen = self.offsets.fetched.difference(&seen).copied();
+        let mut next =
+            (resets.map(|commit| commit.offset).chain(unseen)).fold(self.start?, i64::max);
+
+        let ranges = self
+            .deliveries
+            .iter()
+            .map(|got| (got.offsets.start, got.offsets.end));
+        let mut ranges = Vec::from_iter(ranges.filter(|(start, _)| *start < last.offset));
+        ranges.sort_unstable();
+        let mut holes = Vec::new();
+        for (start, end) in ranges.into_iter().chain([(last.offset, last.offset)]) {
+            if start > next {
+                holes.push(next..start);
+            }
+            next = next.max(end);
+        }
+        Some((last, holes))
+    }
+
+    fn find_skips(&self, partition: &TopicPartition, log: &Log, reports: &mut [Report<'_>]) {
+        let Some((commit, holes)) = self.undelivered() else {
+            return;
+        };
+        for hole in holes {
+            // The consumer may have been moved past the records that a deletion removed.
+            let removed = log.offsets.start.min(hole.end) - hole.start;
+            reports[commit.client].unchecked_others += u64::try_from(removed).unwrap_or(0);
+            let hole = hole.start.max(log.offsets.start)..hole.end;
+            let Some((offset, count)) = count(log, &hole, State::Committed) else {
+                continue;
+            };
+            let jump = self
+                .deliveries
+                .iter()
+                .find(|got| got.offsets.start >= hole.end);
+            let (client, at_ms) = jump.map_or((commit.client, commit.sent_ms), |got| {
+                (got.client, got.at_ms)
+            });
+            let report = &mut reports[client];
+            let is_before_faults = report.faults.iter().all(|fault| at_ms < fault.start_ms);
+            report.add(Problem::Skipped { is_before_faults }, count, at_ms, &|| {
+                format!("{partition} at offset {offset}, group {}", self.name)
+            });
+        }
+    }
+
+    fn measure_commits(&self, reports: &mut [Report<'_>]) {
+        // When each offset was first reached.
+        let mut reached: Vec<(i64, RunMs)> = Vec::new();
+        for got in &self.deliveries {
+            if reached.last().is_none_or(|(end, _)| *end < got.offsets.end) {
+                reached.push((got.offsets.end, got.at_ms));
+            }
+        }
+        let mut highest = self.start.unwrap_or(i64::MAX);
+        for commit in self
+            .offsets
+            .commits
+            .iter()
+            .filter(|commit| commit.is_accepted)
+        {
+            let index = reached.partition_point(|(end, _)| *end < commit.offset);
+            if let Some((_, at_ms)) = reached.get(index).filter(|_| commit.offset > highest) {
+                let delay_ms = commit.sent_ms.saturating_sub(*at_ms);
+                reports[commit.client].commit_delays_ms.push(delay_ms);
+                highest = commit.offset;
+            }
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! Collects the evidence about one client from all partitions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use ottla_client::{BrokerId, TopicPartition};
+
+use super::{
+    library::{Settings, settings},
+    problem::{Problem, Tally, records},
+    trace::{Attempt, Peer, Wait},
+};
+use crate::{
+    clock::RunMs,
+    observed::{Client, Window},
+};
+
+/// A stall of this length is far longer than a failover, and is explained if a wait shows why.
+const LONG_STALL_MS: u64 = 8_000;
+
+pub(super) struct Report<'a> {
+    pub peer: &'a Peer,
+    pub faults: &'a [Window],
+    pub acknowledged: u64,
+    pub delivered: u64,
+    pub has_fetched: bool,
+    /// Records whose fate the log no longer shows: acknowledged ones, and others.
+    pub unchecked_acknowledged: u64,
+    pub unchecked_others: u64,
+    /// Records in the log whose last attempt was not acknowledged.
+    pub stored_unacknowledged: u64,
+    /// The last attempt of each record that was never stored, by the record's content.
+    pub abandoned: BTreeMap<u64, (&'a TopicPartition, &'a Attempt)>,
+    /// For each commit that advanced: the time since its last record was delivered.
+    pub commit_delays_ms: Vec<u64>,
+    /// The first use and the records of each `(acks, is idempotent, is transactional)`.
+    producers: BTreeMap<(i16, bool, bool), (RunMs, u64)>,
+    tallies: BTreeMap<Problem, Tally>,
+    stalls_ms: Vec<Option<u64>>,
+    /// The longest wait that explains a stall, for each cause and fault.
+    long_waits: BTreeMap<(Problem, usize), &'a Range<RunMs>>,
+    /// By second.
+    latencies: BTreeMap<u64, (RunMs, u64)>,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(peer: &'a Peer, faults: &'a [Window]) -> Report<'a> {
+        Report {
+            peer,
+            faults,
+            acknowledged: 0,
+            delivered: peer.share_records,
+            has_fetched: false,
+            unchecked_acknowledged: 0,
+            unchecked_others: 0,
+            stored_unacknowledged: 0,
+            abandoned: BTreeMap::new(),
+            commit_delays_ms: Vec::new(),
+            producers: BTreeMap::new(),
+            tallies: BTreeMap::new(),
+            stalls_ms: vec![None; faults.len()],
+            long_waits: BTreeMap::new(),
+            latencies: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        problem: Problem,
+        count: u64,
+        at_ms: RunMs,
+        example: &dyn Fn() -> String,
+    ) {
+        if count == 0 {
+            return;
+        }
+        let tally = self.tallies.entry(problem).or_insert(Tally {
+            count: 0,
+            at_ms: RunMs::MAX,
+            example: String::new(),
+        });
+        tally.count += count;
+        if at_ms < tally.at_ms {
+            (tally.at_ms, tally.example) = (at_ms, example());
+        }
+    }
+
+    pub(super) fn produced(&mut self, sent: &Attempt) {
+        let key = (sent.acks, sent.is_idempotent(), sent.is_transactional);
+        let (first_ms, count) = self.producers.entry(key).or_insert((sent.sent_ms, 0));
+        (*first_ms, *count) = (sent.sent_ms.min(*first_ms), *count + sent.count);
+    }
+
+    pub(super) fn latency(&mut self, during: Range<RunMs>) {
+        let slowest = self.latencies.entry(during.end / 1000).or_default();
+        if length(&during) >= slowest.1 {
+            *slowest = (during.end, length(&during));
+        }
+    }
+
+    /// Notes a time without progress. `leader` is the node that ended it, if any did.
+    pub(super) fn stall(&mut self, during: Range<RunMs>, leader: Option<BrokerId>, is_read: bool) {
+        for (index, fault) in self.faults.iter().enumerate() {
+            if during.end < fault.start_ms || during.start > fault.end_ms {
+                continue;
+            }
+            let stall = during.start.max(fault.start_ms)..during.end;
+            self.stalls_ms[index] = self.stalls_ms[index].max(Some(length(&stall)));
+            if length(&stall) < LONG_STALL_MS {
+                continue;
+            }
+            for Wait {
+                leader: silent,
+                during: wait,
+            } in &self.peer.waits
+            {
+                let problem = match (silent, leader) {
+                    (Some(silent), Some(leader)) if *silent != leader => Problem::StalledOnLeader,
+                    (None, _) if is_read => Problem::StalledOnGroup,
+                    _ => continue,
+                };
+                let shared = wait.start.max(stall.start)..wait.end.min(stall.end);
+                if length(&shared) >= LONG_STALL_MS {
+                    let longest = self.long_waits.entry((problem, index)).or_insert(wait);
+                    *longest = std::cmp::max_by_key(*longest, wait, |wait| length(wait));
+                }
+            }
+        }
+    }
+
+    /// Without `is_complete` the evidence may mislead, so only the counts are kept.
+    pub(super) fn finish(mut self, name: String, is_complete: bool) -> Client {
+        self.add_long_waits();
+        self.add_risks();
+        let (peer, settings) = (self.peer, settings(self.peer));
+        let findings = self.tallies.iter().filter(|_| is_complete);
+        let mut findings =
+            Vec::from_iter(findings.map(|(problem, tally)| problem.explain(tally, peer, settings)));
+        findings.sort_by_key(|finding| !finding.is_failure);
+        self.commit_delays_ms.sort_unstable();
+        Client {
+            name,
+            software: (peer.software.as_ref()).map(|(name, version)| format!("{name} {version}")),
+            roles: self.roles(),
+            records_acknowledged: self.acknowledged,
+            records_delivered: self.delivered,
+            findings,
+            unknowns: if is_complete {
+                self.unknowns(settings)
+            } else {
+                Vec::new()
+            },
+            stalls_ms: self.stalls_ms,
+            latencies: self.latencies.into_values().collect(),
+        }
+    }
+
+    fn add_long_waits(&mut self) {
+        for ((problem, _), wait) in std::mem::take(&mut self.long_waits) {
+            self.add(problem, 1, wait.start, &|| {
+                format!("{} s", length(wait) / 1000)
+            });
+        }
+    }
+
+    fn add_risks(&mut self) {
+        let has = |test: fn(&Problem) -> bool| self.tallies.keys().any(test);
+        let has_lost = has(|problem| matches!(problem, Problem::Lost { .. }));
+        let has_retried = has(|problem| {
+            matches!(
+                problem,
+                Problem::Duplicated { .. } | Problem::Reordered { .. }
+            )
+        });
+        for ((acks, is_idempotent, _), (at_ms, count)) in self.producers.clone() {
+            if acks != -1 && !has_lost {
+                self.add(Problem::RiskyAcks, count, at_ms, &|| format!("acks={acks}"));
+            }
+            if acks != 0 && !is_idempotent && !has_retried {
+                self.add(Problem::RiskyRetries, count, at_ms, &String::new);
+            }
+        }
+    }
+
+    fn roles(&self) -> Vec<String> {
+        let mut roles = Vec::new();
+        for (acks, is_idempotent, is_transactional) in self.producers.keys() {
+            let acks = if *acks == -1 {
+                "all"
+            } else {
+                &acks.to_string()
+            };
+            let kind = match (is_idempotent, is_transactional) {
+                (_, true) => "transactional",
+                (true, false) => "idempotent",
+                (false, false) => "not idempotent",
+            };
+            roles.push(format!("producer, acks={acks}, {kind}"));
+        }
+        let list =
+            |names: &BTreeSet<String>| Vec::from_iter(names.iter().map(String::as_str)).join(", ");
+        let Peer {
+            groups,
+            share_groups,
+            ..
+        } = self.peer;
+        match (self.has_fetched, groups.is_empty()) {
+            (true, true) => roles.push("consumer without a group".to_owned()),
+            (true, false) => roles.push(format!("consumer in group {}", list(groups))),
+            (false, false) => roles.push(format!("client of group {}", list(groups))),
+            (false, true) => {}
+        }
+        if !share_groups.is_empty() {
+            roles.push(format!("consumer in share group {}", list(share_groups)));
+        }
+        roles
+    }
+
+    fn unknowns(&self, settings: &Settings) -> Vec<String> {
+        let mut unknowns = Vec::new();
+        if !self.producers.is_empty() {
+            unknowns.push(
+                "Brokers cannot see records that the client never sent, delivery errors that the application \
+                 ignores, or whether equal records are the application's own retries."
+                    .to_owned(),
+            );
+        }
+        if self.stored_unacknowledged > 0 {
+            unknowns.push(format!(
+                "{} stored, but not acknowledged to the client. Sending one again with a new timestamp \
+                 makes a duplicate that looks like a new record.",
+                records(self.stored_unacknowledged)
+            ));
+        }
+        if let count @ 1.. = self.unchecked_acknowledged + self.unchecked_others {
+            unknowns.push(format!(
+                "{} not checked, because retention, compaction or a deletion has removed that part of the log.",
+                records(count)
+            ));
+        }
+        if let Some(median) = self.commit_delays_ms.get(self.commit_delays_ms.len() / 2) {
+            let fix = match self.peer.transactional_ids.is_empty() {
+                true => settings.commit_after_processing,
+                false => "write all results in the transaction that commits the offsets",
+            };
+            unknowns.push(format!(
+                "Brokers cannot see whether a record was processed before its offset was committed. Commits \
+                 followed the delivery after {median} ms (median; shortest {} ms). If processing ends later, \
+                 a crash of the application skips records. To be safe, {fix}.",
+                self.commit_delays_ms[0]
+            ));
+        }
+        if self.peer.groups.len() > 1 && self.has_fetched {
+            unknowns.push(
+                "A fetch does not name its group, and this client.id is in several, so redeliveries are not \
+                 counted. Give each consumer its own client.id."
+                    .to_owned(),
+            );
+        }
+        if !self.peer.share_groups.is_empty() {
+            unknowns.push(
+                "The acknowledgements, redeliveries and stalls of share groups are not checked."
+                    .to_owned(),
+            );
+        }
+        unknowns
+    }
+}
+
+fn length(range: &Range<RunMs>) -> u64 {
+    range.end.saturating_sub(range.start)
+}

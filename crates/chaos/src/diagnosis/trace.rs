@@ -1,0 +1,226 @@
+//! What the proxy saw pass between the clients and the brokers.
+//!
+//! A response is in the trace only if it was written to a client that was still connected.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use ottla_client::{BrokerId, TopicPartition};
+use ottla_records::{
+    BATCH_OVERHEAD, BatchError, BatchHeader, RecordIter, TimestampType, decompress,
+};
+
+use crate::clock::RunMs;
+
+/// Largest size of a decompressed batch.
+const BATCH_BYTES_MAX: usize = 128 << 20;
+
+/// An index into [`Trace::clients`].
+pub(crate) type ClientIndex = usize;
+
+#[derive(Default)]
+pub(crate) struct Trace {
+    pub clients: Vec<Peer>,
+    pub partitions: BTreeMap<TopicPartition, Traffic>,
+    /// Why the trace is incomplete.
+    pub gaps: BTreeSet<String>,
+}
+
+/// The connections of one process that share a `client.id`.
+#[derive(Default)]
+pub(crate) struct Peer {
+    pub id: String,
+    /// `None` for a process of another user or in another container.
+    pub pid: Option<u32>,
+    /// Name and version of the library (KIP-511).
+    pub software: Option<(String, String)>,
+    /// The groups that it joined or committed for, outside transactions.
+    pub groups: BTreeSet<String>,
+    pub share_groups: BTreeSet<String>,
+    pub share_records: u64,
+    /// Its transactional ids, by producer id.
+    pub transactional_ids: BTreeMap<i64, String>,
+    /// From its last JoinGroup. In the other protocols the broker sets it.
+    pub session_timeout_ms: Option<i32>,
+    /// Its first and last request that produced, fetched or belonged to a group.
+    pub active: Option<(RunMs, RunMs)>,
+    /// Its last request as a consumer.
+    pub last_read_ms: Option<RunMs>,
+    pub waits: Vec<Wait>,
+}
+
+/// A request that stayed unanswered for seconds.
+pub(crate) struct Wait {
+    /// The node that got the Produce or Fetch, or `None` for a wait to join a group.
+    pub leader: Option<BrokerId>,
+    pub during: Range<RunMs>,
+}
+
+/// One partition's requests, each list in the order of time.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    pub attempts: Vec<Attempt>,
+    pub deliveries: Vec<Delivery>,
+    /// The offset of each client's first successful fetch, even if that returned nothing.
+    pub first_positions: BTreeMap<ClientIndex, i64>,
+    pub groups: BTreeMap<String, GroupOffsets>,
+    /// The topic's id at the first attempt or delivery, if a Metadata response had it.
+    pub topic_id: Option<u128>,
+    /// Whether a client deleted the topic after using it.
+    pub is_deleted: bool,
+}
+
+/// One batch in one Produce request.
+pub(crate) struct Attempt {
+    pub client: ClientIndex,
+    pub connection: u64,
+    pub node: BrokerId,
+    pub acks: i16,
+    pub id: BatchId,
+    pub is_transactional: bool,
+    pub count: u64,
+    /// The timestamp of its first record, in Unix milliseconds.
+    pub timestamp: i64,
+    /// That timestamp on the run's axis, or 0 if it is earlier. Applications may set any.
+    pub created_ms: RunMs,
+    pub sent_ms: RunMs,
+    /// When the client got the response, or the connection closed.
+    pub ended_ms: RunMs,
+    pub outcome: Outcome,
+    /// Empty for an idempotent batch, unless it or an earlier one went unacknowledged.
+    pub records: Vec<RecordId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// Also every attempt with acks=0.
+    Unanswered,
+    /// With the base offset, which the response to a duplicate may lack.
+    Acknowledged(Option<i64>),
+    /// With the error code. The batch may have been stored all the same.
+    Failed(i16),
+}
+
+/// Recognizes a batch in the log, even if the broker recompressed it or set its append time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum BatchId {
+    Idempotent {
+        producer_id: i64,
+        epoch: i16,
+        sequence: i32,
+    },
+    /// A hash of the records.
+    Plain(u64),
+}
+
+/// Recognizes a record in another batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RecordId {
+    /// A hash of key, value and headers.
+    pub content: u64,
+    pub timestamp: i64,
+}
+
+/// The records of one partition in one Fetch response.
+pub(crate) struct Delivery {
+    pub client: ClientIndex,
+    pub node: BrokerId,
+    /// From the requested offset to the end of the last complete batch, with markers and gaps.
+    pub offsets: Range<i64>,
+    /// Without transaction markers.
+    pub count: u64,
+    /// Whether it has transactional batches, and the client asked for `read_uncommitted`.
+    pub may_be_aborted: bool,
+    /// The first batch's timestamp on the run's axis, or 0 if it is earlier.
+    pub created_ms: RunMs,
+    pub at_ms: RunMs,
+}
+
+/// One group's offsets of one partition.
+#[derive(Default)]
+pub(crate) struct GroupOffsets {
+    pub commits: Vec<Commit>,
+    /// The committed offsets that OffsetFetch returned.
+    pub fetched: BTreeSet<i64>,
+}
+
+pub(crate) struct Commit {
+    pub client: ClientIndex,
+    pub offset: i64,
+    /// Whether it came from outside the group's membership, like an admin tool's.
+    pub is_standalone: bool,
+    /// Whether the client was told that it, and its transaction if any, succeeded.
+    pub is_accepted: bool,
+    pub sent_ms: RunMs,
+}
+
+impl Attempt {
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        matches!(self.outcome, Outcome::Acknowledged(_))
+    }
+
+    /// Returns the base offset that the client was told.
+    pub(crate) fn offset(&self) -> Option<i64> {
+        match self.outcome {
+            Outcome::Acknowledged(offset) => offset,
+            Outcome::Unanswered | Outcome::Failed(_) => None,
+        }
+    }
+
+    pub(crate) fn is_idempotent(&self) -> bool {
+        matches!(self.id, BatchId::Idempotent { .. })
+    }
+}
+
+impl Traffic {
+    pub(crate) fn is_used(&self) -> bool {
+        !self.attempts.is_empty() || !self.deliveries.is_empty()
+    }
+}
+
+impl BatchId {
+    /// Returns the id of a batch that has a producer id.
+    pub(crate) fn from_header(header: &BatchHeader) -> Option<BatchId> {
+        (header.producer_id >= 0).then_some(BatchId::Idempotent {
+            producer_id: header.producer_id,
+            epoch: header.producer_epoch,
+            sequence: header.base_sequence,
+        })
+    }
+
+    pub(crate) fn from_records(records: &[RecordId]) -> BatchId {
+        let mix = |hash: u64, word: u64| {
+            (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        };
+        let mut hash = records.len() as u64;
+        for record in records {
+            hash = mix(mix(hash, record.content), record.timestamp.cast_unsigned());
+        }
+        BatchId::Plain(hash)
+    }
+}
+
+/// Identifies the records of one complete batch, by the timestamps that their producer set.
+pub(crate) fn record_ids(batch: &[u8]) -> Result<Vec<RecordId>, BatchError> {
+    let mut header = BatchHeader::parse(batch)?;
+    header.attributes = (header.attributes).with_timestamp_type(TimestampType::CreateTime);
+    let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
+    let body = decompress(header.attributes.codec()?, body, BATCH_BYTES_MAX)?;
+    let mut ids = Vec::new();
+    for record in RecordIter::new(&header, &body) {
+        let record = record?;
+        let mut rest = record.key.map_or(0, crc32c::crc32c);
+        for header in &record.headers {
+            rest = crc32c::crc32c_append(rest, header.key);
+            rest = crc32c::crc32c_append(rest, header.value.unwrap_or_default());
+        }
+        ids.push(RecordId {
+            content: u64::from(record.value.map_or(0, crc32c::crc32c)) << 32 | u64::from(rest),
+            timestamp: record.timestamp,
+        });
+    }
+    ids.shrink_to_fit();
+    Ok(ids)
+}

@@ -1,0 +1,418 @@
+//! Finds each produced batch in the log, and judges what was lost, stored twice or reordered.
+//!
+//! Without idempotence nothing marks a retry, and clients may put a retried record in another
+//! batch. A record counts as retried if it was sent again, with the same key, value, headers and
+//! timestamp, after an attempt that had ended for the client without an acknowledgement. Once a
+//! client has sent such an equal record in any other way, that record proves nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::{ErrorCode, TopicPartition};
+
+use super::{
+    log::{Log, OpenTransaction, State},
+    problem::Problem,
+    report::Report,
+    trace::{Attempt, BatchId, ClientIndex, Outcome, RecordId, Trace, Traffic},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    /// With the base offset.
+    Stored(i64),
+    Missing,
+    /// That part of the log is gone.
+    Unknown,
+}
+
+pub(super) fn judge<'a>(
+    partition: &'a TopicPartition,
+    traffic: &'a Traffic,
+    log: Option<&Log>,
+    reports: &mut [Report<'a>],
+) {
+    let attempts = &traffic.attempts;
+    let fates = match log {
+        Some(log) => fates(attempts, log),
+        None => vec![Fate::Unknown; attempts.len()],
+    };
+    let mut by_client = BTreeMap::<ClientIndex, Vec<_>>::new();
+    for sent in attempts.iter().zip(fates) {
+        by_client.entry(sent.0.client).or_default().push(sent);
+    }
+    for (client, attempts) in by_client {
+        let (stream, report) = (Stream::new(partition, attempts), &mut reports[client]);
+        stream.measure(report);
+        stream.find_losses(log, report);
+        stream.find_retry_damage(report);
+        if let Some(log) = log {
+            stream.check_sequences(log, report);
+            stream.find_open_transactions(log, report);
+        }
+    }
+}
+
+/// Counts the records that were never stored, unless the application sent them again with success.
+pub(super) fn count_abandoned(trace: &Trace, reports: &mut [Report<'_>]) {
+    for sent in trace
+        .partitions
+        .values()
+        .flat_map(|traffic| &traffic.attempts)
+    {
+        let abandoned = &mut reports[sent.client].abandoned;
+        if sent.is_acknowledged() && !abandoned.is_empty() {
+            for record in &sent.records {
+                abandoned.remove(&record.content);
+            }
+        }
+    }
+    for report in reports {
+        for (partition, sent) in std::mem::take(&mut report.abandoned).into_values() {
+            report.add(
+                Problem::Abandoned,
+                1,
+                sent.sent_ms,
+                &|| match sent.outcome {
+                    Outcome::Failed(code) => {
+                        let name = ErrorCode::from_code(code).map_or("an error", ErrorCode::name);
+                        format!("{partition}, after {name}")
+                    }
+                    _ => format!("{partition}, without a response"),
+                },
+            );
+        }
+    }
+}
+
+/// A stored batch without idempotence belongs to one attempt: the one that was acknowledged with
+/// its offset, or else the first equal one that can have reached it.
+fn fates(attempts: &[Attempt], log: &Log) -> Vec<Fate> {
+    let data = log
+        .batches
+        .iter()
+        .filter(|batch| batch.state != State::Marker);
+    let mut unclaimed = BTreeSet::from_iter(data.map(|batch| (batch.id, batch.offsets.start)));
+    let mut claim = |sent: &Attempt, from: i64, to: i64| {
+        let (first, last) = if sent.is_idempotent() {
+            (0, i64::MAX)
+        } else {
+            (from, to)
+        };
+        match unclaimed
+            .range((sent.id, first)..=(sent.id, last))
+            .next()
+            .copied()
+        {
+            Some(found) => {
+                if !sent.is_idempotent() {
+                    unclaimed.remove(&found);
+                }
+                Fate::Stored(found.1)
+            }
+            None if from < log.intact_from() => Fate::Unknown,
+            None => Fate::Missing,
+        }
+    };
+    let mut fates = vec![Fate::Unknown; attempts.len()];
+    // A batch is stored behind those that were acknowledged before it was sent: (time, end offset).
+    let mut floors = Vec::new();
+    for (sent, fate) in attempts.iter().zip(&mut fates) {
+        if let Some(offset) = sent.offset() {
+            *fate = claim(sent, offset, offset);
+            if *fate == Fate::Stored(offset) {
+                floors.push((sent.ended_ms, offset.saturating_add_unsigned(sent.count)));
+            }
+        }
+    }
+    floors.sort_unstable();
+    for (sent, fate) in attempts.iter().zip(&mut fates) {
+        if sent.offset().is_none() {
+            let earlier = &floors[..floors.partition_point(|(at_ms, _)| *at_ms < sent.sent_ms)];
+            *fate = claim(sent, earlier.last().map_or(0, |(_, end)| *end), i64::MAX);
+        }
+    }
+    fates
+}
+
+/// One client's attempts on one partition, in the order of sending.
+struct Stream<'a> {
+    partition: &'a TopicPartition,
+    attempts: Vec<(&'a Attempt, Fate)>,
+    /// The attempts of each record without idempotence that had an unacknowledged one, as the
+    /// index of the attempt and the record's position in it. `None` if it was also sent on purpose.
+    histories: BTreeMap<RecordId, Option<Vec<(usize, i64)>>>,
+    /// For each idempotent batch: its first attempt, and the one that decides its outcome.
+    sequences: BTreeMap<BatchId, (usize, usize)>,
+}
+
+impl<'a> Stream<'a> {
+    fn new(partition: &'a TopicPartition, attempts: Vec<(&'a Attempt, Fate)>) -> Stream<'a> {
+        let (mut histories, mut sequences) = (BTreeMap::new(), BTreeMap::new());
+        for (index, (sent, fate)) in attempts.iter().enumerate() {
+            if sent.is_idempotent() {
+                let (_, decisive) = sequences.entry(sent.id).or_insert((index, index));
+                if !attempts[*decisive].0.is_acknowledged() {
+                    *decisive = index;
+                }
+            } else if !sent.is_acknowledged() && (sent.acks != 0 || *fate == Fate::Missing) {
+                histories.extend(sent.records.iter().map(|id| (*id, Some(Vec::new()))));
+            }
+        }
+        for (index, (sent, _)) in attempts.iter().enumerate() {
+            if sent.is_idempotent() || histories.is_empty() {
+                continue;
+            }
+            for (position, record) in (0..).zip(&sent.records) {
+                let Some(entry) = histories.get_mut(record) else {
+                    continue;
+                };
+                *entry = entry.take().filter(|history: &Vec<(usize, i64)>| {
+                    (history.last()).is_none_or(|(last, _)| may_retry(attempts[*last].0, sent))
+                });
+                if let Some(history) = entry {
+                    history.push((index, position));
+                }
+            }
+        }
+        Stream {
+            partition,
+            attempts,
+            histories,
+            sequences,
+        }
+    }
+
+    fn history(&self, record: &RecordId) -> Option<&[(usize, i64)]> {
+        self.histories.get(record)?.as_deref()
+    }
+
+    /// Returns the first attempts of the oldest and the newest record in an attempt.
+    fn origins(&self, index: usize) -> (usize, usize) {
+        let sent = self.attempts[index].0;
+        if let Some((first, _)) = self.sequences.get(&sent.id) {
+            return (*first, *first);
+        }
+        let origin = |record| self.history(record).map_or(index, |history| history[0].0);
+        let mut ends = sent
+            .records
+            .first()
+            .into_iter()
+            .chain(sent.records.last())
+            .map(origin);
+        let oldest = ends.next().unwrap_or(index);
+        (oldest, ends.next().unwrap_or(oldest))
+    }
+
+    /// A client sends nothing while it knows no leader, so a wait begins when the record was
+    /// created, but not before the partition's last acknowledgement.
+    fn measure(&self, report: &mut Report<'_>) {
+        let mut progress_ms = None;
+        for (index, (sent, _)) in self.attempts.iter().enumerate() {
+            report.produced(sent);
+            if sent.acks == 0 {
+                continue;
+            }
+            let first_ms = self.attempts[self.origins(index).0].0.sent_ms;
+            let since_ms = match (progress_ms, sent.created_ms) {
+                (None, _) => first_ms,
+                (Some(progress_ms), 0) => first_ms.max(progress_ms),
+                (Some(progress_ms), created_ms) => first_ms.min(created_ms).max(progress_ms),
+            };
+            let leader = sent.is_acknowledged().then_some(sent.node);
+            report.stall(since_ms..sent.ended_ms, leader, false);
+            if sent.is_acknowledged() {
+                report.latency(since_ms.min(first_ms)..sent.ended_ms);
+                progress_ms = progress_ms.max(Some(sent.ended_ms));
+            }
+        }
+    }
+
+    fn find_losses(&self, log: Option<&Log>, report: &mut Report<'a>) {
+        for (index, &(sent, fate)) in self.attempts.iter().enumerate() {
+            if (self.sequences.get(&sent.id)).is_some_and(|(_, decisive)| *decisive != index) {
+                continue;
+            }
+            if sent.is_acknowledged() {
+                report.acknowledged += sent.count;
+            }
+            let is_promised = sent.is_acknowledged() || sent.acks == 0;
+            match fate {
+                Fate::Stored(_) if is_promised => {}
+                Fate::Unknown if sent.is_acknowledged() => {
+                    report.unchecked_acknowledged += sent.count
+                }
+                Fate::Unknown if is_promised => report.unchecked_others += sent.count,
+                Fate::Missing if is_promised => {
+                    let problem = Problem::Lost {
+                        acks: sent.acks,
+                        durability: log.map(|log| log.durability).unwrap_or_default(),
+                    };
+                    let count = match sent.is_idempotent() {
+                        true => sent.count,
+                        false => self.never_stored(index).count() as u64,
+                    };
+                    report.add(problem, count, sent.ended_ms, &|| self.place(sent.offset()));
+                }
+                // The transaction cannot commit, so the application knows.
+                _ if sent.is_transactional => {}
+                Fate::Unknown => {}
+                Fate::Stored(_) => {
+                    report.stored_unacknowledged += self.last_attempts(index).count() as u64
+                }
+                Fate::Missing => {
+                    for record in self.never_stored(index) {
+                        report
+                            .abandoned
+                            .insert(record.content, (self.partition, sent));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns an attempt's records that were not retried afterwards.
+    fn last_attempts(&self, index: usize) -> impl Iterator<Item = &RecordId> {
+        self.attempts[index].0.records.iter().filter(move |record| {
+            let last = self.history(record).and_then(<[_]>::last);
+            last.is_none_or(|(last, _)| *last == index)
+        })
+    }
+
+    /// Returns those of a missing batch's records for which no other attempt made up.
+    fn never_stored(&self, index: usize) -> impl Iterator<Item = &RecordId> {
+        self.last_attempts(index).filter(|record| {
+            let mut history = self.history(record).into_iter().flatten();
+            history.all(|(attempt, _)| self.attempts[*attempt].1 == Fate::Missing)
+        })
+    }
+
+    fn find_retry_damage(&self, report: &mut Report<'_>) {
+        let is_idempotent = false;
+        let mut overtaken = BTreeMap::new();
+        for history in self.histories.values().flatten() {
+            let (first, last) = (history[0].0, history[history.len() - 1].0);
+            let copies =
+                history
+                    .iter()
+                    .filter_map(|(index, position)| match self.attempts[*index].1 {
+                        Fate::Stored(base) => Some((base, base + position)),
+                        Fate::Missing | Fate::Unknown => None,
+                    });
+            let Some((base, offset)) = copies.clone().min().filter(|_| first != last) else {
+                continue;
+            };
+            let at_ms = self.attempts[last].0.sent_ms;
+            report.add(
+                Problem::Duplicated { is_idempotent },
+                u64::from(copies.clone().count() > 1),
+                at_ms,
+                &|| {
+                    let again = copies.clone().max().map_or(offset, |(_, offset)| offset);
+                    format!("{} at offsets {offset} and {again}", self.partition)
+                },
+            );
+            // An earlier copy may have been removed since.
+            let is_known = history
+                .iter()
+                .all(|(index, _)| self.attempts[*index].1 != Fate::Unknown);
+            let key = (first, last, base);
+            if is_known
+                && *overtaken
+                    .entry(key)
+                    .or_insert_with(|| self.is_overtaken(key))
+            {
+                report.add(Problem::Reordered { is_idempotent }, 1, at_ms, &|| {
+                    self.place(Some(offset))
+                });
+            }
+        }
+    }
+
+    /// Returns whether a newer record was stored below `base` between the attempts `first` and
+    /// `last`. It must share a connection with them: two producers may have one `client.id`.
+    fn is_overtaken(&self, (first, last, base): (usize, usize, i64)) -> bool {
+        let connections = [first, last].map(|index| self.attempts[index].0.connection);
+        (first + 1..last).any(|index| {
+            let (sent, fate) = self.attempts[index];
+            let is_ambiguous = |record| matches!(self.histories.get(record), Some(None));
+            matches!(fate, Fate::Stored(offset) if offset < base)
+                && connections.contains(&sent.connection)
+                && self.origins(index).1 > first
+                && !sent.records.last().is_some_and(is_ambiguous)
+        })
+    }
+
+    /// Checks that the log has each idempotent batch once, in the order of its sequence (KIP-98).
+    fn check_sequences(&self, log: &Log, report: &mut Report<'_>) {
+        let is_idempotent = true;
+        let (mut seen, mut highest) = (BTreeSet::new(), BTreeMap::new());
+        for batch in &log.batches {
+            let (
+                BatchId::Idempotent {
+                    producer_id,
+                    epoch,
+                    sequence,
+                },
+                Some((_, index)),
+            ) = (batch.id, self.sequences.get(&batch.id))
+            else {
+                continue;
+            };
+            let highest = highest.entry((producer_id, epoch)).or_insert(sequence);
+            let problem = if !seen.insert(batch.id) {
+                Problem::Duplicated { is_idempotent }
+            } else if sequence.wrapping_sub(*highest) & i32::MAX > i32::MAX / 2 {
+                Problem::Reordered { is_idempotent }
+            } else {
+                *highest = sequence;
+                continue;
+            };
+            let at_ms = self.attempts[*index].0.sent_ms;
+            report.add(problem, batch.count, at_ms, &|| {
+                self.place(Some(batch.offsets.start))
+            });
+        }
+    }
+
+    fn find_open_transactions(&self, log: &Log, report: &mut Report<'_>) {
+        for (producer_id, transaction) in &log.transactions {
+            for batch in log.open.get(producer_id).into_iter().flatten() {
+                let batch = &log.batches[*batch];
+                let Some((index, _)) = self.sequences.get(&batch.id) else {
+                    continue;
+                };
+                let (problem, timeout) = match transaction {
+                    OpenTransaction::Hanging => (Problem::HangingTransaction, String::new()),
+                    OpenTransaction::Ongoing { timeout_ms } => (
+                        Problem::OpenTransaction,
+                        format!(", with a timeout of {timeout_ms} ms"),
+                    ),
+                };
+                report.add(
+                    problem,
+                    batch.count,
+                    self.attempts[*index].0.sent_ms,
+                    &|| self.place(Some(batch.offsets.start)) + &timeout,
+                );
+            }
+        }
+    }
+
+    fn place(&self, offset: Option<i64>) -> String {
+        match offset {
+            Some(offset) => format!("{} at offset {offset}", self.partition),
+            None => self.partition.to_string(),
+        }
+    }
+}
+
+/// Returns whether `earlier` had ended without success for the client when it sent `later`.
+fn may_retry(earlier: &Attempt, later: &Attempt) -> bool {
+    let is_elsewhere = earlier.connection != later.connection;
+    match earlier.outcome {
+        _ if std::ptr::eq(earlier, later) => false,
+        Outcome::Acknowledged(_) => false,
+        Outcome::Failed(_) => is_elsewhere || earlier.ended_ms <= later.sent_ms,
+        Outcome::Unanswered => is_elsewhere,
+    }
+}

@@ -1,0 +1,162 @@
+//! A proxy between the clients and the brokers that understands Kafka's protocol. It records what
+//! was sent, acknowledged, delivered and committed, and that record survives the death of any node.
+//!
+//! # Invariants
+//! * Frames pass unchanged, except that broker addresses become the proxy's.
+//! * A client cannot tell the proxy from the node: it refuses, hangs and closes when the node does.
+//! * Traffic that could not be recorded is reported as a gap.
+
+mod addresses;
+mod connection;
+mod listener;
+mod recorder;
+mod requests;
+mod reread;
+mod responses;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_client::{BrokerId, ClientConfig, TopicPartition};
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::timeout};
+use tokio_util::{sync::DropGuard, task::TaskTracker};
+
+use self::{
+    connection::Shared,
+    listener::{Listener, Port},
+    recorder::Recorder,
+};
+use crate::{
+    clock::Clock,
+    cluster::Node,
+    diagnosis::diagnose,
+    error::{Context, Result},
+    link::{Link, Route},
+    observed::{Observed, Window},
+};
+
+/// Time for the requests of clients that have exited to reach the nodes.
+const DRAIN: Duration = Duration::from_secs(2);
+
+/// One loopback listener per broker. Dropping it closes all connections.
+pub struct Proxy {
+    shared: Arc<Shared>,
+    links: BTreeMap<BrokerId, watch::Sender<Link>>,
+    listeners: TaskTracker,
+    _stop: DropGuard,
+}
+
+/// What the clients have used so far.
+#[derive(Clone, Debug, Default)]
+pub struct InUse {
+    /// The most written ones first.
+    pub partitions: Vec<TopicPartition>,
+    pub groups: Vec<String>,
+    pub transactional_ids: Vec<String>,
+}
+
+impl Proxy {
+    /// Listens for each of `nodes` that is a broker. The nodes need not be up.
+    pub async fn start(nodes: &[Node], clock: Clock) -> Result<Proxy> {
+        let mut brokers = Vec::new();
+        for node in nodes {
+            if let Some(address) = node.address.clone() {
+                let port = Port::reserve().context("open a port for the proxy")?;
+                brokers.push((node.id, address, port));
+            }
+        }
+        let shared = Arc::new(Shared {
+            clock,
+            ports: (brokers.iter().map(|(id, _, port)| (id.0, port.number()))).collect(),
+            recorder: Mutex::new(Recorder::new(clock)),
+            owners: Mutex::default(),
+            connections: TaskTracker::new(),
+            stop: Default::default(),
+        });
+        let (mut links, listeners) = (BTreeMap::new(), TaskTracker::new());
+        for (node, address, port) in brokers {
+            let (link, watched) = watch::channel(Link::Healthy);
+            links.insert(node, link);
+            let listener = Listener::new(shared.clone(), node, address, Route(vec![watched]));
+            listeners.spawn(
+                shared
+                    .stop
+                    .clone()
+                    .run_until_cancelled_owned(listener.run(port)),
+            );
+        }
+        Ok(Proxy {
+            _stop: shared.stop.clone().drop_guard(),
+            shared,
+            links,
+            listeners,
+        })
+    }
+
+    /// Returns the value for `bootstrap.servers`.
+    pub fn bootstrap(&self) -> String {
+        let ports = self.shared.ports.values();
+        Vec::from_iter(ports.map(|port| format!("{}:{port}", addresses::HOST))).join(",")
+    }
+
+    /// Changes the network between the clients and `node`.
+    pub fn set_link(&self, node: BrokerId, link: Link) {
+        if let Some(sender) = self.links.get(&node) {
+            sender.send_replace(link);
+        }
+    }
+
+    pub fn in_use(&self) -> InUse {
+        let trace = &self.shared.recorder.lock().trace;
+        let mut partitions = Vec::from_iter(trace.partitions.iter().filter(|(_, traffic)| {
+            !traffic.is_deleted && (traffic.is_used() || !traffic.first_positions.is_empty())
+        }));
+        partitions.sort_by_key(|(_, traffic)| Reverse(traffic.attempts.len()));
+        let (mut groups, mut ids) = (BTreeSet::new(), BTreeSet::new());
+        for client in &trace.clients {
+            groups.extend(client.groups.iter().chain(&client.share_groups).cloned());
+            ids.extend(client.transactional_ids.values().cloned());
+        }
+        InUse {
+            partitions: partitions.into_iter().map(|(key, _)| key.clone()).collect(),
+            groups: Vec::from_iter(groups),
+            transactional_ids: Vec::from_iter(ids),
+        }
+    }
+
+    /// Returns whether some client has produced or fetched successfully.
+    pub fn has_traffic(&self) -> bool {
+        self.shared.recorder.lock().has_traffic
+    }
+
+    /// Closes the proxy, rereads what the clients wrote, and judges each client. Call it when the
+    /// clients have stopped and the cluster has recovered. `config` reaches the nodes directly.
+    pub async fn finish(self, config: &ClientConfig, faults: &[Window]) -> Result<Observed> {
+        let shared = &self.shared;
+        for link in self.links.values() {
+            link.send_replace(Link::Healthy);
+        }
+        shared.connections.close();
+        let _ = timeout(DRAIN, shared.connections.wait()).await;
+        shared.stop.cancel();
+        self.listeners.close();
+        self.listeners.wait().await;
+        shared.connections.wait().await;
+        let trace = shared.recorder.lock().finish();
+        let (logs, gaps) = Box::pin(reread::reread(config, &trace)).await?;
+        let diagnosis = {
+            let faults = faults.to_vec();
+            tokio::task::spawn_blocking(move || diagnose(&trace, &logs, &faults))
+        };
+        let mut observed = diagnosis.await.context("judge the clients")?;
+        observed.gaps.extend(gaps);
+        Ok(observed)
+    }
+}

@@ -1,0 +1,235 @@
+//! Passes the frames of one connection.
+//!
+//! ```text
+//! client ◄──► frames, recorded ◄──► the link, cut or slow ◄──► node
+//! ```
+//! The recording is on the client's side of the link, so its times are the client's.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fs,
+    future::pending,
+    sync::Arc,
+};
+
+use bytes::{Buf, Bytes, BytesMut};
+use ottla_client::BrokerId;
+use ottla_wire::{Frame, FrameError, next_frame};
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex},
+    net::TcpStream,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    addresses,
+    recorder::{Pending, Recorder, Session},
+};
+use crate::{clock::Clock, link::Route, socket_owner::socket_owner};
+
+/// Above the default of `socket.request.max.bytes`, and above what clients accept by default.
+const FRAME_BYTES_MAX: usize = 256 << 20;
+const PIPE_BYTES: usize = 256 << 10;
+const OWNERS_MAX: usize = 16;
+
+type Reader<'a> = &'a mut (dyn AsyncRead + Send + Unpin);
+type Writer<'a> = &'a mut (dyn AsyncWrite + Send + Unpin);
+
+/// What all connections share.
+pub(super) struct Shared {
+    pub clock: Clock,
+    /// The proxy's port for each broker id.
+    pub ports: BTreeMap<i32, u16>,
+    pub recorder: Mutex<Recorder>,
+    /// The processes that connected last, which are the likeliest to connect again.
+    pub owners: Mutex<VecDeque<u32>>,
+    pub connections: TaskTracker,
+    pub stop: CancellationToken,
+}
+
+struct Connection<'a> {
+    shared: &'a Shared,
+    state: Mutex<State>,
+}
+
+struct State {
+    session: Session,
+    pending: VecDeque<Pending>,
+    /// Once the client has closed its side, it is not known to read any response.
+    is_closed: bool,
+}
+
+/// Returns when the node has closed the connection, or the client cannot be written to.
+pub(super) async fn serve(
+    shared: &Arc<Shared>,
+    node_id: BrokerId,
+    mut client: TcpStream,
+    mut node: TcpStream,
+    route: &Route,
+) {
+    let _ = (client.set_nodelay(true), node.set_nodelay(true));
+    let pid = owner(shared, &client).await;
+    let connection = Connection {
+        shared,
+        state: Mutex::new(State {
+            session: shared.recorder.lock().session(node_id, pid),
+            pending: VecDeque::new(),
+            is_closed: false,
+        }),
+    };
+    let ((mut from_client, mut to_client), (mut from_node, mut to_node)) =
+        (client.split(), node.split());
+    let ((mut requests, mut sent), (mut received, mut responses)) =
+        (duplex(PIPE_BYTES), duplex(PIPE_BYTES));
+    let others = async {
+        let _ = tokio::join!(
+            async {
+                connection.requests(&mut from_client, &mut requests).await;
+                requests.shutdown().await
+            },
+            route.clone().pass(&mut sent, &mut to_node),
+            route.clone().pass(&mut from_node, &mut received),
+        );
+        pending().await
+    };
+    tokio::select! {
+        // The client's close must be seen before a response that came too late for it.
+        biased;
+        () = others => {}
+        () = connection.responses(&mut responses, &mut to_client) => {}
+    }
+}
+
+impl Connection<'_> {
+    async fn requests(&self, client: Reader<'_>, node: Writer<'_>) {
+        let (mut buffer, mut is_first) = (BytesMut::new(), true);
+        loop {
+            let frame = match read_frame(client, &mut buffer).await {
+                Ok(Some(frame)) => frame,
+                Ok(None) => break,
+                Err(_) if is_first => {
+                    self.shared.recorder.lock().has_foreign_protocol = true;
+                    break;
+                }
+                Err(error) => {
+                    let gap = format!("the proxy closed a client's connection: {error}");
+                    self.shared.recorder.lock().gap(gap);
+                    break;
+                }
+            };
+            is_first = false;
+            let now = self.shared.clock.now();
+            if write_frame(node, &frame).await.is_err() {
+                break;
+            }
+            // Nothing is awaited between the frame's last byte and this, so no response overtakes it.
+            let state = &mut *self.state.lock();
+            let mut recorder = self.shared.recorder.lock();
+            (state.pending).extend(recorder.request(&mut state.session, frame, now));
+        }
+        self.close();
+    }
+
+    async fn responses(&self, node: Reader<'_>, client: Writer<'_>) {
+        let mut buffer = BytesMut::new();
+        loop {
+            let frame = match read_frame(node, &mut buffer).await {
+                Ok(Some(frame)) => frame.freeze(),
+                Ok(None) => return,
+                Err(error) => {
+                    let gap = format!("the proxy closed a node's connection: {error}");
+                    return self.shared.recorder.lock().gap(gap);
+                }
+            };
+            let request = self.request_of(&frame);
+            let body = frame.slice(frame.len().min(4)..);
+            let rewritten = request.as_ref().and_then(|request| {
+                addresses::rewrite(request, &body, &self.shared.ports, &self.shared.recorder)
+            });
+            let written = write_frame(client, rewritten.as_ref().unwrap_or(&frame)).await;
+            let state = &mut *self.state.lock();
+            if let Some(request) = request.filter(|_| !state.is_closed) {
+                let (mut recorder, now) = (self.shared.recorder.lock(), self.shared.clock.now());
+                match written {
+                    Ok(()) => recorder.response(&mut state.session, &request, body, now),
+                    Err(_) => recorder.unanswered(&state.session, &request, now),
+                }
+            }
+            if written.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Finds a response's request. The raw tokens after SaslHandshake v0 have none.
+    fn request_of(&self, frame: &Bytes) -> Option<Pending> {
+        let correlation_id = i32::from_be_bytes(*frame.first_chunk()?);
+        let pending = &mut self.state.lock().pending;
+        let index =
+            (pending.iter()).position(|request| request.correlation_id == correlation_id)?;
+        pending.drain(..=index).next_back()
+    }
+
+    fn close(&self) {
+        let state = &mut *self.state.lock();
+        if !std::mem::replace(&mut state.is_closed, true) {
+            let (mut recorder, now) = (self.shared.recorder.lock(), self.shared.clock.now());
+            for request in &state.pending {
+                recorder.unanswered(&state.session, request, now);
+            }
+        }
+    }
+}
+
+impl Drop for Connection<'_> {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// Returns the next frame without its length, or `None` at the end of the stream.
+async fn read_frame(
+    from: Reader<'_>,
+    buffer: &mut BytesMut,
+) -> Result<Option<BytesMut>, FrameError> {
+    loop {
+        match next_frame(buffer, FRAME_BYTES_MAX)? {
+            Frame::Whole(frame) => return Ok(Some(frame)),
+            Frame::Partial { reserve_bytes, .. } => buffer.reserve(reserve_bytes),
+        }
+        if from.read_buf(buffer).await.unwrap_or(0) == 0 {
+            return Ok(None);
+        }
+    }
+}
+
+async fn write_frame(mut to: Writer<'_>, frame: &[u8]) -> std::io::Result<()> {
+    let length = u32::try_from(frame.len()).unwrap_or(u32::MAX).to_be_bytes();
+    (&mut to)
+        .write_all_buf(&mut Buf::chain(&length[..], frame))
+        .await
+}
+
+/// Returns the process that opened the connection.
+async fn owner(shared: &Arc<Shared>, client: &TcpStream) -> Option<u32> {
+    let (peer, local) = (client.peer_addr().ok()?, client.local_addr().ok()?);
+    let recent = shared.owners.lock().clone();
+    let search = move || {
+        // Read only if no recent process has the socket. The newest processes come first.
+        let all = std::iter::once(()).flat_map(|()| {
+            let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+            let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+            Vec::from_iter(pids).into_iter().rev()
+        });
+        // A read of `/proc/net/tcp` can miss a row while the table changes.
+        (0..3).find_map(|_| socket_owner(peer, local, recent.iter().copied().chain(all.clone())))
+    };
+    let pid = tokio::task::spawn_blocking(search).await.ok()??;
+    let mut owners = shared.owners.lock();
+    if !owners.contains(&pid) {
+        owners.push_front(pid);
+        owners.truncate(OWNERS_MAX);
+    }
+    Some(pid)
+}

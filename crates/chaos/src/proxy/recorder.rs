@@ -1,0 +1,200 @@
+//! The state that turns requests (`requests.rs`) and responses (`responses.rs`) into the trace.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use ottla_client::{BrokerId, TopicPartition};
+use ottla_wire::{Api, messages::MetadataResponse};
+
+use crate::{
+    clock::{Clock, RunMs},
+    diagnosis::trace::{BatchId, ClientIndex, Peer, Trace, Traffic},
+};
+
+/// Enough for about 15 million records without idempotence, or 2 million batches.
+const TRACE_BYTES_MAX: usize = 256 << 20;
+/// An estimate for an entry of a map, with its names.
+pub(super) const ENTRY_BYTES: usize = 512;
+const GAPS_MAX: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Recorder {
+    pub trace: Trace,
+    pub has_traffic: bool,
+    /// Whether a connection began with something else than a Kafka frame.
+    pub has_foreign_protocol: bool,
+    /// Each client's idempotent batches that have failed and were not acknowledged since.
+    pub unresolved: BTreeMap<ClientIndex, BTreeSet<BatchId>>,
+    /// The offsets of each transactional id's open transaction, with its producer epoch.
+    pub uncommitted: BTreeMap<String, (i16, Vec<Commits>)>,
+    /// Since when each client has waited for its first assignment (KIP-848).
+    pub joining: BTreeMap<ClientIndex, RunMs>,
+    pub topic_names: BTreeMap<u128, Arc<str>>,
+    pub topic_ids: BTreeMap<Arc<str>, u128>,
+    clients: BTreeMap<(Option<u32>, String), ClientIndex>,
+    connections: u64,
+    bytes: usize,
+    /// When the run began, in Unix milliseconds.
+    start_unix_ms: i64,
+}
+
+/// What is known of one connection.
+pub(super) struct Session {
+    pub number: u64,
+    pub node: BrokerId,
+    pub pid: Option<u32>,
+    /// An incremental fetch names only the partitions whose offset has changed (KIP-227).
+    pub fetch_offsets: BTreeMap<TopicPartition, i64>,
+}
+
+/// A request that awaits its response.
+pub(super) struct Pending {
+    pub correlation_id: i32,
+    /// `None` if the API or its version is unknown.
+    pub api: Option<Api>,
+    pub version: i16,
+    pub client: ClientIndex,
+    pub sent_ms: RunMs,
+    pub detail: Detail,
+}
+
+/// What is needed of a request to understand its response.
+pub(super) enum Detail {
+    None,
+    /// With the API key.
+    Unknown(i16),
+    /// Each batch, and its index in its partition's attempts.
+    Produce(BTreeMap<TopicPartition, (Bytes, usize)>),
+    Fetch {
+        offsets: Vec<(TopicPartition, i64)>,
+        is_read_committed: bool,
+        wait_ms: u64,
+    },
+    ShareFetch,
+    Commit(Commits),
+    /// With the group, which the response lacks before version 8.
+    OffsetFetch(String),
+    /// With the transactional id and the producer epoch.
+    TxnCommit(Commits, String, i16),
+    EndTxn {
+        id: String,
+        epoch: i16,
+        is_commit: bool,
+    },
+    Join,
+    ConsumerHeartbeat,
+}
+
+/// The offsets of one request, as indexes into their partitions' commits.
+#[derive(Clone)]
+pub(super) struct Commits {
+    pub group: String,
+    pub indexes: BTreeMap<TopicPartition, usize>,
+}
+
+impl Recorder {
+    pub(super) fn new(clock: Clock) -> Recorder {
+        #[allow(clippy::disallowed_methods, reason = "records have wall-clock times")]
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let start = (now.unwrap_or_default().as_millis()).saturating_sub(clock.now().into());
+        Recorder {
+            start_unix_ms: i64::try_from(start).unwrap_or(0),
+            ..Recorder::default()
+        }
+    }
+
+    pub(super) fn session(&mut self, node: BrokerId, pid: Option<u32>) -> Session {
+        self.connections += 1;
+        Session {
+            number: self.connections,
+            node,
+            pid,
+            fetch_offsets: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn finish(&mut self) -> Trace {
+        if self.has_foreign_protocol && !self.has_traffic {
+            self.gap("a client used TLS, or another protocol than Kafka's".to_owned());
+        }
+        std::mem::take(&mut self.trace)
+    }
+
+    pub(super) fn gap(&mut self, reason: String) {
+        if self.trace.gaps.len() < GAPS_MAX {
+            self.trace.gaps.insert(reason);
+        }
+    }
+
+    /// Accounts for memory that the trace keeps.
+    pub(super) fn charge(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.is_full() {
+            let limit = TRACE_BYTES_MAX >> 20;
+            self.gap(format!(
+                "the record of the traffic exceeded {limit} MiB: shorten the run, or send less"
+            ));
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > TRACE_BYTES_MAX
+    }
+
+    pub(super) fn client(&mut self, pid: Option<u32>, id: String) -> ClientIndex {
+        let (key, next) = ((pid, id), self.trace.clients.len());
+        if let Some(index) = self.clients.get(&key) {
+            return *index;
+        }
+        self.charge(2 * ENTRY_BYTES);
+        self.trace.clients.push(Peer {
+            id: key.1.clone(),
+            pid,
+            ..Peer::default()
+        });
+        self.clients.insert(key, next);
+        next
+    }
+
+    pub(super) fn learn_topics(&mut self, response: &MetadataResponse) {
+        for topic in &response.topics {
+            let id = topic.topic_id.as_u128();
+            let is_new = id != 0 && !self.topic_names.contains_key(&id) && !self.is_full();
+            if let Some(name) = topic.name.as_ref().filter(|_| is_new) {
+                let name = Arc::<str>::from(name.as_str());
+                self.charge(ENTRY_BYTES);
+                self.topic_ids.insert(name.clone(), id);
+                self.topic_names.insert(id, name);
+            }
+        }
+    }
+
+    /// Resolves a topic that a message gives by name or by id.
+    pub(super) fn topic(&self, name: &str, id: u128) -> Result<Arc<str>, String> {
+        if !name.is_empty() {
+            return Ok(name.into());
+        }
+        let name = self.topic_names.get(&id).cloned();
+        name.ok_or_else(|| "a topic id that no Metadata response has named".to_owned())
+    }
+
+    pub(super) fn traffic(&mut self, partition: &TopicPartition) -> &mut Traffic {
+        if !self.trace.partitions.contains_key(partition) {
+            self.charge(ENTRY_BYTES + partition.topic.len());
+        }
+        let traffic = self.trace.partitions.entry(partition.clone()).or_default();
+        if !traffic.is_used() {
+            traffic.topic_id = self.topic_ids.get(&partition.topic).copied();
+        }
+        traffic
+    }
+
+    /// Places a record's timestamp on the run's axis.
+    pub(super) fn run_ms(&self, unix_ms: i64) -> RunMs {
+        u64::try_from(unix_ms.saturating_sub(self.start_unix_ms)).unwrap_or(0)
+    }
+}

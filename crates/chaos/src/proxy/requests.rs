@@ -1,0 +1,310 @@
+//! Records requests.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use ottla_client::TopicPartition;
+use ottla_records::batches;
+use ottla_wire::{
+    Api, Request, decode_request,
+    messages::{
+        ApiVersionsRequest, ConsumerGroupHeartbeatRequest, DeleteTopicsRequest, EndTxnRequest,
+        FetchRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
+        ShareFetchRequest, StreamsGroupHeartbeatRequest, TxnOffsetCommitRequest,
+    },
+    take_header,
+};
+
+use super::recorder::{Commits, Detail, ENTRY_BYTES, Pending, Recorder, Session};
+use crate::{
+    clock::RunMs,
+    diagnosis::trace::{Attempt, BatchId, Commit, Outcome, Peer, RecordId, record_ids},
+};
+
+/// `Ok(None)` if the request gets no response.
+type Recorded = Result<Option<Detail>, String>;
+
+fn decode<R: Request>(request: &Pending, body: Bytes) -> Result<R, String> {
+    decode_request(request.version, body).map_err(|error| error.to_string())
+}
+
+impl Recorder {
+    /// Records a frame from a client. Returns `None` if it gets no response.
+    pub(super) fn request(
+        &mut self,
+        session: &mut Session,
+        mut frame: BytesMut,
+        now: RunMs,
+    ) -> Option<Pending> {
+        let [key0, key1, version0, version1, correlation_id @ ..] = *frame.first_chunk::<8>()?;
+        let key = i16::from_be_bytes([key0, key1]);
+        let mut request = Pending {
+            correlation_id: i32::from_be_bytes(correlation_id),
+            api: None,
+            version: i16::from_be_bytes([version0, version1]),
+            client: 0,
+            sent_ms: now,
+            detail: Detail::Unknown(key),
+        };
+        let Ok(header) = take_header(&mut frame) else {
+            return Some(request);
+        };
+        (request.api, request.detail) = (Some(header.api), Detail::None);
+        if self.is_full() {
+            let is_silent = header.api == Api::Produce
+                && decode::<ProduceRequest>(&request, frame.freeze()).is_ok_and(|r| r.acks == 0);
+            return (!is_silent).then_some(request);
+        }
+        request.client = self.client(session.pid, header.client_id.unwrap_or_default());
+        match self.record(header.api, session, &request, frame.freeze()) {
+            Ok(detail) => request.detail = detail?,
+            Err(error) => self.gap(format!(
+                "the proxy could not decode a {} request: {error}",
+                header.api.name()
+            )),
+        }
+        Some(request)
+    }
+
+    fn record(&mut self, api: Api, session: &Session, request: &Pending, body: Bytes) -> Recorded {
+        Ok(Some(match api {
+            Api::Produce => return self.produce(session, request, decode(request, body)?),
+            Api::Fetch => self.fetch(request, &decode(request, body)?)?,
+            Api::OffsetCommit => self.commit(request, &decode(request, body)?)?,
+            Api::TxnOffsetCommit => self.txn_commit(request, &decode(request, body)?),
+            Api::DeleteTopics => self.delete_topics(&decode(request, body)?),
+            Api::OffsetFetch => {
+                let fetch: OffsetFetchRequest = decode(request, body)?;
+                Detail::OffsetFetch(fetch.group_id.to_string())
+            }
+            Api::EndTxn => {
+                let end: EndTxnRequest = decode(request, body)?;
+                Detail::EndTxn {
+                    id: end.transactional_id.to_string(),
+                    epoch: end.producer_epoch,
+                    is_commit: end.committed,
+                }
+            }
+            Api::JoinGroup => {
+                let join: JoinGroupRequest = decode(request, body)?;
+                self.member(request, &join.group_id).session_timeout_ms =
+                    Some(join.session_timeout_ms);
+                Detail::Join
+            }
+            Api::ConsumerGroupHeartbeat => {
+                let heartbeat: ConsumerGroupHeartbeatRequest = decode(request, body)?;
+                self.member(request, &heartbeat.group_id);
+                if heartbeat.member_epoch == 0 {
+                    self.joining.insert(request.client, request.sent_ms);
+                }
+                Detail::ConsumerHeartbeat
+            }
+            Api::StreamsGroupHeartbeat => {
+                let heartbeat: StreamsGroupHeartbeatRequest = decode(request, body)?;
+                self.member(request, &heartbeat.group_id);
+                Detail::None
+            }
+            Api::ShareFetch => {
+                let fetch: ShareFetchRequest = decode(request, body)?;
+                let group = fetch.group_id.unwrap_or_default().to_string();
+                let bytes = ENTRY_BYTES + group.len();
+                if self.active(request).share_groups.insert(group) {
+                    self.charge(bytes);
+                }
+                Detail::ShareFetch
+            }
+            Api::ApiVersions => {
+                let versions = decode::<ApiVersionsRequest>(request, body).unwrap_or_default();
+                let (name, version) = (
+                    versions.client_software_name,
+                    versions.client_software_version,
+                );
+                if !name.is_empty() {
+                    let short = |text: &str| text.chars().take(64).collect();
+                    self.trace.clients[request.client].software =
+                        Some((short(&name), short(&version)));
+                }
+                Detail::None
+            }
+            _ => Detail::None,
+        }))
+    }
+
+    fn produce(
+        &mut self,
+        session: &Session,
+        request: &Pending,
+        produce: ProduceRequest,
+    ) -> Recorded {
+        self.active(request);
+        self.has_traffic |= produce.acks == 0;
+        let mut sent = BTreeMap::new();
+        for topic in produce.topic_data {
+            let name = self.topic(&topic.name, topic.topic_id.as_u128())?;
+            for data in topic.partition_data {
+                let bytes = data.records.unwrap_or_default();
+                // Brokers reject a request with several batches for one partition.
+                let Some(batch) = batches(&bytes).next() else {
+                    continue;
+                };
+                let (header, batch) = batch.map_err(|error| error.to_string())?;
+                let (id, records) = match BatchId::from_header(&header) {
+                    Some(id) => (id, Vec::new()),
+                    None => {
+                        let records = record_ids(batch).map_err(|error| error.to_string())?;
+                        (BatchId::from_records(&records), records)
+                    }
+                };
+                self.charge(size_of::<Attempt>() + records.len() * size_of::<RecordId>());
+                if let Some(id) = &produce.transactional_id {
+                    self.transactional(request, header.producer_id, id);
+                }
+                let attempt = Attempt {
+                    client: request.client,
+                    connection: session.number,
+                    node: session.node,
+                    acks: produce.acks,
+                    id,
+                    is_transactional: header.attributes.is_transactional(),
+                    count: u64::try_from(header.record_count).unwrap_or(0),
+                    timestamp: header.base_timestamp,
+                    created_ms: self.run_ms(header.base_timestamp),
+                    sent_ms: request.sent_ms,
+                    ended_ms: request.sent_ms,
+                    outcome: Outcome::Unanswered,
+                    records,
+                };
+                let partition = TopicPartition::new(name.clone(), data.index);
+                let attempts = &mut self.traffic(&partition).attempts;
+                sent.insert(partition, (bytes.slice_ref(batch), attempts.len()));
+                attempts.push(attempt);
+            }
+        }
+        Ok((produce.acks != 0).then_some(Detail::Produce(sent)))
+    }
+
+    fn fetch(&mut self, request: &Pending, fetch: &FetchRequest) -> Result<Detail, String> {
+        self.active(request).last_read_ms = Some(request.sent_ms);
+        let mut offsets = Vec::new();
+        for topic in &fetch.topics {
+            let name = self.topic(&topic.topic, topic.topic_id.as_u128())?;
+            for row in &topic.partitions {
+                offsets.push((
+                    TopicPartition::new(name.clone(), row.partition),
+                    row.fetch_offset,
+                ));
+            }
+        }
+        Ok(Detail::Fetch {
+            offsets,
+            is_read_committed: fetch.isolation_level == 1,
+            wait_ms: u64::try_from(fetch.max_wait_ms).unwrap_or(0),
+        })
+    }
+
+    fn commit(
+        &mut self,
+        request: &Pending,
+        commit: &OffsetCommitRequest,
+    ) -> Result<Detail, String> {
+        self.member(request, &commit.group_id);
+        let mut offsets = Vec::new();
+        for topic in &commit.topics {
+            let name = self.topic(&topic.name, topic.topic_id.as_u128())?;
+            for row in &topic.partitions {
+                let partition = TopicPartition::new(name.clone(), row.partition_index);
+                offsets.push((partition, row.committed_offset));
+            }
+        }
+        let is_standalone = commit.generation_id_or_member_epoch < 0;
+        Ok(Detail::Commit(self.commits(
+            request,
+            &commit.group_id,
+            is_standalone,
+            offsets,
+        )))
+    }
+
+    fn txn_commit(&mut self, request: &Pending, commit: &TxnOffsetCommitRequest) -> Detail {
+        self.active(request);
+        self.transactional(request, commit.producer_id.0, &commit.transactional_id);
+        let mut offsets = Vec::new();
+        for topic in &commit.topics {
+            for row in &topic.partitions {
+                let partition = TopicPartition::new(topic.name.as_str(), row.partition_index);
+                offsets.push((partition, row.committed_offset));
+            }
+        }
+        let commits = self.commits(request, &commit.group_id, commit.generation_id < 0, offsets);
+        Detail::TxnCommit(
+            commits,
+            commit.transactional_id.to_string(),
+            commit.producer_epoch,
+        )
+    }
+
+    fn commits(
+        &mut self,
+        request: &Pending,
+        group: &str,
+        is_standalone: bool,
+        offsets: Vec<(TopicPartition, i64)>,
+    ) -> Commits {
+        let mut indexes = BTreeMap::new();
+        for (partition, offset) in offsets {
+            self.charge(size_of::<Commit>() + group.len());
+            let group = self.traffic(&partition).groups.entry(group.to_owned());
+            let commits = &mut group.or_default().commits;
+            indexes.insert(partition, commits.len());
+            commits.push(Commit {
+                client: request.client,
+                offset,
+                is_standalone,
+                is_accepted: false,
+                sent_ms: request.sent_ms,
+            });
+        }
+        let group = group.to_owned();
+        Commits { group, indexes }
+    }
+
+    fn delete_topics(&mut self, delete: &DeleteTopicsRequest) -> Detail {
+        let by_state = delete.topics.iter().map(|topic| {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            (name, topic.topic_id.as_u128())
+        });
+        for (name, id) in by_state.chain(delete.topic_names.iter().map(|name| (name.as_str(), 0))) {
+            let Ok(name) = self.topic(name, id) else {
+                continue;
+            };
+            self.topic_ids.remove(&name);
+            let all = TopicPartition::new(name.clone(), 0)..TopicPartition::new(name, i32::MAX);
+            for (_, traffic) in self.trace.partitions.range_mut(all) {
+                traffic.is_deleted |= traffic.is_used();
+            }
+        }
+        Detail::None
+    }
+
+    fn active(&mut self, request: &Pending) -> &mut Peer {
+        let (peer, now) = (&mut self.trace.clients[request.client], request.sent_ms);
+        peer.active.get_or_insert((now, now)).1 = now;
+        peer
+    }
+
+    fn member(&mut self, request: &Pending, group: &str) -> &mut Peer {
+        if self.active(request).groups.insert(group.to_owned()) {
+            self.charge(ENTRY_BYTES + group.len());
+        }
+        let peer = &mut self.trace.clients[request.client];
+        peer.last_read_ms = Some(request.sent_ms);
+        peer
+    }
+
+    fn transactional(&mut self, request: &Pending, producer_id: i64, id: &str) {
+        let ids = &mut self.trace.clients[request.client].transactional_ids;
+        if !id.is_empty() && ids.insert(producer_id, id.to_owned()).is_none() {
+            self.charge(ENTRY_BYTES + id.len());
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! Records the responses that reached their client, and the requests that got none.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_client::{BrokerId, TopicPartition};
+use ottla_records::batches;
+use ottla_wire::{
+    Api, ErrorCode, Request, decode_response,
+    messages::{
+        ConsumerGroupHeartbeatRequest, EndTxnRequest, FetchRequest, JoinGroupRequest,
+        OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse, ProduceRequest,
+        ProduceResponse, ShareFetchRequest, ShareFetchResponse, TxnOffsetCommitRequest,
+        fetch_response::PartitionData,
+    },
+};
+
+use super::recorder::{Commits, Detail, ENTRY_BYTES, Pending, Recorder, Session};
+use crate::{
+    clock::RunMs,
+    diagnosis::trace::{Delivery, Outcome, RecordId, Wait, record_ids},
+};
+
+/// Shorter waits are not kept.
+const WAIT_MS_MIN: u64 = 4_000;
+
+fn decode<R: Request>(request: &Pending, body: Bytes) -> Result<R::Response, String> {
+    decode_response::<R>(request.version, body).map_err(|error| error.to_string())
+}
+
+impl Recorder {
+    /// `body` follows the correlation id.
+    pub(super) fn response(
+        &mut self,
+        session: &mut Session,
+        request: &Pending,
+        body: Bytes,
+        now: RunMs,
+    ) {
+        if self.is_full() {
+            return;
+        }
+        self.waited_for_leader(session, request, now);
+        if let Err(error) = self.record_response(session, request, body, now) {
+            let api = request.api.map_or("", Api::name);
+            self.gap(format!(
+                "the proxy could not decode a {api} response: {error}"
+            ));
+        }
+    }
+
+    /// The connection closed before the client had the response.
+    pub(super) fn unanswered(&mut self, session: &Session, request: &Pending, now: RunMs) {
+        if self.is_full() {
+            return;
+        }
+        self.waited_for_leader(session, request, now);
+        if let Detail::Produce(sent) = &request.detail {
+            for (partition, batch) in sent {
+                self.settle(partition, batch, Outcome::Unanswered, now);
+            }
+        }
+    }
+
+    fn record_response(
+        &mut self,
+        session: &mut Session,
+        request: &Pending,
+        body: Bytes,
+        now: RunMs,
+    ) -> Result<(), String> {
+        match &request.detail {
+            Detail::None => {}
+            // A broker answers any version of ApiVersions, with the versions that it has.
+            Detail::Unknown(key) if *key == Api::ApiVersions.key() => {}
+            Detail::Unknown(key) => self.gap(format!(
+                "a node served API key {key} version {}, which the proxy does not know",
+                request.version
+            )),
+            Detail::Produce(sent) => {
+                self.produced(sent, &decode::<ProduceRequest>(request, body)?, now)?
+            }
+            Detail::Fetch { offsets, .. } => {
+                session.fetch_offsets.extend(offsets.iter().cloned());
+                for topic in decode::<FetchRequest>(request, body)?.responses {
+                    let name = self.topic(&topic.topic, topic.topic_id.as_u128())?;
+                    for row in topic.partitions.iter().filter(|row| row.error_code == 0) {
+                        let partition = TopicPartition::new(name.clone(), row.partition_index);
+                        self.fetched(session, request, &partition, row, now);
+                    }
+                }
+            }
+            Detail::ShareFetch => {
+                self.acquired(request, &decode::<ShareFetchRequest>(request, body)?)
+            }
+            Detail::Commit(commits) => self.committed(request, commits.clone(), body)?,
+            Detail::TxnCommit(commits, id, epoch) => {
+                self.txn_committed(request, commits.clone(), (id, *epoch), body)?;
+            }
+            Detail::EndTxn {
+                id,
+                epoch,
+                is_commit,
+            } => {
+                if decode::<EndTxnRequest>(request, body)?.error_code == 0
+                    && let Some((begun_in, offsets)) = self.uncommitted.remove(id)
+                    && (*is_commit && begun_in == *epoch)
+                {
+                    offsets.iter().for_each(|commits| self.accept(commits));
+                }
+            }
+            Detail::OffsetFetch(group) => {
+                self.offsets_fetched(group, &decode::<OffsetFetchRequest>(request, body)?);
+            }
+            Detail::Join => {
+                if decode::<JoinGroupRequest>(request, body)?.error_code == 0 {
+                    self.waited(request, None, request.sent_ms, now);
+                }
+            }
+            Detail::ConsumerHeartbeat => {
+                let assignment = decode::<ConsumerGroupHeartbeatRequest>(request, body)?.assignment;
+                if assignment.is_some_and(|assigned| !assigned.topic_partitions.is_empty())
+                    && let Some(since) = self.joining.remove(&request.client)
+                {
+                    self.waited(request, None, since, now);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn produced(
+        &mut self,
+        sent: &BTreeMap<TopicPartition, (Bytes, usize)>,
+        response: &ProduceResponse,
+        now: RunMs,
+    ) -> Result<(), String> {
+        for topic in &response.responses {
+            let name = self.topic(&topic.name, topic.topic_id.as_u128())?;
+            for row in &topic.partition_responses {
+                let outcome = match ErrorCode::from_code(row.error_code) {
+                    Some(ErrorCode::None | ErrorCode::DuplicateSequenceNumber) => {
+                        self.has_traffic = true;
+                        Outcome::Acknowledged((row.base_offset >= 0).then_some(row.base_offset))
+                    }
+                    _ => Outcome::Failed(row.error_code),
+                };
+                let partition = TopicPartition::new(name.clone(), row.index);
+                if let Some(batch) = sent.get(&partition) {
+                    self.settle(&partition, batch, outcome, now);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// An idempotent batch is known by its sequence. Its records matter only while the client has a
+    /// failed batch, which it may send again in another epoch.
+    fn settle(
+        &mut self,
+        partition: &TopicPartition,
+        (batch, index): &(Bytes, usize),
+        outcome: Outcome,
+        now: RunMs,
+    ) {
+        let traffic = self.trace.partitions.get_mut(partition);
+        let Some(attempt) = traffic.and_then(|traffic| traffic.attempts.get_mut(*index)) else {
+            return;
+        };
+        (attempt.outcome, attempt.ended_ms) = (outcome, now);
+        if !attempt.is_idempotent() || attempt.is_transactional {
+            return;
+        }
+        let unresolved = self.unresolved.entry(attempt.client).or_default();
+        match attempt.is_acknowledged() {
+            true => unresolved.remove(&attempt.id),
+            false => unresolved.insert(attempt.id),
+        };
+        if !unresolved.is_empty() {
+            attempt.records = record_ids(batch).unwrap_or_default();
+            let bytes = attempt.records.len() * size_of::<RecordId>();
+            self.charge(bytes);
+        }
+    }
+
+    fn fetched(
+        &mut self,
+        session: &Session,
+        request: &Pending,
+        partition: &TopicPartition,
+        row: &PartitionData,
+        now: RunMs,
+    ) {
+        self.has_traffic = true;
+        let asked = session.fetch_offsets.get(partition).copied();
+        if let Some(offset) = asked {
+            let positions = &mut self.traffic(partition).first_positions;
+            positions.entry(request.client).or_insert(offset);
+        }
+        let is_read_committed =
+            matches!(request.detail, Detail::Fetch { is_read_committed, .. } if is_read_committed);
+        let mut delivery = None;
+        // The last batch may be cut off.
+        for (header, _) in batches(row.records.as_deref().unwrap_or_default()).map_while(Result::ok)
+        {
+            let end = header.next_offset().get();
+            let start = asked
+                .filter(|asked| *asked < end)
+                .unwrap_or(header.base_offset);
+            let delivery = delivery.get_or_insert_with(|| Delivery {
+                client: request.client,
+                node: session.node,
+                offsets: start..end,
+                count: 0,
+                may_be_aborted: false,
+                created_ms: self.run_ms(header.max_timestamp),
+                at_ms: now,
+            });
+            delivery.offsets.end = end;
+            if !header.attributes.is_control() {
+                let count = i64::from(header.record_count).min(end - start);
+                delivery.count += u64::try_from(count).unwrap_or(0);
+                delivery.may_be_aborted |=
+                    header.attributes.is_transactional() && !is_read_committed;
+            }
+        }
+        if let Some(delivery) = delivery {
+            self.charge(size_of::<Delivery>());
+            self.traffic(partition).deliveries.push(delivery);
+        }
+    }
+
+    fn acquired(&mut self, request: &Pending, response: &ShareFetchResponse) {
+        self.has_traffic |= response.error_code == 0;
+        let rows = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        for range in rows.flat_map(|row| &row.acquired_records) {
+            self.trace.clients[request.client].share_records +=
+                range.last_offset.abs_diff(range.first_offset) + 1;
+        }
+    }
+
+    fn committed(
+        &mut self,
+        request: &Pending,
+        mut commits: Commits,
+        body: Bytes,
+    ) -> Result<(), String> {
+        for topic in decode::<OffsetCommitRequest>(request, body)?.topics {
+            let name = self.topic(&topic.name, topic.topic_id.as_u128())?;
+            for row in topic.partitions.iter().filter(|row| row.error_code != 0) {
+                (commits.indexes).remove(&TopicPartition::new(name.clone(), row.partition_index));
+            }
+        }
+        self.accept(&commits);
+        Ok(())
+    }
+
+    fn txn_committed(
+        &mut self,
+        request: &Pending,
+        mut commits: Commits,
+        (id, epoch): (&str, i16),
+        body: Bytes,
+    ) -> Result<(), String> {
+        for topic in decode::<TxnOffsetCommitRequest>(request, body)?.topics {
+            for row in topic.partitions.iter().filter(|row| row.error_code != 0) {
+                (commits.indexes).remove(&TopicPartition::new(
+                    topic.name.as_str(),
+                    row.partition_index,
+                ));
+            }
+        }
+        let open = self.uncommitted.entry(id.to_owned()).or_default();
+        if open.0 != epoch {
+            *open = (epoch, Vec::new());
+        }
+        open.1.push(commits);
+        Ok(())
+    }
+
+    fn accept(&mut self, commits: &Commits) {
+        for (partition, index) in &commits.indexes {
+            let group = self.traffic(partition).groups.get_mut(&commits.group);
+            if let Some(commit) = group.and_then(|group| group.commits.get_mut(*index)) {
+                commit.is_accepted = true;
+            }
+        }
+    }
+
+    fn offsets_fetched(&mut self, group: &str, response: &OffsetFetchResponse) {
+        let mut found = Vec::new();
+        for topic in &response.topics {
+            let rows = topic.partitions.iter();
+            let topic = (group, topic.name.as_str(), 0);
+            found.extend(rows.map(|row| (topic, row.partition_index, row.committed_offset)));
+        }
+        for group in &response.groups {
+            for topic in &group.topics {
+                let rows = topic.partitions.iter();
+                let topic = (
+                    group.group_id.as_str(),
+                    topic.name.as_str(),
+                    topic.topic_id.as_u128(),
+                );
+                found.extend(rows.map(|row| (topic, row.partition_index, row.committed_offset)));
+            }
+        }
+        for ((group, name, id), index, offset) in found {
+            if let (Ok(name), 0..) = (self.topic(name, id), offset) {
+                let groups = &mut self.traffic(&TopicPartition::new(name, index)).groups;
+                if groups
+                    .entry(group.to_owned())
+                    .or_default()
+                    .fetched
+                    .insert(offset)
+                {
+                    self.charge(ENTRY_BYTES);
+                }
+            }
+        }
+    }
+
+    fn waited_for_leader(&mut self, session: &Session, request: &Pending, now: RunMs) {
+        let due_ms = match request.detail {
+            Detail::Produce(_) => request.sent_ms,
+            Detail::Fetch { wait_ms, .. } => request.sent_ms + wait_ms,
+            _ => return,
+        };
+        self.waited(request, Some(session.node), due_ms, now);
+    }
+
+    fn waited(&mut self, request: &Pending, leader: Option<BrokerId>, since: RunMs, now: RunMs) {
+        if now >= since + WAIT_MS_MIN {
+            let during = since..now;
+            self.charge(size_of::<Wait>());
+            self.trace.clients[request.client]
+                .waits
+                .push(Wait { leader, during });
+        }
+    }
+}
