@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
-const LOGGERS: [&str; 29] = [
+const LOGGERS: [&str; 30] = [
     "audit",
     "h2",
     "hyper",
@@ -29,6 +29,7 @@ const LOGGERS: [&str; 29] = [
     "ottla_controller",
     "ottla_coordinator",
     "ottla_coordinator_runtime",
+    "ottla_events",
     "ottla_gateway",
     "ottla_link",
     "ottla_metadata",

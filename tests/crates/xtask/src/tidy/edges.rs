@@ -47,10 +47,15 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-rpc", &["budget", "types", "records", "security"]),
     ("ottla-wire", &["types", "records"]),
     ("ottla-config", &["types", "security", "access", "records"]),
-    ("ottla-link", &["types", "replication", "metadata", "rpc"]),
+    ("ottla-events", &["budget", "types", "metadata"]),
+    (
+        "ottla-link",
+        &["events", "types", "replication", "metadata", "rpc"],
+    ),
     (
         "ottla-broker",
         &[
+            "events",
             "budget",
             "types",
             "access",
@@ -67,6 +72,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-coordinator-runtime",
         &[
+            "events",
             "budget",
             "types",
             "format",
@@ -185,6 +191,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-admin",
         &[
+            "events",
             "access",
             "broker",
             "config",
@@ -201,6 +208,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-server",
         &[
+            "events",
             "budget",
             "types",
             "format",

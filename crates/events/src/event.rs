@@ -1,0 +1,141 @@
+//! One entry of the history.
+
+use serde::{Deserialize, Serialize};
+
+const TEXT_BYTES_MAX: usize = 1_024;
+const PRINCIPAL_BYTES_MAX: usize = 256;
+/// No valid name is longer, so ACLs are checked against the whole name.
+const NAME_BYTES_MAX: usize = 32_767;
+/// What an event takes without its text, in memory or as a line of the file.
+const FIXED_BYTES: usize = 320;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    #[default]
+    Node,
+    Controller,
+    Quorum,
+    Leader,
+    Isr,
+    Rebalance,
+    Admin,
+}
+
+impl Kind {
+    pub const ALL: [Kind; 7] = {
+        use Kind::*;
+        [Node, Controller, Quorum, Leader, Isr, Rebalance, Admin]
+    };
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Node => "node",
+            Kind::Controller => "controller",
+            Kind::Quorum => "quorum",
+            Kind::Leader => "leader",
+            Kind::Isr => "isr",
+            Kind::Rebalance => "rebalance",
+            Kind::Admin => "admin",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    #[default]
+    Info,
+    Warning,
+    /// Something is unavailable, or records may be lost.
+    Critical,
+}
+
+impl Severity {
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Info => "info",
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
+}
+
+/// The resource on which a reader needs DESCRIBE.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    #[default]
+    Cluster,
+    Topic(String),
+    Group(String),
+    /// Each topic in [`Event::partitions`], and the cluster for those that it does not name.
+    Partitions,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Event {
+    /// Equal on all brokers for an event from the metadata. If empty, recording assigns one.
+    pub id: String,
+    /// Unix time on this broker's clock, set when the event is recorded.
+    pub time_ms: i64,
+    /// Whether the broker had been out of contact, so that the event may be older than `time_ms`.
+    pub is_late: bool,
+    pub kind: Kind,
+    pub severity: Severity,
+    pub subject: Subject,
+    /// The nodes that the event is about.
+    pub nodes: Vec<i32>,
+    /// Names no topic or group but the subject. It may contain any text from a client.
+    pub message: String,
+    /// Continues the message for readers with DESCRIBE_CONFIGS.
+    pub details: String,
+    /// Who made an administrative change.
+    pub principal: String,
+    /// The affected partitions as `(topic, count, one partition)`.
+    pub partitions: Vec<(String, i32, i32)>,
+    /// The number of affected partitions in further topics.
+    pub other_partitions: i32,
+}
+
+impl Event {
+    pub(crate) fn of_node(kind: Kind, severity: Severity, node: i32, message: String) -> Event {
+        Event {
+            kind,
+            severity,
+            nodes: vec![node],
+            message,
+            ..Event::default()
+        }
+    }
+
+    /// Shortens the text that clients control, and returns an upper bound on the event's size.
+    pub(crate) fn bound(&mut self) -> usize {
+        let mut bytes = FIXED_BYTES + self.id.len() + 12 * self.nodes.len();
+        bytes += shorten(&mut self.message, TEXT_BYTES_MAX);
+        bytes += shorten(&mut self.details, TEXT_BYTES_MAX);
+        bytes += shorten(&mut self.principal, PRINCIPAL_BYTES_MAX);
+        if let Subject::Topic(name) | Subject::Group(name) = &mut self.subject {
+            bytes += shorten(name, NAME_BYTES_MAX);
+        }
+        let topics = self.partitions.iter();
+        bytes + topics.map(|(name, ..)| topic_bytes(name)).sum::<usize>()
+    }
+}
+
+pub(crate) fn topic_bytes(name: &str) -> usize {
+    name.len() + 48
+}
+
+/// Cuts text to `bytes_max`, and returns its size in JSON, where an escape takes up to six bytes.
+pub(crate) fn shorten(text: &mut String, bytes_max: usize) -> usize {
+    if text.len() > bytes_max {
+        let mut ends = (0..=bytes_max - "…".len()).rev();
+        text.truncate(ends.find(|end| text.is_char_boundary(*end)).unwrap_or(0));
+        text.push('…');
+    }
+    text.shrink_to_fit();
+    let is_escaped = |byte: &u8| matches!(byte, ..b' ' | b'"' | b'\\');
+    text.len() + 5 * text.bytes().filter(is_escaped).count()
+}
