@@ -35,6 +35,7 @@ pub struct BrokerConfig {
     pub controllers: Vec<(Option<BrokerId>, String)>,
     /// The security protocols and credentials for connections to other nodes.
     pub connectors: ottla_link::Connectors,
+    pub events: ottla_events::Events,
     /// Advertised addresses of the Kafka listeners.
     pub endpoints: Vec<Endpoint>,
     /// Advertised `host:port` of the replication service.
@@ -73,6 +74,7 @@ impl BrokerConfig {
             }],
             controllers: Vec::new(),
             connectors: ottla_link::Connectors::default(),
+            events: ottla_events::Events::default(),
             endpoints: Vec::new(),
             replication_address: String::new(),
             internal_topics: Vec::new(),

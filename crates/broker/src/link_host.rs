@@ -33,6 +33,7 @@ pub(crate) fn new_link(
         heartbeat_interval_ms: config.server.cluster.broker_heartbeat_interval_ms,
         session_timeout_ms: config.server.cluster.broker_session_timeout_ms,
         connectors: config.connectors.clone(),
+        events: config.events.clone(),
     };
     let host = LinkHost {
         settings: Arc::clone(settings),

@@ -2,7 +2,7 @@
 //! heartbeats, proposes the resulting commands, and probes disconnected brokers.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -21,6 +21,7 @@ use ottla_metadata::{
     Command,
     sessions::{Action, Beat, Dial, Due, FenceReason, Limits, Probe, Sessions},
 };
+use ottla_rpc::controller::FenceCause;
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
@@ -53,6 +54,8 @@ pub(crate) struct SessionHub {
     /// A counter that increases whenever a heartbeat response may have changed.
     changed: watch::Sender<u64>,
     fencings: AtomicU64,
+    /// The brokers that this activation has fenced and not unfenced since.
+    fenced: Mutex<BTreeMap<BrokerId, FenceReason>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,12 +87,14 @@ impl SessionHub {
             broke: Notify::new(),
             changed: watch::Sender::new(0),
             fencings: AtomicU64::new(0),
+            fenced: Mutex::default(),
         }
     }
 
     /// Starts tracking broker sessions. Call it before announcing that this controller is active.
     pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskTracker) {
         *self.sessions.lock() = Some(Sessions::new(self.limits, active.since.into_std()));
+        self.fenced.lock().clear();
         self.sync();
         tasks.spawn(self.clone().drive(active.clone(), tasks.clone()));
         tasks.spawn(self.clone().probe(active.clone()));
@@ -140,6 +145,7 @@ impl SessionHub {
             Command::ReportSpace { no_space, .. } => {
                 tracing::warn!(%broker, no_space, "a broker's disk space has changed");
             }
+            Command::UnfenceBroker { .. } => drop(self.fenced.lock().remove(&broker)),
             _ => {}
         }
         if let Action::Fence(gone) = due.action {
@@ -159,6 +165,20 @@ impl SessionHub {
             tracing::warn!(broker = %broker_id, ?gone, "fencing a broker");
         }
         self.fencings.fetch_add(1, Ordering::Relaxed);
+        self.fenced.lock().insert(broker_id, gone);
+    }
+
+    pub(crate) fn fence_causes(&self) -> Vec<FenceCause> {
+        let describe = |(id, reason): (&BrokerId, &FenceReason)| FenceCause {
+            broker_id: id.get(),
+            cause: String::from(match reason {
+                FenceReason::StreamBroke => "its connection to the controller broke",
+                FenceReason::Refused => "its port refuses connections",
+                FenceReason::Vanished => "its host is unreachable",
+                FenceReason::SessionExpired => "its heartbeats timed out",
+            }),
+        };
+        self.fenced.lock().iter().map(describe).collect()
     }
 
     async fn propose(&self, due: Due) {

@@ -22,6 +22,8 @@ pub struct LinkConfig {
     /// The value of `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
     pub connectors: Connectors,
+    /// Receives the events that metadata updates show.
+    pub events: ottla_events::Events,
 }
 
 /// A broker's connectors to the listeners of other nodes. The default is plaintext.

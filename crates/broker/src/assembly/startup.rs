@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
+use ottla_events::{Kind, Severity};
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, DirectoryEpoch, Image, Registration,
 };
@@ -32,6 +33,18 @@ impl Parts {
         let default_mode = self.shared.settings.load().defaults.flush_mode;
         let power_cut =
             opened().any(|it| !it.clean_shutdown && it.boot_id_changed && !it.new_directory);
+        let (severity, how) = if opened().any(|it| it.new_directory) {
+            (Severity::Info, "with an empty log directory")
+        } else if power_cut {
+            (Severity::Warning, "after an unclean shutdown and a reboot")
+        } else if opened().any(|it| !it.clean_shutdown) {
+            (Severity::Warning, "after an unclean shutdown")
+        } else {
+            (Severity::Info, "after a clean shutdown")
+        };
+        config
+            .events
+            .record_own(Kind::Node, severity, &format!("started {how}"));
         self.shared.link.register(Registration {
             broker_id: config.broker_id,
             cluster_id: config.server.cluster_id.clone(),

@@ -140,6 +140,7 @@ impl ControllerService {
             records,
             applied_index: self.cluster.index(),
             active_controller_id: self.quorum.me().node_id.get(),
+            fence_causes: self.sessions.fence_causes(),
         };
         updates.send(Ok(update)).await.ok()
     }

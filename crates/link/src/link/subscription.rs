@@ -5,11 +5,13 @@ use std::{sync::atomic::Ordering, time::Duration};
 use tonic::Code;
 use tracing::{debug, info, warn};
 
+use ottla_events::Update;
 use ottla_metadata::{CommandError, Image, Record};
 use ottla_rpc::{
     controller::{MetadataUpdate, SubscribeRequest},
     convert,
 };
+use ottla_types::BrokerId;
 
 use super::Link;
 use crate::controllers::{CallError, reconnect_forever};
@@ -19,6 +21,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn run(link: &Link) {
     reconnect_forever(async || {
         let updated = subscribe(link).await;
+        link.inner.is_subscribed.store(false, Ordering::Relaxed);
         link.inner.stats.lock().metadata_errors += 1;
         updated
     })
@@ -84,6 +87,7 @@ async fn subscribe(link: &Link) -> bool {
             return updated;
         }
         controllers.set_active(id, &address);
+        link.inner.is_subscribed.store(true, Ordering::Relaxed);
         updated = true;
     }
 }
@@ -116,7 +120,20 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
         }
         info!(index, topics, "metadata image");
     }
+    let before = link.metadata().load_full();
     link.apply_records(update.index, &records);
+    if update.index > before.index && !records.is_empty() {
+        link.inner.config.events.record_update(&Update {
+            before: &before,
+            index: update.index,
+            records: &records,
+            controller: BrokerId(update.active_controller_id),
+            fence_cause: &|id| {
+                let mut causes = update.fence_causes.iter();
+                Some(causes.find(|it| it.broker_id == id.get())?.cause.clone())
+            },
+        });
+    }
     link.inner
         .applied_index
         .store(update.applied_index, Ordering::Relaxed);
@@ -144,7 +161,7 @@ mod tests {
 
     use ottla_metadata::Changed;
     use ottla_replication::{IsrProposal, IsrResponse};
-    use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
+    use ottla_types::{BrokerEpoch, PartitionId};
 
     use super::*;
     use crate::{Host, LinkConfig, registration::tests::registration};
@@ -177,6 +194,7 @@ mod tests {
             heartbeat_interval_ms: 500,
             session_timeout_ms: 2_000,
             connectors: Default::default(),
+            events: Default::default(),
         };
         let delivered = Delivered::default();
         let link = Link::new(config, delivered.clone());

@@ -290,6 +290,7 @@ impl Controller for FakeController {
                         records: Bytes::from(Record::encode_all(&records)),
                         applied_index: state.index,
                         active_controller_id: 100,
+                        fence_causes: Vec::new(),
                     };
                     (update, state.index)
                 };
