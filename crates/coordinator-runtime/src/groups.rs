@@ -2,6 +2,7 @@
 
 mod calls;
 mod config;
+mod events;
 mod machine;
 mod share_calls;
 mod topics;

@@ -108,6 +108,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Removes and returns the effects emitted since the last call, in order.
     fn take_effects(&mut self) -> Vec<Effect<Self::Record, Self::Reply, Self::Outbound>>;
 
+    /// Moves what has happened since the last call to the history of events. Called with the effects.
+    fn report(&mut self, _config: &Self::Config) {}
+
     /// Handles the result of an [`Effect::Persist`]. On success its records are already applied.
     /// After a failure they may still be committed, and are then applied before any later write.
     fn on_persisted(

@@ -201,6 +201,7 @@ impl<S: StateMachine> Partition<S> {
             }
             effects = machine.take_effects();
         }
+        machine.report(&env.machine_config);
         let deadline = env.now.monotonic.plus_ms(env.config.write_timeout_ms);
         for batch in batcher.finish() {
             let ticket = env.ticket(self.id);

@@ -10,6 +10,7 @@ mod classic;
 mod expiry;
 mod in_doubt;
 mod members;
+mod notices;
 mod offsets;
 mod share_state;
 
@@ -211,6 +212,8 @@ impl Coordinator {
             self.in_doubt.resolve_before(token);
         }
         self.release(token);
+        let reset = self.outbox.resets.remove(&token);
+        self.outbox.notices.extend(reset.filter(|_| result.is_ok()));
         let persisted = token;
         let out = &mut self.outbox;
         match purpose {

@@ -26,6 +26,8 @@ pub(crate) struct Group {
     pending_offsets: BTreeMap<(String, PartitionIndex), usize>,
     /// These outlast a change of kind, after which they are tombstones.
     writes: Writes,
+    /// When a client that is not a member last committed offsets.
+    pub(crate) outside_commit_at: Option<MonotonicMs>,
 }
 
 #[derive(Debug)]
@@ -61,6 +63,7 @@ impl Group {
             kind,
             pending_offsets: BTreeMap::new(),
             writes: Writes::default(),
+            outside_commit_at: None,
         }
     }
 

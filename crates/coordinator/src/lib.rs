@@ -25,6 +25,7 @@ mod group;
 mod group_type;
 mod membership;
 mod memory;
+mod notice;
 mod offset;
 mod outbox;
 mod pending;
@@ -50,6 +51,7 @@ pub use membership::{
     TopicHeartbeat, Unit, Units, streams,
 };
 pub use memory::StateBudget;
+pub use notice::{GroupChange, Notice, Rebalance, RebalanceCause};
 pub use offset::CommittedOffset;
 pub use outbox::{DeletedOffset, Reply};
 pub use placement::partition_for_group;

@@ -30,7 +30,10 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::{MonotonicMs, WallClockMs};
 
-use crate::{GroupError, GroupRules, GroupType, MembershipKey, Now, memory::Allowance};
+use crate::{
+    GroupError, GroupRules, GroupType, MembershipKey, Now, Rebalance, RebalanceCause,
+    memory::Allowance,
+};
 
 pub use self::{
     heartbeat::{Assigned, MemberHeartbeat, MemberSettings, Pattern, Subscription, TopicHeartbeat},
@@ -83,6 +86,8 @@ pub struct Membership {
     next_deadline: Option<MonotonicMs>,
     /// The records that changed since [`Membership::take_changes`].
     changes: BTreeSet<MembershipKey>,
+    /// The causes of the new epochs, until the group takes them.
+    pub(crate) rebalances: Vec<Rebalance>,
     /// The sum of [`Member::profile_bytes`].
     profile_bytes: usize,
     /// The memory of the members, without their units.
@@ -146,7 +151,8 @@ impl Membership {
     }
 
     /// Requests a new target assignment in a new epoch.
-    pub(crate) fn bump_epoch(&mut self) {
+    pub(crate) fn bump_epoch(&mut self, cause: Rebalance) {
+        self.rebalances.push(cause);
         self.header.epoch = self.header.epoch.saturating_add(1);
         self.changes.insert(MembershipKey::Header);
     }
@@ -190,7 +196,7 @@ impl Membership {
             {
                 return Ok(());
             }
-            self.bump_epoch();
+            self.bump_epoch(RebalanceCause::TopicsChanged.of_group());
         }
         for (member, target) in self.members.values_mut().zip(targets) {
             member.target = target;
@@ -251,9 +257,9 @@ impl Membership {
         Some(member)
     }
 
-    fn remove(&mut self, member_id: &str) {
+    fn remove(&mut self, member_id: &str, cause: RebalanceCause) {
         self.take(member_id);
-        self.bump_epoch();
+        self.bump_epoch(cause.of([member_id]));
         if self.members.is_empty() {
             self.header.target_epoch = self.header.epoch;
             // Free what only members need, because an empty group may stay for days.
@@ -280,8 +286,14 @@ impl Membership {
             .members
             .iter()
             .filter(|(_, member)| member.deadline() <= now.monotonic);
-        for member_id in Vec::from_iter(expired.map(|(member_id, _)| member_id.clone())) {
-            self.remove(&member_id);
+        let expired = expired.map(
+            |(id, member)| match member.session_deadline <= now.monotonic {
+                true => (id.clone(), RebalanceCause::SessionTimeout),
+                false => (id.clone(), RebalanceCause::RebalanceTimeout),
+            },
+        );
+        for (member_id, cause) in Vec::from_iter(expired) {
+            self.remove(&member_id, cause);
         }
         self.next_deadline = self.members.values().map(Member::deadline).min();
     }

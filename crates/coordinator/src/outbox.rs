@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_types::TopicId;
 
 use crate::{
-    Assigned, Effect, GenerationId, GroupError, PersistToken, ReplyToken,
+    Assigned, Effect, GenerationId, GroupError, Notice, PersistToken, Rebalance, ReplyToken,
     record::OffsetsRecord,
     request::{CommittedTopic, Joined, Synced},
     share::SyncResult,
@@ -99,6 +99,11 @@ pub(crate) struct Outbox {
     effects: Vec<Effect<OffsetsRecord, Reply>>,
     pending: std::collections::BTreeMap<PersistToken, Purpose>,
     next_token: u64,
+    /// The rebalances not yet taken by the runtime, with their group ids.
+    pub(crate) rebalances: Vec<(String, Rebalance)>,
+    /// Offset resets, by the write that must commit before they move to `notices`.
+    pub(crate) resets: std::collections::BTreeMap<PersistToken, Notice>,
+    pub(crate) notices: Vec<Notice>,
 }
 
 impl Outbox {
@@ -133,6 +138,7 @@ impl Outbox {
     /// Cancels all pending writes and returns their purposes, oldest first. Results that arrive for
     /// them later are ignored.
     pub(crate) fn drop_pending(&mut self) -> Vec<Purpose> {
+        self.resets.clear();
         self.effects
             .retain(|effect| matches!(effect, Effect::Reply(..)));
         std::mem::take(&mut self.pending).into_values().collect()

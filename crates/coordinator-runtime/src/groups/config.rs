@@ -7,7 +7,7 @@ use crate::config::{RuntimeConfig, TopicSpec};
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Configuration of the group coordinator; the defaults are Kafka's.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct GroupsConfig {
     /// `group.min.session.timeout.ms`.
     pub session_timeout_min_ms: i32,
@@ -42,6 +42,8 @@ pub struct GroupsConfig {
     pub checkpoint_interval_ms: u64,
     /// Minimum number of new records that justifies a checkpoint.
     pub checkpoint_records_min: i64,
+    /// Receives rebalances and offset resets.
+    pub events: ottla_events::Events,
 }
 
 impl Default for GroupsConfig {
@@ -65,6 +67,7 @@ impl Default for GroupsConfig {
             state_bytes_max: 1 << 30,
             checkpoint_interval_ms: 30_000,
             checkpoint_records_min: 1_000,
+            events: ottla_events::Events::default(),
         }
     }
 }

@@ -119,6 +119,12 @@ impl StateMachine for Coordinator {
         Coordinator::take_effects(self)
     }
 
+    fn report(&mut self, config: &GroupsConfig) {
+        for notice in self.take_notices() {
+            super::events::record(&config.events, notice);
+        }
+    }
+
     fn on_persisted(
         &mut self,
         cx: Context<'_>,

@@ -1,7 +1,7 @@
 //! JoinGroup handling: admits members and decides whether to rebalance (KIP-345, KIP-394, KIP-814).
 
 use crate::{
-    GroupError, GroupRules, JoinRequest, Joined, JoinedMember, ReplyToken,
+    GroupError, GroupRules, JoinRequest, Joined, JoinedMember, RebalanceCause, ReplyToken,
     config::{NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_ID_TIMEOUT_MS, PENDING_IDS_MAX},
     outbox::Purpose,
     subscribed_topics,
@@ -129,11 +129,12 @@ impl ClassicGroup {
             self.protocol_type = Some(request.protocol_type.clone());
         }
         let deadline = step.now.monotonic.plus_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
+        let cause = RebalanceCause::Joined.of([&member_id]);
         let mut member = Member::new(member_id, request, deadline);
         member.awaiting_join = Some(token);
         self.insert_member(member);
         self.prolong_initial_delay();
-        self.rebalance_or_complete(step);
+        self.rebalance_or_complete(step, cause);
     }
 
     fn rejoin(
@@ -146,6 +147,14 @@ impl ClassicGroup {
         let state = self.state;
         let generation_stored = self.generation_stored;
         let is_leader = self.is_leader(member_id);
+        let known = self
+            .members
+            .get(member_id)
+            .filter(|_| state != GroupState::PreparingRebalance);
+        let cause = match known.is_none_or(|member| self.has_same_subscription(member, request)) {
+            true => RebalanceCause::Rejoined,
+            false => RebalanceCause::SubscriptionChanged,
+        };
         let member = self.check_member(member_id, request.group_instance_id.as_deref())?;
         let same = member.protocols == request.protocols;
         match state {
@@ -172,7 +181,7 @@ impl ClassicGroup {
         member.update(request);
         member.renew_session(step.now.monotonic);
         member.park_join(token, step.out);
-        self.rebalance_or_complete(step);
+        self.rebalance_or_complete(step, cause.of([member_id]));
         Ok(())
     }
 
@@ -229,7 +238,11 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&member_id) {
             member.park_join(token, step.out);
         }
-        self.rebalance_or_complete(step);
+        let cause = match same_topics {
+            true => RebalanceCause::Joined,
+            false => RebalanceCause::SubscriptionChanged,
+        };
+        self.rebalance_or_complete(step, cause.of([&member_id]));
     }
 
     /// Returns whether a restarted static member subscribes to the same topics as before. Metadata

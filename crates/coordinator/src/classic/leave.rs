@@ -1,6 +1,6 @@
 //! LeaveGroup handling.
 
-use crate::{GroupError, LeavingMember, outbox::Outbox};
+use crate::{GroupError, LeavingMember, RebalanceCause, outbox::Outbox};
 
 use super::{ClassicGroup, Step};
 
@@ -17,7 +17,10 @@ impl ClassicGroup {
             .map(|member| self.leave_one(member, step.out))
             .collect();
         if self.members.len() < before {
-            self.rebalance_or_complete(step);
+            let left = leaving.iter().zip(&responses).filter(|(_, it)| it.is_ok());
+            let ids =
+                left.filter_map(|(it, _)| it.member_id.as_ref().or(it.group_instance_id.as_ref()));
+            self.rebalance_or_complete(step, RebalanceCause::Left.of(ids));
         } else {
             // Removing only a pending member id needs no rebalance, but may let the join phase
             // complete.

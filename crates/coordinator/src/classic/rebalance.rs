@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::MonotonicMs;
 
-use crate::{GenerationId, GroupError, outbox::Purpose};
+use crate::{GenerationId, GroupError, Rebalance, RebalanceCause, outbox::Purpose};
 
 use super::{ClassicGroup, GroupState, Now, Step};
 
@@ -46,7 +46,12 @@ impl ClassicGroup {
     }
 
     /// Starts a rebalance, or completes the current join phase if all members have joined.
-    pub(super) fn rebalance_or_complete(&mut self, step: &mut Step<'_>) {
+    pub(super) fn rebalance_or_complete(&mut self, step: &mut Step<'_>, cause: Rebalance) {
+        use RebalanceCause::{Joined, Rejoined, SubscriptionChanged};
+        let is_join = matches!(cause.cause, Joined | Rejoined | SubscriptionChanged);
+        if !(is_join && self.state == GroupState::PreparingRebalance) {
+            step.out.rebalances.push((step.group_id.to_owned(), cause));
+        }
         match self.state {
             GroupState::Empty | GroupState::CompletingRebalance | GroupState::Stable => {
                 self.prepare_rebalance(step);
@@ -127,6 +132,10 @@ impl ClassicGroup {
             .filter(|member| member.awaiting_join.is_none() && member.group_instance_id.is_none())
             .map(|member| member.member_id.clone())
             .collect();
+        if !late.is_empty() {
+            let cause = RebalanceCause::RebalanceTimeout.of(&late);
+            step.out.rebalances.push((step.group_id.to_owned(), cause));
+        }
         for member_id in late {
             self.remove_member(&member_id, step.out);
         }

@@ -3,7 +3,7 @@
 use ottla_mutants::{Mutant, active};
 use ottla_types::MonotonicMs;
 
-use crate::{GroupError, HeartbeatRequest};
+use crate::{GroupError, HeartbeatRequest, RebalanceCause};
 
 use super::{ClassicGroup, GroupState, Now, Step, rebalance::JoinTimer};
 
@@ -50,8 +50,9 @@ impl ClassicGroup {
             self.pending_until = self.pending_members.values().min().copied();
         }
         self.complete_if_all_joined(step);
-        if self.remove_expired_members(step) {
-            self.rebalance_or_complete(step);
+        let expired = self.remove_expired_members(step);
+        if !expired.is_empty() {
+            self.rebalance_or_complete(step, RebalanceCause::SessionTimeout.of(expired));
         }
         if self
             .join_timer
@@ -67,7 +68,7 @@ impl ClassicGroup {
         }
     }
 
-    fn remove_expired_members(&mut self, step: &mut Step<'_>) -> bool {
+    fn remove_expired_members(&mut self, step: &mut Step<'_>) -> Vec<String> {
         let mut expired = Vec::new();
         for member in self.members.values_mut() {
             if member.is_expired(step.now.monotonic) {
@@ -79,7 +80,7 @@ impl ClassicGroup {
         for member_id in &expired {
             self.remove_member(member_id, step.out);
         }
-        !expired.is_empty()
+        expired
     }
 
     /// Removes the members that did not send SyncGroup within the rebalance timeout, and
@@ -93,7 +94,7 @@ impl ClassicGroup {
         for member_id in &missing {
             self.remove_member(member_id, step.out);
         }
-        self.rebalance_or_complete(step);
+        self.rebalance_or_complete(step, RebalanceCause::RebalanceTimeout.of(missing));
     }
 
     /// Extends every member's session by the length of a process stall.

@@ -122,7 +122,7 @@ impl ClassicGroup {
                 error
             };
             self.end_sync_phase(error, step.out);
-            self.rebalance_or_complete(step);
+            self.rebalance_or_complete(step, crate::RebalanceCause::WriteFailed.of_group());
             return;
         }
         self.set_state(step.now, GroupState::Stable);

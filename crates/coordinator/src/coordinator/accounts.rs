@@ -40,7 +40,7 @@ pub(super) struct Accounts {
     groups: BTreeMap<String, Account>,
     reservations: BTreeMap<PersistToken, (String, Cost)>,
     /// The tenant whose request is being served.
-    caller: Option<Tenant>,
+    pub(super) caller: Option<Tenant>,
 }
 
 impl Accounts {
@@ -54,7 +54,7 @@ impl Accounts {
     }
 
     /// Returns who pays for a group, and what is charged for its members.
-    fn payer(&self, group_id: &str) -> (&Tenant, usize) {
+    pub(super) fn payer(&self, group_id: &str) -> (&Tenant, usize) {
         match self.groups.get(group_id) {
             Some(account) => (
                 self.charges.payer(account.owner.as_ref()),

@@ -83,7 +83,9 @@ impl Coordinator {
             token,
             response,
         };
+        let reset = self.reset_notice(now, request, kind, &records);
         let write = self.outbox.persist(records, purpose);
+        self.outbox.resets.extend(reset.map(|reset| (write, reset)));
         self.reserve(&request.group_id, write, reservation);
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use ottla_types::MonotonicMs;
 
 use crate::{
-    GroupError, MembershipKey, Now, OffsetsRecord, Reply, ReplyToken,
+    GroupError, MembershipKey, Now, OffsetsRecord, Rebalance, Reply, ReplyToken,
     outbox::{Outbox, Purpose},
 };
 
@@ -41,6 +41,8 @@ impl Write {
 pub(super) struct Writes {
     next: Write,
     in_flight: Write,
+    /// The causes of the new epochs since the last flush.
+    rebalances: Vec<Rebalance>,
     pub(super) retry_at: Option<MonotonicMs>,
 }
 
@@ -68,6 +70,7 @@ impl Group {
     pub(super) fn collect_changes(&mut self) {
         if let Kind::Managed(group) = &mut self.kind {
             self.writes.add(group.membership.take_changes());
+            (self.writes.rebalances).extend(std::mem::take(&mut group.membership.rebalances));
         }
     }
 
@@ -93,6 +96,9 @@ impl Group {
     /// Starts the next write if there are changes and no write is in flight.
     pub(crate) fn flush(&mut self, has_classic_record: bool, out: &mut Outbox) {
         self.collect_changes();
+        for rebalance in std::mem::take(&mut self.writes.rebalances) {
+            out.rebalances.push((self.id.clone(), rebalance));
+        }
         let (is_dead, writes) = (self.is_dead(), &mut self.writes);
         let must_wait = !writes.in_flight.keys.is_empty() || writes.retry_at.is_some();
         if writes.next.keys.is_empty() || must_wait || is_dead {

@@ -1,6 +1,6 @@
 //! The first step of a heartbeat: joining, leaving, fencing and profile changes.
 
-use crate::{GroupError, MembershipKey, Now};
+use crate::{GroupError, MembershipKey, Now, RebalanceCause};
 
 use super::{
     GroupType, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberHeartbeat, Membership, Profile,
@@ -30,7 +30,7 @@ impl Membership {
         let member = self.member(&beat.member_id, beat.instance_id.as_deref())?;
         match beat.epoch {
             _ if member.profile.classic.is_some() => return Err(GroupError::UnknownMemberId),
-            LEAVE_EPOCH => self.remove(&beat.member_id),
+            LEAVE_EPOCH => self.remove(&beat.member_id, RebalanceCause::Left),
             STATIC_LEAVE_EPOCH => self.suspend(&beat.member_id),
             _ if !self.is_current(member, beat) => return Err(GroupError::FencedMemberEpoch),
             _ => {
@@ -166,9 +166,12 @@ impl Membership {
             others + member_bytes(member_id, &profile),
             self.target_units,
         ))?;
+        let cause = old.map_or(RebalanceCause::Joined, |_| {
+            RebalanceCause::SubscriptionChanged
+        });
         let mut member = self.take(old_id).unwrap_or_default();
         if member.profile.assignor_input() != profile.assignor_input() {
-            self.bump_epoch();
+            self.bump_epoch(cause.of([member_id]));
         }
         if old_id != member_id {
             member.holding.expect_report();

@@ -306,7 +306,7 @@ impl Membership {
             .or_else(|| self.instances.get(instance?));
         let member_id = member_id.cloned().ok_or(GroupError::UnknownMemberId)?;
         self.member(&member_id, instance)?;
-        self.remove(&member_id);
+        self.remove(&member_id, crate::RebalanceCause::Left);
         Ok(())
     }
 

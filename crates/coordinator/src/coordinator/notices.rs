@@ -1,0 +1,58 @@
+//! Reports rebalances and offset resets for the history of events.
+
+use crate::{CommitKind, CommitRequest, GroupChange, Notice, Now, OffsetsRecord};
+
+use super::Coordinator;
+
+/// Commits from outside a group that are closer together than this come from a consumer.
+const RESET_PAUSE_MS: u64 = 60_000;
+
+impl Coordinator {
+    /// Removes and returns the notices since the last call.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        let mut notices = std::mem::take(&mut self.outbox.notices);
+        for (group_id, rebalance) in std::mem::take(&mut self.outbox.rebalances) {
+            notices.push(Notice {
+                tenant: self.accounts.payer(&group_id).0.clone(),
+                group_id,
+                change: GroupChange::Rebalance(rebalance),
+            });
+        }
+        notices
+    }
+
+    /// Tells an offset reset from the commit of a consumer that assigns its own partitions, which is
+    /// the same request. A reset rewinds, or is an isolated commit to a group that has had members.
+    pub(super) fn reset_notice(
+        &mut self,
+        now: Now,
+        request: &CommitRequest,
+        kind: CommitKind,
+        records: &[OffsetsRecord],
+    ) -> Option<Notice> {
+        if request.generation.is_some() || kind != CommitKind::Plain {
+            return None;
+        }
+        let group = self.groups.get_mut(&request.group_id)?;
+        let last = group.outside_commit_at.replace(now.monotonic);
+        let is_isolated = last.is_none_or(|at| now.monotonic.ms_since(at) >= RESET_PAUSE_MS);
+        let stored = self.committed.group(&request.group_id);
+        let rewinds = |record: &OffsetsRecord| match record {
+            OffsetsRecord::Offset {
+                topic,
+                partition,
+                value: Some(new),
+                ..
+            } => stored
+                .and_then(|stored| stored.offset(topic, *partition))
+                .is_some_and(|old| new.offset < old.offset),
+            _ => false,
+        };
+        let is_reset = (is_isolated && group.had_generation()) || records.iter().any(rewinds);
+        Some(Notice {
+            tenant: self.accounts.caller.as_ref().filter(|_| is_reset)?.clone(),
+            group_id: request.group_id.clone(),
+            change: GroupChange::OffsetsReset(records.len()),
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! What the group coordinator reports for the history of events. No state depends on it.
+
+use ottla_budget::Tenant;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    pub group_id: String,
+    /// The owner of a group that rebalances, or the client that reset its offsets.
+    pub tenant: Tenant,
+    pub change: GroupChange,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GroupChange {
+    Rebalance(Rebalance),
+    /// A client outside the group has set this many offsets.
+    OffsetsReset(usize),
+}
+
+/// A change that starts a rebalance, or that removes members during one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rebalance {
+    pub cause: RebalanceCause,
+    /// The first member that the cause applies to; empty if it applies to the group.
+    pub member_id: String,
+    /// The number of further members.
+    pub others: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RebalanceCause {
+    Joined,
+    Left,
+    SessionTimeout,
+    /// The member did not rejoin, sync or revoke its partitions within its rebalance timeout.
+    RebalanceTimeout,
+    SubscriptionChanged,
+    /// A classic member joined again with the same topics.
+    Rejoined,
+    /// The assignor's result changed although the members did not.
+    TopicsChanged,
+    WriteFailed,
+}
+
+impl RebalanceCause {
+    pub(crate) fn of(self, members: impl IntoIterator<Item = impl AsRef<str>>) -> Rebalance {
+        let mut members = members.into_iter();
+        Rebalance {
+            cause: self,
+            member_id: (members.next()).map_or_else(String::new, |id| id.as_ref().to_owned()),
+            others: members.count(),
+        }
+    }
+
+    pub(crate) fn of_group(self) -> Rebalance {
+        self.of(None::<&str>)
+    }
+}
