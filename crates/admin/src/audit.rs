@@ -1,11 +1,15 @@
-//! The audit log of administrative changes, under the log target `audit`.
+//! The audit log of administrative changes, under the log target `audit`. Changes that may have
+//! taken effect also enter the history of events.
 //!
 //! Text from clients is logged as string fields, which are quoted and escaped. Names are
 //! truncated, but a change is described in full.
 
+use ottla_events::{Event, Kind, Severity, Subject};
 use ottla_gateway::RequestContext;
 use ottla_security::{admit_audit_failure, audit_parts};
 use ottla_wire::ErrorCode;
+
+use crate::Admin;
 
 const NAME_BYTES_MAX: usize = 256;
 /// Errors after which a change may still take effect, so that it is never rate-limited.
@@ -20,11 +24,13 @@ const MAY_BE_APPLIED: [ErrorCode; 8] = [
     ErrorCode::UnknownServerError,
 ];
 
-/// Starts the entry of a change. The description must not contain secrets.
+/// Starts the entry of a change. The description must not contain secrets. Configs, and names of
+/// other resources than the subject, must follow the first `: ` or `, `, where its details begin.
 pub(crate) fn audit(cx: &RequestContext, change: String) -> AuditedChange {
     AuditedChange {
         cx: cx.clone(),
         change,
+        subject: Subject::Cluster,
         result: None,
     }
 }
@@ -34,11 +40,44 @@ pub(crate) fn audit(cx: &RequestContext, change: String) -> AuditedChange {
 pub(crate) struct AuditedChange {
     cx: RequestContext,
     change: String,
+    subject: Subject,
     /// The result, or `None` while it is unknown.
     result: Option<ErrorCode>,
 }
 
 impl AuditedChange {
+    /// Names the resource whose readers may see the change. The default is the cluster.
+    pub(crate) fn about(mut self, subject: Subject) -> AuditedChange {
+        self.subject = subject;
+        self
+    }
+
+    fn record_event(&self, result: &str) {
+        let (peer, change) = (&self.cx.peer, &self.change);
+        let details_at = [": ", ", "]
+            .iter()
+            .filter_map(|mark| change.find(mark))
+            .min();
+        let (summary, details) = change.split_at(details_at.unwrap_or(change.len()));
+        let (severity, message) = match result {
+            "OK" => (Severity::Info, summary.to_owned()),
+            _ => (
+                Severity::Warning,
+                format!("may have failed ({result}): {summary}"),
+            ),
+        };
+        let event = Event {
+            kind: Kind::Admin,
+            severity,
+            subject: self.subject.clone(),
+            message,
+            details: details.to_owned(),
+            principal: peer.principal.as_str().to_owned(),
+            ..Event::default()
+        };
+        Admin::of(&self.cx).events.record_for(&peer.tenant, event);
+    }
+
     pub(crate) fn finish(mut self, error: Option<ErrorCode>) {
         self.result = Some(error.unwrap_or(ErrorCode::None));
     }
@@ -58,6 +97,9 @@ impl Drop for AuditedChange {
             Some(ErrorCode::None) => "OK",
             Some(code) => code.name(),
         };
+        if !self.result.is_some_and(had_no_effect) {
+            self.record_event(result);
+        }
         for (part, change) in audit_parts(&self.change) {
             tracing::info!(
                 target: "audit",

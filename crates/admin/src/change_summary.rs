@@ -4,6 +4,7 @@
 //! omitted unless the key is known and not sensitive.
 
 use ottla_config::dynamic_key;
+use ottla_events::Subject;
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, Deletion, Image, ImportTarget,
     QuorumCommand, QuotaAlteration, ScramChange, TopicRef,
@@ -44,7 +45,7 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
         Command::AlterConfigs { alterations, .. } => each(alterations, configs),
         Command::CreateAcls(acls) => each(acls, |acl| format!("create ACL {acl}")),
         Command::DeleteAcls(filters) => each(filters, |filter| {
-            format!("delete ACLs that match {filter:?}")
+            format!("delete the ACLs that match a filter: {filter:?}")
         }),
         Command::AlterQuotas(alterations) => each(alterations, quotas),
         Command::AlterScram { changes, .. } => each(changes, |(user, change)| {
@@ -65,7 +66,7 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
                 None => format!("cancel the reassignment of {topic}-{partition}"),
             }
         }),
-        Command::ElectLeaders { request } => vec![format!("{request:?}")],
+        Command::ElectLeaders { request } => vec![format!("elect leaders: {request:?}")],
         Command::UpdateFeatures { levels, .. } => {
             let levels = levels
                 .iter()
@@ -80,6 +81,40 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
             vec![format!("remove voter {node_id}")]
         }
         _ => vec!["change the cluster metadata".to_owned()],
+    }
+}
+
+/// Returns the resource of each item of a command; none if the command is about the cluster.
+pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
+    fn each<T>(items: &[T], subject: impl Fn(&T) -> Subject) -> Vec<Subject> {
+        items.iter().map(subject).collect()
+    }
+    let topic = |name: &str| Subject::Topic(name.to_owned());
+    let retained = |deletion: &Deletion| {
+        (image.retained(*deletion)).map_or(Subject::Cluster, |it| topic(&it.name))
+    };
+    match command {
+        Command::CreateTopics { topics, .. } => each(topics, |it| topic(&it.name)),
+        Command::CreatePartitions { topics, .. } => each(topics, |it| topic(&it.name)),
+        Command::DeleteTopics { topics } => each(topics, |it| match &it.topic {
+            TopicRef::Name(name) => topic(name),
+            TopicRef::Id(id) => image.topic_name(*id).map_or(Subject::Cluster, topic),
+        }),
+        Command::UndeleteTopic(deletion, _) => vec![retained(deletion)],
+        Command::PurgeTopics(all) => each(all, retained),
+        Command::ImportStrays { target, .. } => vec![match target {
+            ImportTarget::Topic(it) => topic(&it.name),
+            ImportTarget::Partitions(it) => topic(&it.name),
+        }],
+        Command::AlterConfigs { alterations, .. } => each(alterations, |it| match &it.resource {
+            ConfigResource::Topic(name) => topic(name),
+            ConfigResource::Group(id) => Subject::Group(id.clone()),
+            _ => Subject::Cluster,
+        }),
+        Command::AlterPartitionReassignments { reassignments, .. } => {
+            each(reassignments, |it| topic(&it.topic))
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -104,8 +139,15 @@ fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
         let value = if is_public { value } else { "[hidden]" };
         format!("{}{sign}{}", quoted(key), quoted(value))
     });
+    let resource = match resource {
+        ConfigResource::Topic(name) => format!("topic {name}"),
+        ConfigResource::Group(id) => format!("group {id:?}"),
+        ConfigResource::Broker(id) => format!("broker {id}"),
+        ConfigResource::ClusterDefault => "all brokers".to_owned(),
+        other => format!("{other:?}"),
+    };
     format!(
-        "alter configs of {resource:?}: {}",
+        "alter configs of {resource}: {}",
         Vec::from_iter(changes).join(", ")
     )
 }

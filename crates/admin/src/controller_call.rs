@@ -70,10 +70,12 @@ pub(crate) fn done(outcome: Outcome) -> Result<(), Outcome> {
 }
 
 fn audit_items(cx: &RequestContext, command: &Command) -> Vec<AuditedChange> {
-    let changes = change_summary::describe(command, &cx.image());
+    let image = cx.image();
+    let changes = change_summary::describe(command, &image);
+    let mut subjects = change_summary::subjects(command, &image).into_iter();
     changes
         .into_iter()
-        .map(|change| audit(cx, change))
+        .map(|change| audit(cx, change).about(subjects.next().unwrap_or_default()))
         .collect()
 }
 

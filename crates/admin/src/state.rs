@@ -19,6 +19,7 @@ pub struct Admin {
     pub initial_users: BTreeMap<String, ScramUser>,
     /// The SCRAM users and mechanisms with which this node logs in to other nodes.
     pub own_credentials: Vec<(String, ScramMechanism)>,
+    pub events: ottla_events::Events,
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
 }
 
@@ -28,6 +29,7 @@ impl Admin {
             loggers,
             initial_users: BTreeMap::new(),
             own_credentials: Vec::new(),
+            events: ottla_events::Events::default(),
             auto_creating: Mutex::default(),
         }
     }

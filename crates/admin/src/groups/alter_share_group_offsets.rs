@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_coordinator_runtime::groups::AlterShareOffsets;
+use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_translate::{error_code, lookup};
 use ottla_types::Offset;
@@ -44,7 +45,8 @@ pub(crate) async fn handle(
     let audit = audit(
         cx,
         format!("alter {} offsets of share group {group_id}", offsets.len()),
-    );
+    )
+    .about(Subject::Group(group_id.clone()));
     let result = cx
         .groups()
         .call_as(&cx.peer.tenant, AlterShareOffsets { group_id, offsets })

@@ -2,6 +2,7 @@
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::DeleteGroup;
+use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_translate::error_code;
 use ottla_wire::{
@@ -18,12 +19,9 @@ pub(crate) async fn handle(
     mut request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let denied = cx.take_denied(&mut request.groups_names, |id| Resource::group(id));
-    let audit = Vec::from_iter(
-        request
-            .groups_names
-            .iter()
-            .map(|id| audit(cx, format!("delete group {}", id.0))),
-    );
+    let audit = Vec::from_iter(request.groups_names.iter().map(|id| {
+        audit(cx, format!("delete group {}", id.0)).about(Subject::Group(id.to_string()))
+    }));
     let names = request
         .groups_names
         .iter()

@@ -1,6 +1,7 @@
 //! DeleteShareGroupOffsets: deletes the state of topics in a share group without members (KIP-932).
 
 use ottla_coordinator_runtime::groups::DeleteShareOffsets;
+use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_translate::error_code;
 use ottla_wire::{
@@ -27,7 +28,8 @@ pub(crate) async fn handle(
     let audit = audit(
         cx,
         format!("delete offsets of share group {group_id}: {names:?}"),
-    );
+    )
+    .about(Subject::Group(group_id.clone()));
     let topics = found.iter().flatten().map(|topic| topic.topic_id).collect();
     let result = cx
         .groups()

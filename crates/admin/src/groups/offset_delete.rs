@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::DeleteOffsets;
+use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_translate::error_code;
 use ottla_types::PartitionIndex;
@@ -34,7 +35,8 @@ pub(crate) async fn handle(
             "delete offsets of group {}: {requested:?}",
             request.group_id.0
         ),
-    );
+    )
+    .about(Subject::Group(request.group_id.to_string()));
     let deleted = match cx
         .groups()
         .call(DeleteOffsets {

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use uuid::Uuid;
 
 use ottla_access::QuotaKind;
+use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, CreateTopic};
 use ottla_translate::topic_names;
@@ -34,7 +35,8 @@ pub(crate) fn start(cx: &RequestContext, name: &str) -> Option<BoxFuture<'static
     if let Some(throttle) = &cx.throttle {
         throttle.record(kind, cx.config().server.topics.num_partitions.into());
     }
-    let audit = audit(cx, format!("create topic {name} automatically"));
+    let audit = audit(cx, format!("create topic {name} automatically"))
+        .about(Subject::Topic(name.to_owned()));
     let (cx, name) = (cx.clone(), name.to_owned());
     Some(Box::pin(async move {
         create(&cx, &name).await;

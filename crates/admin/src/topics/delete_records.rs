@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Image, TopicImage};
 use ottla_translate::{error_code, lookup};
@@ -97,7 +98,8 @@ async fn delete(
             "delete records of {name}-{} before offset {offset}",
             id.partition
         ),
-    );
+    )
+    .about(Subject::Topic(name.clone()));
     let deleted = cx.broker().delete_records(id, before, deadline).await;
     let deleted = deleted.map_err(|error| error_code::delete_records(&error));
     audit.finish(deleted.err());

@@ -7,6 +7,7 @@
 use ottla_access::{Operation, Resource};
 use ottla_broker::{Acks, AppendCondition, ProduceEntry};
 use ottla_coordinator_runtime::transactions::Producer;
+use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_records::EndTransaction;
 use ottla_translate::{error_code, lookup};
@@ -84,7 +85,8 @@ async fn abort(
             "abort the transaction of producer {} on {topic}-{partition}",
             producer.id
         ),
-    );
+    )
+    .about(Subject::Topic(topic.to_owned()));
     let results = cx
         .broker()
         .produce(vec![entry], Acks::All, cx.default_deadline())

@@ -1,0 +1,103 @@
+//! DescribeEvents: the part of this broker's history that the caller may see (ADR 40).
+
+use ottla_access::{Operation, Resource};
+use ottla_events::{Event, Subject};
+use ottla_gateway::RequestContext;
+use ottla_translate::Rejection;
+use ottla_wire::messages::{
+    DescribeEventsRequest, DescribeEventsResponse,
+    describe_events_response::{ClusterEvent, EventPartitions},
+};
+
+use crate::Admin;
+
+pub(crate) async fn describe(
+    cx: &RequestContext,
+    request: DescribeEventsRequest,
+) -> Result<DescribeEventsResponse, Rejection> {
+    let history = &Admin::of(cx).events;
+    let mut response = DescribeEventsResponse::default()
+        .with_brokers(cx.image().brokers.keys().map(|id| id.get()).collect())
+        .with_trimmed_ms(history.trimmed_ms());
+    let kinds = ottla_events::Kind::ALL.into_iter().filter(|kind| {
+        request.kinds.is_empty()
+            || request
+                .kinds
+                .iter()
+                .any(|name| name.as_str() == kind.name())
+    });
+    let kinds = Vec::from_iter(kinds);
+    let events = history.all();
+    let matching = events.iter().rev().filter(|event| {
+        event.time_ms >= request.since_ms
+            && kinds.contains(&event.kind)
+            && (request.node < 0 || event.nodes.contains(&request.node))
+    });
+    let rows = matching.filter_map(|event| row(cx, &request, event, &mut response.unnamed_topics));
+    response.events = rows.take(request.limit.try_into().unwrap_or(0)).collect();
+    response.events.reverse();
+    Ok(response)
+}
+
+/// Applies the filters by topic and group, and the caller's ACLs.
+fn row(
+    cx: &RequestContext,
+    request: &DescribeEventsRequest,
+    event: &Event,
+    unnamed_topics: &mut bool,
+) -> Option<ClusterEvent> {
+    let (topic, group): (&str, &str) = (&request.topic, &request.group);
+    let sees_topic = |name: &str| {
+        group.is_empty()
+            && (topic.is_empty() || topic == name)
+            && cx.allows_item(Resource::topic(name))
+    };
+    let sees_cluster = || topic.is_empty() && group.is_empty() && cx.allows_item(Resource::CLUSTER);
+    let (mut row, mut configs) = (ClusterEvent::default(), Resource::CLUSTER);
+    match &event.subject {
+        Subject::Cluster if sees_cluster() => {}
+        Subject::Topic(name) if sees_topic(name) => {
+            (row.topic, configs) = (name.clone().into(), Resource::topic(name));
+        }
+        Subject::Group(name)
+            if topic.is_empty()
+                && (group.is_empty() || group == name)
+                && cx.allows_item(Resource::group(name)) =>
+        {
+            row.group = name.clone().into();
+        }
+        Subject::Partitions if group.is_empty() => {
+            let mut others = event.other_partitions;
+            for (name, count, example) in &event.partitions {
+                if sees_topic(name) {
+                    let named = EventPartitions::default().with_topic(name.clone().into());
+                    row.partitions
+                        .push(named.with_count(*count).with_example(*example));
+                } else {
+                    others = others.saturating_add(*count);
+                }
+            }
+            if sees_cluster() {
+                row.other_partitions = others;
+            } else if row.partitions.is_empty() {
+                *unnamed_topics |= event.other_partitions > 0;
+                return None;
+            }
+        }
+        _ => return None,
+    }
+    let mut message = event.message.clone();
+    if !event.details.is_empty() && cx.allows(Operation::DescribeConfigs, configs) {
+        message.push_str(&event.details);
+    }
+    Some(
+        row.with_id(event.id.clone().into())
+            .with_time_ms(event.time_ms)
+            .with_late(event.is_late)
+            .with_kind(event.kind.name().into())
+            .with_severity(event.severity.name().into())
+            .with_nodes(event.nodes.clone())
+            .with_principal(event.principal.clone().into())
+            .with_message(message.into()),
+    )
+}

@@ -1,0 +1,66 @@
+//! Keeps a broker's history of events in its log directory (ADR 40).
+
+use std::time::Duration;
+
+use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use ottla_events::EventFile;
+
+use super::Node;
+
+const SAVE_INTERVAL: Duration = Duration::from_millis(250);
+/// Longer pauses keep a flood of events below this rate.
+const WRITE_BYTES_PER_MS: u64 = 512;
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a stalled disk may delay the shutdown.
+const LAST_SAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Reads the events of earlier runs. Returns `None` on a node without a broker.
+    pub(super) async fn load_events(&self) -> Option<EventFile> {
+        let directory = self
+            .config
+            .roles
+            .broker
+            .then(|| self.config.log_dir.clone())?;
+        let events = self.state.events.clone();
+        let loading = spawn_blocking(move || EventFile::load(events, &directory));
+        loading.await.ok()
+    }
+
+    /// Saves events until the node stops. Call this once the broker has locked the log directory.
+    pub(super) fn save_events(&self, file: Option<EventFile>, control: &Handle) {
+        let Some(file) = file else { return };
+        let stop = self.shutdown.clone();
+        let saving = async move {
+            tokio::select! {
+                () = save_until(file, &stop) => {}
+                () = async { stop.cancelled().await; sleep(LAST_SAVE_TIMEOUT).await } => {}
+            }
+        };
+        self.tasks.spawn_on(saving, control);
+    }
+}
+
+async fn save_until(mut file: EventFile, stop: &CancellationToken) {
+    let mut has_failed = false;
+    loop {
+        let is_last = stop.is_cancelled();
+        let Ok((saved, returned)) = spawn_blocking(move || (file.save(), file)).await else {
+            return;
+        };
+        if let (Err(error), false) = (&saved, has_failed) {
+            warn!(%error, "cannot save the history of events, which stays in memory");
+        }
+        if is_last {
+            return;
+        }
+        (file, has_failed) = (returned, saved.is_err());
+        let pause = saved.map_or(RETRY_INTERVAL, |bytes| {
+            SAVE_INTERVAL + Duration::from_millis(bytes as u64 / WRITE_BYTES_PER_MS)
+        });
+        stop.run_until_cancelled(sleep(pause)).await;
+    }
+}
