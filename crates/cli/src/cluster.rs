@@ -9,6 +9,7 @@ mod upgrade;
 
 use clap::{Args, Subcommand};
 
+pub(crate) use self::debug_check::check_replicas;
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
     failure::Outcome,

@@ -9,6 +9,7 @@ mod blocking_transactions;
 mod cluster;
 mod configs;
 mod consumer_groups;
+mod events;
 mod features;
 mod groups;
 mod health;
@@ -38,6 +39,7 @@ pub use cluster::{
     ClusterDescription, LogDir, LogDirReplica, QuorumDescription, QuorumReplica, VoterEndpoint,
 };
 pub use configs::{AlterConfig, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym};
+pub use events::{EVENT_KINDS, EventFilter, EventHistory, summarize_events};
 pub use features::{
     ApiRange, BrokerVersions, FeatureRange, FeatureUpdate, FinalizedFeature, UpgradeType,
 };

@@ -42,13 +42,13 @@ mod offsets;
 mod producer;
 
 pub use admin::{
-    Admin, AdminError, AlterConfig, ApiRange, BlockingTransaction, BrokerError, BrokerVersions, ClusterDescription,
-    ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, ElectionType, FeatureRange,
-    FeatureUpdate, FetchedBatches, FinalizedFeature, GroupDescription, GroupListing, GroupMember,
-    LogDir, LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset,
-    ProducerState, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog,
-    ResetTarget, ShareOffset, TransactionDescription, TransactionListing, UpgradeType,
-    VoterEndpoint,
+    Admin, AdminError, AlterConfig, ApiRange, BlockingTransaction, BrokerError, BrokerVersions,
+    ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, EVENT_KINDS,
+    ElectionType, EventFilter, EventHistory, FeatureRange, FeatureUpdate, FetchedBatches,
+    FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir, LogDirReplica,
+    MemberToRemove, NewTopic, PartitionDescription, PlannedReset, ProducerState, QuorumDescription,
+    QuorumReplica, QuotaEntity, Reassignment, ReplicaLog, ResetTarget, ShareOffset,
+    TransactionDescription, TransactionListing, UpgradeType, VoterEndpoint, summarize_events,
 };
 pub use cluster::TopicError;
 pub use config::{ClientConfig, LocalBroker};
@@ -70,8 +70,9 @@ pub use ottla_wire::{
     ErrorCode,
     forwarding::Identity,
     messages::{
-        DescribeScrubResponse as ScrubStatus, describe_scrub_response::DamagedReplica,
-        list_deleted_topics_response::DeletedTopic, list_strays_response::StrayPartition,
+        DescribeScrubResponse as ScrubStatus, describe_events_response::ClusterEvent,
+        describe_scrub_response::DamagedReplica, list_deleted_topics_response::DeletedTopic,
+        list_strays_response::StrayPartition,
     },
 };
 pub use producer::{

@@ -4,8 +4,10 @@
 //! for the rows on the current page. Data that is not read through the user's admin client must be
 //! checked against the user's ACLs here.
 
+mod brokers;
 mod chart;
 mod deleted_topics;
+mod events;
 mod groups;
 mod health;
 mod overview;
@@ -14,6 +16,7 @@ mod replicas;
 mod reset;
 mod schemas;
 mod security;
+mod sorting;
 mod sources;
 mod topic_settings;
 mod topics;
@@ -30,6 +33,9 @@ use crate::state::Console;
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
         .route("/", get(overview::show))
+        .route("/brokers", get(brokers::list))
+        .route("/brokers/{id}", get(brokers::show))
+        .route("/brokers/{id}/configs", get(brokers::configs))
         .route("/topics", get(topics::list))
         // No topic name contains `+`.
         .route(
@@ -51,6 +57,7 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/groups/view", get(groups::show))
         .route("/groups/delete", post(groups::delete))
         .route("/groups/reset", get(reset::preview).post(reset::apply))
+        .route("/events", get(events::list))
         .route("/registry", get(schemas::list))
         .route("/registry/view", get(schemas::show))
         .route(

@@ -1,0 +1,250 @@
+//! Merges the brokers' histories of events (ADR 40).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::future::{BoxFuture, join_all};
+use tokio::time::Instant;
+
+use ottla_types::BrokerId;
+use ottla_wire::messages::{
+    DescribeEventsRequest, DescribeEventsResponse, describe_events_response::ClusterEvent,
+};
+
+use super::{Admin, AdminError, route::check_response};
+use crate::{cluster::Lane, error::RequestError};
+
+/// The kinds of events.
+pub const EVENT_KINDS: [&str; 7] = [
+    "node",
+    "controller",
+    "quorum",
+    "leader",
+    "isr",
+    "rebalance",
+    "admin",
+];
+/// The longest wait for a broker. The history matters most when some do not respond.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Replicas rejoin the ISR in many steps. Those within this time are shown as one event.
+const COMBINE_MS: u64 = 10_000;
+const NAMED_TOPICS_MAX: usize = 3;
+
+/// Selects events. Empty fields match all.
+#[derive(Clone, Debug, Default)]
+pub struct EventFilter {
+    /// The earliest Unix time.
+    pub since_ms: i64,
+    /// Some of [`EVENT_KINDS`].
+    pub kinds: Vec<String>,
+    /// A node that the event is about.
+    pub node: Option<i32>,
+    /// A topic that the event names.
+    pub topic: String,
+    /// The group that the event is about.
+    pub group: String,
+    /// How many of the newest events to read.
+    pub limit: usize,
+}
+
+/// The events that the reachable brokers remember.
+#[derive(Clone, Debug, Default)]
+pub struct EventHistory {
+    /// Oldest first, and each only once.
+    pub events: Vec<ClusterEvent>,
+    /// The brokers whose events are missing, with the reason.
+    pub unreachable: BTreeMap<BrokerId, String>,
+    /// Whether there are older events than the limit allows.
+    pub is_limited: bool,
+    /// Events up to this Unix time may have been evicted; `None` if none in the period was.
+    pub trimmed_ms: Option<i64>,
+    /// Whether an event with too many topics to name them all may also match.
+    pub has_unnamed_topics: bool,
+}
+
+impl Admin {
+    /// Asks every broker once for the events that the caller may describe. Needs no quorum.
+    ///
+    /// # Errors
+    /// No broker returned its history.
+    pub fn describe_events<'a>(
+        &'a self,
+        filter: &'a EventFilter,
+    ) -> BoxFuture<'a, Result<EventHistory, AdminError>> {
+        let request = DescribeEventsRequest::default()
+            .with_since_ms(filter.since_ms)
+            .with_limit(i32::try_from(filter.limit.saturating_add(1)).unwrap_or(i32::MAX))
+            .with_kinds(filter.kinds.iter().map(|it| it.clone().into()).collect())
+            .with_node(filter.node.unwrap_or(-1))
+            .with_topic(filter.topic.clone().into())
+            .with_group(filter.group.clone().into());
+        Box::pin(async move {
+            let timeout = self.timeout.min(TIMEOUT);
+            // After a failure, the brokers that are already known are asked.
+            let _ = self.cluster.refresh(Instant::now() + timeout / 3).await;
+            let brokers = self.brokers(self.deadline()).await?;
+            let (request, deadline) = (&request, Instant::now() + timeout);
+            let ask = |broker| async move {
+                let call =
+                    (self.cluster).call(broker, Lane::Control, deadline, |_| request.clone());
+                let response = call.await?;
+                check_response(response.error_code, response.error_message.as_ref())?;
+                Ok(response)
+            };
+            let responses = join_all(brokers.iter().copied().map(ask)).await;
+            if responses.iter().all(Result::is_err)
+                && let Some(Err(error)) = responses.first()
+            {
+                return Err(AdminError::clone(error));
+            }
+            Ok(merge(filter, brokers.into_iter().zip(responses).collect()))
+        })
+    }
+}
+
+fn merge(
+    filter: &EventFilter,
+    responses: BTreeMap<BrokerId, Result<DescribeEventsResponse, AdminError>>,
+) -> EventHistory {
+    let mut history = EventHistory::default();
+    let asked = BTreeSet::from_iter(responses.keys().copied());
+    for (broker, response) in responses {
+        match response {
+            Ok(response) => {
+                let registered = response.brokers.into_iter().map(BrokerId);
+                let fenced = registered.filter(|id| !asked.contains(id));
+                (history.unreachable)
+                    .extend(fenced.map(|id| (id, "it is down or fenced".to_owned())));
+                let trimmed = Some(response.trimmed_ms).filter(|ms| *ms >= filter.since_ms.max(1));
+                history.trimmed_ms = history.trimmed_ms.max(trimmed);
+                history.has_unnamed_topics |= response.unnamed_topics;
+                history.events.extend(response.events);
+            }
+            Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => {
+                let reason = "it runs an older version of Ottla".to_owned();
+                history.unreachable.insert(broker, reason);
+            }
+            Err(error) => drop(history.unreachable.insert(broker, error.to_string())),
+        }
+    }
+    // The best witness of an event is the first one that was in contact with the controller.
+    let (events, mut seen) = (&mut history.events, BTreeSet::new());
+    events.sort_by_key(|event| (event.late, event.time_ms));
+    events.retain(|event| seen.insert(event.id.to_string()));
+    events.sort_by_key(|event| event.time_ms);
+    history.is_limited = events.len() > filter.limit;
+    events.drain(..events.len().saturating_sub(filter.limit));
+    history
+}
+
+impl EventHistory {
+    /// Returns a sentence for each reason why events may be missing, except the limit. `show_time`
+    /// formats Unix milliseconds.
+    pub fn gaps(&self, show_time: fn(i64) -> String) -> Vec<String> {
+        let brokers = self.unreachable.iter().map(|(broker, reason)| {
+            format!("The events that only broker {broker} saw are missing: {reason}.")
+        });
+        let trimmed = self.trimmed_ms.map(show_time);
+        let trimmed = trimmed.map(|time| format!("Some events up to {time} have been evicted."));
+        let unnamed = "Elections or ISR changes of very many topics may be missing, because such an \
+                       event does not name them all.";
+        let unnamed = self.has_unnamed_topics.then(|| unnamed.to_owned());
+        brokers.chain(trimmed).chain(unnamed).collect()
+    }
+}
+
+/// Combines the steps of an ISR change, and adds each event's partitions to its message.
+pub fn summarize_events(events: Vec<ClusterEvent>) -> Vec<ClusterEvent> {
+    let mut combined: Vec<ClusterEvent> = Vec::new();
+    for event in events {
+        let mut run = combined.iter_mut().rev().take_while(|earlier| {
+            (&*earlier.kind, &*event.kind) == ("isr", "isr")
+                && earlier.severity == event.severity
+                && earlier.time_ms.abs_diff(event.time_ms) <= COMBINE_MS
+        });
+        let Some(first) = run.find(|earlier| earlier.message == event.message) else {
+            combined.push(event);
+            continue;
+        };
+        first.other_partitions = first
+            .other_partitions
+            .saturating_add(event.other_partitions);
+        for added in event.partitions {
+            match first
+                .partitions
+                .iter_mut()
+                .find(|it| it.topic == added.topic)
+            {
+                Some(known) => known.count = known.count.saturating_add(added.count),
+                None => first.partitions.push(added),
+            }
+        }
+    }
+    combined.iter_mut().for_each(name_partitions);
+    combined
+}
+
+fn name_partitions(event: &mut ClusterEvent) {
+    event.partitions.sort_by_key(|it| it.topic.starts_with('_'));
+    let (mut names, mut others) = (Vec::new(), i64::from(event.other_partitions));
+    for partitions in &event.partitions {
+        match partitions.count {
+            count if names.len() == NAMED_TOPICS_MAX => others += i64::from(count),
+            1 => names.push(format!("{}-{}", partitions.topic, partitions.example)),
+            count => names.push(format!("{count} partitions of {}", partitions.topic)),
+        }
+    }
+    if others > 0 {
+        let plural = if others == 1 { "" } else { "s" };
+        names.push(format!("{others} partition{plural} of other topics"));
+    }
+    if !names.is_empty() {
+        event.message = format!("{}: {}", event.message, names.join(", ")).into();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::messages::describe_events_response::EventPartitions;
+
+    use super::*;
+
+    #[test]
+    fn witnesses_are_merged_and_steps_are_combined() {
+        let event = |id: &'static str, time_ms, late| {
+            let orders = EventPartitions::default().with_topic("orders".into());
+            (ClusterEvent::default()
+                .with_id(id.into())
+                .with_kind("isr".into()))
+            .with_message("joined".into())
+            .with_partitions(vec![orders.with_count(1)])
+            .with_time_ms(time_ms)
+            .with_late(late)
+        };
+        let response = |events| {
+            let response = DescribeEventsResponse::default().with_brokers(vec![1, 2, 3]);
+            Ok(response.with_events(events))
+        };
+        let late = vec![event("a", 90_000, true), event("c", 90_000, true)];
+        let timely = vec![event("a", 5, false), event("b", 9, false)];
+        let responses = [
+            (BrokerId(1), response(late)),
+            (BrokerId(2), response(timely)),
+        ];
+        let filter = EventFilter {
+            limit: 3,
+            ..EventFilter::default()
+        };
+        let history = merge(&filter, responses.into());
+        assert!(!history.is_limited && history.unreachable.keys().eq(&[BrokerId(3)]));
+        let events = summarize_events(history.events);
+        let rows = Vec::from_iter(events.iter().map(|it| (it.time_ms, it.late, &*it.message)));
+        let expected = [
+            (5, false, "joined: 2 partitions of orders"),
+            (90_000, true, "joined: orders-0"),
+        ];
+        assert_eq!(rows, expected);
+    }
+}

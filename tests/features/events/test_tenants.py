@@ -1,0 +1,127 @@
+"""Rebalances and administrative changes, and who may see them."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer
+
+from features.cli.world import World
+from features.events.test_failures import events, wait_for
+from features.security.access.authorized import AuthorizedNode
+from harness import http, requests
+from harness.cluster import Cluster
+from harness.codec import Client
+from harness.plugins.failures import running
+from harness.requests import Kind, Op, acl
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+SETTINGS = {
+    "group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "500",
+    "group.consumer.min.heartbeat.interval.ms": "200", "group.consumer.heartbeat.interval.ms": "200",
+    "offsets.topic.num.partitions": "1",
+}
+
+
+def join(group: str) -> dict[str, object]:
+    """Returns a JoinGroup request of version 3, for a member that never sends a heartbeat."""
+    return dict(GroupId=group, SessionTimeoutMs=500, RebalanceTimeoutMs=60_000, ProtocolType="consumer",
+                Protocols=[dict(Name="range", Metadata=b"")])
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_rebalances_have_causes_and_resets_are_seen(shared_cluster: Cluster, binary: Path, protocol: str) -> None:
+    world = World(shared_cluster, binary, is_kafka=False)
+    first, second, group = world.topic("first", 1), world.topic("second", 1), f"billing-{protocol}"
+    world.fill(first, 3)
+    consumer = Consumer({"bootstrap.servers": shared_cluster.bootstrap, "group.id": group, "group.protocol": protocol,
+                         "auto.offset.reset": "earliest"})
+
+    def poll_until(topics: set[str], count: int) -> None:
+        def is_assigned() -> bool:
+            consumer.poll(0.1)
+            return {it.topic for it in consumer.assignment()} == topics and len(consumer.assignment()) == count
+
+        until(f"{count} partitions", 60, is_assigned)
+
+    try:
+        consumer.subscribe([first])
+        poll_until({first}, 1)
+        consumer.subscribe([first, second])
+        poll_until({first, second}, 2)
+        if protocol == "consumer":
+            world.run("topic", "alter", second, "--partitions", 2)
+            poll_until({first, second}, 3)
+            wait_for(world, "their partitions", "--group", group)
+    finally:
+        consumer.close()
+    for cause in (" joined", " changed its subscription", " left"):
+        wait_for(world, cause, "--group", group, "--kind", "rebalance")
+    assert events(world, "--group", group, "--kind", "admin") == []
+    world.run("group", "reset-offsets", group, "--topic", first, "--to-earliest", "--execute")
+    wait_for(world, f"reset 1 offset of group {group}", "--kind", "admin")
+    assert any(f"group {group}: member" in shared_cluster.log_path(n).read_text() for n in shared_cluster.node_ids)
+
+
+@pytest.fixture(scope="module")
+def node(request: pytest.FixtureRequest, binary: Path) -> Iterator[AuthorizedNode]:
+    node = AuthorizedNode("processes", binary, {"group.min.session.timeout.ms": "500"})
+    with running(node, request.session):
+        node.retry("FindCoordinator", 1, dict(Key="any"))
+        yield node
+
+
+def seen_by(client: Client) -> str:
+    return str(client.succeed("DescribeEvents", 0, Limit=10_000, Node=-1)["Events"])
+
+
+def test_callers_see_only_what_they_may_describe_and_no_secrets(node: AuthorizedNode) -> None:
+    node.ensure_topic("mine"), node.ensure_topic("theirs")
+    node.admin.succeed("IncrementalAlterConfigs", 1, **requests.set_config(2, "mine", "retention.ms", "424242"))
+    secret = requests.set_config(4, "1", "listener.name.users.ssl.key.password", "hush")
+    node.admin.succeed("IncrementalAlterConfigs", 1, **secret)
+    node.admin.call("CreateTopics", 7, **requests.create_topic("refused", replicas=9))
+    node.retry("JoinGroup", 3, join("their-group"))
+    node.set_acls(acl("alice", Op.DESCRIBE, Kind.TOPIC, "mine"), acl("bob", Op.ALL, Kind.TOPIC, "mine"))
+    node.stop(1)
+    node.restart(1)
+    until("the election", 30, lambda: "online again" in seen_by(node.admin))
+    everything, alice, bob = (seen_by(node.connect(user)) for user in ("admin", "alice", "bob"))
+    assert all(text in everything for text in ("theirs", "their-group", "create ACL", "User:admin", "424242"))
+    assert "hush" not in everything and "refused" not in everything
+    assert "create topic mine" in alice and "online again" in alice and "424242" not in alice and "424242" in bob
+    assert not any(text in alice + bob for text in ("their", "ACL", "started", "__consumer_offsets"))
+    assert seen_by(node.connect("no_acl")) == "[]"
+
+
+def test_a_flood_evicts_only_its_own_events(node: AuthorizedNode) -> None:
+    node.set_acls(acl("*", Op.ALL, Kind.GROUP, "*"))
+    node.retry("JoinGroup", 3, join("quiet"))
+    until("the timeout", 30, lambda: "group quiet: the session of member" in seen_by(node.admin))
+    alice = node.connect("alice")
+    for number in range(60):
+        alice.succeed("JoinGroup", 3, **join(f"{number}-" + "x" * 30_000))
+    history = node.admin.succeed("DescribeEvents", 0, Limit=10_000, Node=-1)
+    assert history["TrimmedMs"] > 0 and len(str(history)) < 1 << 20
+    assert "group quiet" in str(history) and "started with an empty log directory" in str(history)
+    assert (node.data_dir(1) / "events.jsonl").stat().st_size <= 4 << 20
+
+
+def test_a_share_group_reports_its_members(node: AuthorizedNode) -> None:
+    node.ensure_topic("jobs")
+    for epoch, topics in (0, ["jobs"]), (-1, None):
+        member = dict(GroupId="queue", MemberId="worker", MemberEpoch=epoch, RackId=None, SubscribedTopicNames=topics)
+        node.retry("ShareGroupHeartbeat", 1, member)
+    until("the departure", 30, lambda: "group queue: member worker left" in seen_by(node.admin))
+    assert "group queue: member worker joined" in seen_by(node.admin)
+
+
+def test_names_are_escaped(shared_cluster: Cluster, binary: Path) -> None:
+    world, name = World(shared_cluster, binary, is_kafka=False), "<b>\x1b[2J"
+    world.run("consume", world.topic("any", 1), "--group", name, "--until-end")
+    wait_for(world, name)
+    assert "<b>\\u{1b}[2J" in world.run("cluster", "events").out
+    status, page = http.get(shared_cluster.nodes[1].http, "/events?kind=rebalance", 30)
+    assert status == 200 and "[2J" in page and "<b>" not in page
+    assert not any("\x1b[2J" in shared_cluster.log_path(n).read_text() for n in shared_cluster.node_ids)
