@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::{FutureExt, future::try_join_all};
 
+use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -319,6 +320,14 @@ impl Admin {
             (member, check_item(row.error_code, None))
         });
         Ok(rows.collect())
+    }
+
+    /// Returns the broker that coordinates a group, which need not exist.
+    ///
+    /// # Errors
+    /// No coordinator is available in time.
+    pub async fn group_coordinator(&self, name: &str) -> Result<BrokerId, AdminError> {
+        Ok(self.coordinator(name).find(self.deadline()).await?)
     }
 
     pub(super) fn coordinator(&self, group: &str) -> Coordinator {
