@@ -1,5 +1,7 @@
 //! The time axis of a run.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 /// Milliseconds since the run began.
@@ -12,6 +14,10 @@ pub struct Clock(Instant);
 impl Clock {
     pub fn start() -> Clock {
         Clock(Instant::now())
+    }
+
+    pub fn elapsed(self) -> Duration {
+        self.0.elapsed()
     }
 
     pub fn now(self) -> RunMs {

@@ -1,82 +1,248 @@
-//! The chaos test workload for Ottla's own client. It produces to and consumes one topic at a
-//! steady rate until stdin closes, and records every operation in the history
+//! The built-in workload: an idempotent producer, a consumer group, an exactly-once copy job and a
+//! compacted topic. It records every operation, and the verifier checks that history
 //! (docs/internals/verifier.md).
-//!
-//! Usage: `ottla-chaos BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND HISTORY [keyed]`. The topic
-//! and the history file's header must exist. `keyed` produces keys and tombstones for a compacted
-//! topic. `tests/faults/chaos` runs the program and verifies the history.
 //!
 //! # Invariants
 //! * An operation is recorded before it is passed to the client, and its outcome right after it
 //!   completes.
-//! * The program succeeds only if every send completed and every acknowledged record was consumed.
+//! * It uses and deletes only topics and groups with its own random prefix.
+//! * A longer run is slower in proportion, so the history's size is bounded.
 
-mod ends;
+mod copy;
+mod group;
 mod history;
+mod offsets;
 mod read;
 mod write;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
-use anyhow::{Context, Result};
-use ottla_client::{Admin, ClientConfig};
-use tokio::{io::AsyncReadExt, sync::watch};
+use futures::future::join_all;
+use ottla_client::{Admin, ClientConfig, NewTopic, TopicPartition};
+use ottla_verifier::format::{Header, TopicSettings};
+use tokio::{task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::history::History;
+use self::history::History;
+use crate::{
+    clock::Clock,
+    error::{Context, Result},
+    outcome::Outcome,
+};
 
-/// Settings and state shared by the workload's tasks.
+const PARTITIONS: u32 = 3;
+/// The longest run at full speed, which writes about 200,000 records.
+const FULL_SPEED_MAX: Duration = Duration::from_secs(15 * 60);
+/// The time that clients get to catch up on a healthy cluster (F-6).
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
+/// Overrides for nodes that serve only this workload, so that a short run compacts and rebalances.
+pub(crate) const OVERRIDES: [(&str, &str); 2] = [
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("log.cleaner.backoff.ms", "1000"),
+];
+
+/// The topics and groups of one run.
 #[derive(Clone)]
+pub(crate) struct Names {
+    records: String,
+    /// The output of the copy job, and also its group and transactional id.
+    copies: String,
+    keyed: String,
+    group: String,
+}
+
+impl Names {
+    pub(crate) fn random() -> Names {
+        let id: u32 = rand::random();
+        let name = |suffix| format!("chaos-{id:08x}-{suffix}");
+        Names {
+            records: name("records"),
+            copies: name("copies"),
+            keyed: name("keyed"),
+            group: name("readers"),
+        }
+    }
+
+    pub(crate) fn topics(&self) -> [&str; 3] {
+        [&self.records, &self.copies, &self.keyed]
+    }
+
+    /// Describes the topics to create on a cluster with this many brokers.
+    pub(crate) fn new_topics(&self, brokers: usize) -> Vec<NewTopic> {
+        let replicas = i16::try_from(brokers.min(3)).unwrap_or(3);
+        let topic = |name: &str| {
+            let topic = NewTopic::new(name).partitions(PARTITIONS.cast_signed());
+            let topic = topic.replication_factor(replicas);
+            topic.config("cleanup.policy", "delete")
+        };
+        // Tombstones expire during a run, but outlast the final read (K-28).
+        let keyed = topic(&self.keyed)
+            .config("cleanup.policy", "compact")
+            .config("max.compaction.lag.ms", "2000")
+            .config("delete.retention.ms", "10000");
+        vec![topic(&self.records), topic(&self.copies), keyed]
+    }
+
+    /// Deletes the groups and topics. The error says that topics may be left.
+    pub(crate) async fn delete(&self, admin: &Admin) -> Result {
+        // A group that cannot be deleted yet expires with its topics' offsets.
+        join_all([&self.group, &self.copies].map(|group| admin.delete_group(group))).await;
+        let step = format!("delete the topics {}", self.topics().join(", "));
+        let deleted = admin.delete_topics(&self.topics()).await.context(&step)?;
+        deleted.into_values().try_for_each(|one| one.context(&step))
+    }
+
+    fn header(&self) -> Header {
+        let settings = |transactional, compacted| TopicSettings {
+            transactional,
+            compacted,
+            trimmed: false,
+        };
+        let topics = [
+            (self.copies.clone(), settings(true, false)),
+            (self.keyed.clone(), settings(false, true)),
+        ];
+        Header {
+            topics: topics.into(),
+            copies: [(self.copies.clone(), self.records.clone())].into(),
+            ..Header::new("ottla chaos")
+        }
+    }
+}
+
+/// What the workload's tasks share.
 struct Load {
-    client: ClientConfig,
-    topic: Arc<str>,
-    partitions: u32,
-    records_per_second: u32,
-    history: Arc<History>,
-    is_keyed: bool,
-    /// Stops the producer. The consumer stops once it has caught up.
-    stop: CancellationToken,
+    bootstrap: String,
+    names: Names,
+    history: History,
+    /// The factor by which every interval is stretched; at least 1.
+    slowdown: f64,
+    stop_writing: CancellationToken,
+    stop_reading: CancellationToken,
 }
 
-#[tokio::main(worker_threads = 2)]
-async fn main() -> Result<()> {
-    let mut arguments = std::env::args().skip(1);
-    let mut next = |message: &'static str| arguments.next().context(message);
-    let mut client = ClientConfig::from_list(&next("missing BOOTSTRAP")?);
-    client.client_id = "ottla-chaos".to_owned();
-    let load = Load {
-        client,
-        topic: next("missing TOPIC")?.into(),
-        partitions: next("missing PARTITIONS")?.parse()?,
-        records_per_second: next("missing RECORDS_PER_SECOND")?.parse()?,
-        history: Arc::new(History::append(&next("missing HISTORY")?)?),
-        is_keyed: next("missing workload").is_ok_and(|workload| workload == "keyed"),
-        stop: CancellationToken::new(),
-    };
-    let admin = Admin::new(load.client.clone())?;
-    admin.connect(Duration::from_secs(30)).await?;
-    println!("begun");
-    // The acknowledged end offsets, which the consumer must reach after the producer stops.
-    let (ends_sender, acknowledged) = watch::channel(None);
-    let written = async {
-        let ends = write::write(&load).await?;
-        ends_sender.send_replace(Some(ends));
-        anyhow::Ok(())
-    };
-    let result = tokio::try_join!(
-        input_closed(&load),
-        written,
-        read::read(&load, acknowledged),
-        ends::watch(&load, &admin),
-    );
-    admin.close().await;
-    result.map(|_| ())
+impl Load {
+    fn client(&self, client_id: &str) -> ClientConfig {
+        ClientConfig {
+            client_id: client_id.to_owned(),
+            request_timeout: Duration::from_secs(4),
+            ..ClientConfig::from_list(&self.bootstrap)
+        }
+    }
+
+    /// Returns an interval that takes `millis` at full speed.
+    fn interval(&self, millis: u64) -> Duration {
+        Duration::from_millis(millis).mul_f64(self.slowdown)
+    }
+
+    /// Waits between two reads. Returns whether to go on.
+    async fn keeps_reading(&self, millis: u64) -> bool {
+        let stopped = timeout(self.interval(millis), self.stop_reading.cancelled());
+        stopped.await.is_err()
+    }
 }
 
-/// Stops the workload when stdin closes, which happens when the test harness finishes or dies.
-async fn input_closed(load: &Load) -> Result<()> {
-    let mut input = tokio::io::stdin();
-    while input.read(&mut [0; 64]).await? > 0 {}
-    load.stop.cancel();
+/// The running clients. Dropping it ends them.
+pub(crate) struct Workload {
+    load: Arc<Load>,
+    path: PathBuf,
+    writers: JoinSet<Result>,
+    readers: JoinSet<Result>,
+}
+
+impl Workload {
+    /// Starts the clients on existing topics. `duration` is the expected length of the run.
+    pub(crate) fn start(
+        names: Names,
+        bootstrap: String,
+        directory: &Path,
+        clock: Clock,
+        duration: Duration,
+    ) -> Result<Workload> {
+        let path = directory.join("history.jsonl");
+        let load = Arc::new(Load {
+            bootstrap,
+            history: History::create(&path, &names.header(), clock)?,
+            names,
+            slowdown: duration.div_duration_f64(FULL_SPEED_MAX).max(1.0),
+            stop_writing: CancellationToken::new(),
+            stop_reading: CancellationToken::new(),
+        });
+        let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
+        for is_keyed in [false, true] {
+            writers.spawn(write::write(load.clone(), is_keyed));
+        }
+        for name in ["member-1", "member-2"] {
+            readers.spawn(group::consume(load.clone(), name));
+        }
+        readers.spawn(copy::copy(load.clone()));
+        readers.spawn(read::tail(load.clone()));
+        readers.spawn(offsets::watch(load.clone()));
+        Ok(Workload {
+            load,
+            path,
+            writers,
+            readers,
+        })
+    }
+
+    /// Lets the clients catch up on a healthy cluster, stops them, rereads the topics through
+    /// `direct`, and adds the verifier's results to `outcome`.
+    pub(crate) async fn finish(mut self, direct: &ClientConfig, outcome: &mut Outcome) -> Result {
+        let admin = Admin::new(direct.clone()).context("create a client")?;
+        let mut step = "";
+        let drained = timeout(CATCH_UP_LIMIT, self.drain(&admin, &mut step)).await;
+        self.writers.shutdown().await;
+        self.readers.shutdown().await;
+        match drained {
+            Ok(result) => result?,
+            Err(_) => outcome.failures.push(format!(
+                "{} s after the cluster had recovered, {step} (F-6)",
+                CATCH_UP_LIMIT.as_secs()
+            )),
+        }
+        let read = timeout(CATCH_UP_LIMIT, read::all(&self.load, direct, &admin)).await;
+        if let Err(error) = read.context("read the topics again").flatten() {
+            outcome.gaps.push(error.0);
+        }
+        self.load.history.flush()?;
+        history::verify(self.path, outcome).await
+    }
+
+    /// Keeps in `step` what it is waiting for.
+    async fn drain(&mut self, admin: &Admin, step: &mut &'static str) -> Result {
+        let load = &self.load;
+        *step = "a producer still waited for acknowledgements";
+        load.stop_writing.cancel();
+        join(&mut self.writers).await?;
+        *step = "a group had not committed all records";
+        tokio::select! {
+            () = offsets::wait_for_groups(&load.names, admin) => {}
+            // A reader ends this early only with an error.
+            Some(ended) = self.readers.join_next() => ended.context("run the workload")??,
+        }
+        *step = "a consumer had not stopped";
+        load.stop_reading.cancel();
+        join(&mut self.readers).await?;
+        *step = "a transaction was still open";
+        offsets::wait_for_markers(&load.names, admin).await;
+        Ok(())
+    }
+}
+
+async fn join(tasks: &mut JoinSet<Result>) -> Result {
+    while let Some(ended) = tasks.join_next().await {
+        ended.context("run the workload")??;
+    }
     Ok(())
+}
+
+fn partitions(topics: &[&str]) -> Vec<TopicPartition> {
+    let indexes = 0..PARTITIONS.cast_signed();
+    let of_topic = |topic| indexes.clone().map(move |i| TopicPartition::new(topic, i));
+    topics.iter().copied().flat_map(of_topic).collect()
 }

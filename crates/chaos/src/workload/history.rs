@@ -1,61 +1,155 @@
-//! Appends to the run's shared history file, one write per line, timestamped with the system-wide
-//! monotonic clock.
+//! Writes the workload's history to a file, and has the verifier check it.
 
 use std::{
-    fs::{File, OpenOptions},
-    io,
+    fmt::Display,
+    fs::File,
+    io::{BufReader, BufWriter, Write},
+    path::{Path, PathBuf},
 };
 
+use ottla_client::TopicPartition;
 use ottla_verifier::{
-    OperationId, Recorder,
-    format::{Kind, Line, Op},
+    OperationId, Recorder, Severity,
+    format::{Header, Kind, Line, Op, Place},
 };
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 
-/// A history file writer that is shared between tasks.
-pub(crate) struct History(Mutex<Recorder<File>>);
+use crate::{
+    clock::Clock,
+    error::{ChaosError, Context, Result},
+    outcome::Outcome,
+};
+
+const WRITE: &str = "write the history";
+
+/// Times are read under the lock, so that they never decrease.
+pub(super) struct History {
+    /// `None` once the file is complete.
+    recorder: Mutex<Option<Recorder<BufWriter<File>>>>,
+    clock: Clock,
+}
+
+/// An operation in flight. Its outcome is unknown unless it is completed.
+pub(super) struct Pending<'a> {
+    history: &'a History,
+    process: &'a str,
+    op: Op,
+    id: OperationId,
+}
 
 impl History {
-    pub(crate) fn append(path: &str) -> io::Result<History> {
-        let file = OpenOptions::new().append(true).open(path)?;
-        Ok(History(Mutex::new(Recorder::appending(file))))
+    pub(super) fn create(path: &Path, header: &Header, clock: Clock) -> Result<History> {
+        let file = BufWriter::new(File::create(path).context(WRITE)?);
+        let recorder = Mutex::new(Some(Recorder::new(file, header).context(WRITE)?));
+        Ok(History { recorder, clock })
     }
 
-    /// Records the start of an operation by `process`. `rest` supplies the operation's fields.
-    pub(crate) fn invoke(&self, process: &str, op: Op, rest: Line<'_>) -> io::Result<OperationId> {
-        let mut recorder = self.0.lock();
-        recorder.invoke(&stamped(process, op, rest))
-    }
-
-    /// Records the outcome of an operation.
-    pub(crate) fn complete(
-        &self,
-        process: &str,
+    /// Records the start of an operation by `process`. `fields` supplies the operation's fields.
+    pub(super) fn invoke<'a>(
+        &'a self,
+        process: &'a str,
         op: Op,
-        (id, kind): (OperationId, Kind),
-        rest: Line<'_>,
-    ) -> io::Result<()> {
-        let mut recorder = self.0.lock();
-        recorder.complete(id, kind, &stamped(process, op, rest))
+        fields: Line<'_>,
+    ) -> Result<Pending<'a>> {
+        let mut recorder = self.recorder.lock();
+        let line = self.stamped(process, op, fields);
+        let id = open(&mut recorder)?.invoke(&line).context(WRITE)?;
+        Ok(Pending {
+            history: self,
+            process,
+            op,
+            id,
+        })
     }
 
     /// Records an event that has no separate completion.
-    pub(crate) fn note(&self, process: &str, op: Op, rest: Line<'_>) -> io::Result<()> {
-        let mut recorder = self.0.lock();
-        recorder.note(&stamped(process, op, rest))
+    pub(super) fn note(&self, process: &str, op: Op, fields: Line<'_>) -> Result {
+        let mut recorder = self.recorder.lock();
+        let line = self.stamped(process, op, fields);
+        open(&mut recorder)?.note(&line).context(WRITE)
+    }
+
+    /// Completes the file.
+    pub(super) fn flush(&self) -> Result {
+        let file = self.recorder.lock().take().map(Recorder::into_inner);
+        file.map_or(Ok(()), |mut file| file.flush().context(WRITE))
+    }
+
+    fn stamped<'a>(&self, process: &'a str, op: Op, fields: Line<'a>) -> Line<'a> {
+        Line {
+            time: u64::try_from(self.clock.elapsed().as_nanos()).unwrap_or(u64::MAX),
+            process: process.into(),
+            op,
+            ..fields
+        }
     }
 }
 
-/// Adds the current time to a history line. Call it under the lock, so that timestamps never
-/// decrease.
-fn stamped<'a>(process: &'a str, op: Op, rest: Line<'a>) -> Line<'a> {
-    let now = clock_gettime(ClockId::Monotonic);
-    let nanoseconds = now.tv_sec * 1_000_000_000 + now.tv_nsec;
-    Line {
-        time: u64::try_from(nanoseconds).unwrap_or_default(),
-        process: process.into(),
-        op,
-        ..rest
+fn open<T>(recorder: &mut Option<T>) -> Result<&mut T> {
+    let closed = || ChaosError(format!("{WRITE}: it is closed"));
+    recorder.as_mut().ok_or_else(closed)
+}
+
+impl Pending<'_> {
+    pub(super) fn ok(self, fields: Line<'_>) -> Result {
+        self.complete(Kind::Ok, fields)
     }
+
+    /// Records an error that leaves the outcome unknown.
+    pub(super) fn unknown(self, error: impl Display) -> Result {
+        let fields = Line {
+            error: Some(error.to_string().into()),
+            ..Line::default()
+        };
+        self.complete(Kind::Info, fields)
+    }
+
+    pub(super) fn complete(self, kind: Kind, fields: Line<'_>) -> Result {
+        let mut recorder = self.history.recorder.lock();
+        let line = self.history.stamped(self.process, self.op, fields);
+        let recorder = open(&mut recorder)?;
+        recorder.complete(self.id, kind, &line).context(WRITE)
+    }
+}
+
+pub(super) fn place(partition: &TopicPartition) -> Place<'_> {
+    Place::new(&partition.topic, partition.partition.unsigned_abs())
+}
+
+/// Returns a line with only the field `partitions`.
+pub(super) fn places<'a>(places: impl IntoIterator<Item = Place<'a>>) -> Line<'a> {
+    Line {
+        partitions: Some(places.into_iter().collect()),
+        ..Line::default()
+    }
+}
+
+/// Checks a complete history. Anomalies are failures, and too little evidence is a gap.
+pub(super) async fn verify(path: PathBuf, outcome: &mut Outcome) -> Result {
+    let step = "verify the history";
+    let verified = tokio::task::spawn_blocking(move || {
+        let file = BufReader::new(File::open(path).context(step)?);
+        let history = ottla_verifier::read_history(file).context(step)?;
+        Ok(ottla_verifier::verify(&history))
+    });
+    let verdict = verified.await.context(step).flatten()?;
+    let mut anomalies = verdict.groups;
+    anomalies.retain(|group| group.severity == Severity::Anomaly);
+    for group in &anomalies {
+        let (rule, subject, count) = (group.rule, &group.subject, group.count);
+        let first = group.findings.first().map_or("", |first| &first.summary);
+        outcome.failures.push(format!(
+            "{} ({rule}) in {subject}, {count} found; the first: {first}",
+            rule.title()
+        ));
+    }
+    if anomalies.is_empty() && verdict.unproven.is_empty() {
+        outcome.notes.push(format!(
+            "{} records were sent, and none was lost, duplicated or reordered; no aborted record \
+             was read",
+            verdict.evidence.sends
+        ));
+    }
+    outcome.gaps.extend(verdict.unproven);
+    Ok(())
 }

@@ -1,117 +1,149 @@
-//! The workload's consumer, which reads all partitions from the beginning without a group.
+//! Recorded polls, the consumer without a group, and the final read.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 
-use anyhow::{Result, ensure};
-use ottla_client::{Consumer, ConsumerConfig, ConsumerRecord, OffsetReset, TopicPartition};
-use ottla_verifier::format::{Kind, Line, Op, Place, Polled, Record, Value};
-use tokio::{sync::watch, time::Instant};
+use ottla_client::{
+    Admin, ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset,
+    Polled, RebalanceEvent, TopicPartition,
+};
+use ottla_verifier::format::{self, Line, Op, Record, Value};
 
-use crate::{Load, write::Ends};
+use super::{
+    Load,
+    history::{History, place, places},
+    offsets::ends,
+    partitions,
+};
+use crate::error::{ChaosError, Context, Result};
 
-const POLL: Duration = Duration::from_millis(200);
-/// Maximum time for the consumer to catch up after the producer stops (F-6).
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Consumes up to the end offsets that the producer publishes in `acknowledged` when it stops.
-pub(crate) async fn read(load: &Load, acknowledged: watch::Receiver<Option<Ends>>) -> Result<()> {
-    let process = format!("reader-{}", load.topic);
-    let mut config = ConsumerConfig::new(load.client.clone());
-    config.offset_reset = OffsetReset::Earliest;
-    config.auto_commit = None;
-    let mut consumer = Consumer::new(config)?;
-    let partitions = (0..load.partitions).map(|number| Place::new(&load.topic, number).at(0));
-    let places = Line {
-        partitions: Some(partitions.collect()),
+/// Creates a `read_committed` consumer that starts at the beginning and never commits by itself.
+pub(super) fn consumer(client: ClientConfig, group: Option<&str>) -> Result<Consumer> {
+    let config = ConsumerConfig {
+        group_id: group.map(str::to_owned),
+        offset_reset: OffsetReset::Earliest,
+        isolation: IsolationLevel::ReadCommitted,
+        auto_commit: None,
+        session_timeout: Duration::from_secs(10),
+        heartbeat_interval: Duration::from_millis(500),
+        poll_records_max: 5000,
+        ..ConsumerConfig::new(client)
+    };
+    Consumer::new(config).context("create a consumer")
+}
+
+/// Joins `group` as a consumer of the topic of records.
+pub(super) async fn subscribe(
+    load: &Load,
+    client_id: &str,
+    process: &str,
+    group: &str,
+) -> Result<Consumer> {
+    let (mut consumer, topic) = (
+        consumer(load.client(client_id), Some(group))?,
+        &load.names.records,
+    );
+    let subscription = Line {
+        topics: Some(vec![topic.into()]),
+        group: Some(group.into()),
         ..Line::default()
     };
-    load.history.note(&process, Op::Assign, places)?;
-    let numbers = 0..i32::try_from(load.partitions)?;
-    consumer
-        .assign(numbers.map(|number| TopicPartition::new(&*load.topic, number)))
-        .await;
-    let (mut positions, mut deadline, mut count) = (BTreeMap::<u32, i64>::new(), None, 0);
-    while !has_caught_up(acknowledged.borrow().as_ref(), &positions) {
-        if acknowledged.borrow().is_some() {
-            let deadline = *deadline.get_or_insert_with(|| now() + CATCH_UP_LIMIT);
-            ensure!(
-                now() < deadline,
-                "read up to {positions:?}, acknowledged up to {:?}, {CATCH_UP_LIMIT:?} after the last send",
-                acknowledged.borrow()
-            );
-        }
-        let poll = load.history.invoke(&process, Op::Poll, Line::default())?;
-        let result = consumer.poll(POLL).await;
-        let (kind, line) = match &result {
-            Ok(polled) => (Kind::Ok, poll_line(load, &polled.records)?),
-            Err(error) => (
-                Kind::Info,
-                Line {
-                    error: Some(error.to_string().into()),
-                    ..Line::default()
-                },
-            ),
-        };
-        // Positions also move past records that compaction has removed.
-        for (partition, position) in consumer.positions() {
-            positions.insert(u32::try_from(partition.partition)?, position.offset);
-        }
-        count += result.as_ref().map_or(0, |polled| polled.records.len());
-        load.history
-            .complete(&process, Op::Poll, (poll, kind), line)?;
-        if let Err(error) = result {
-            println!("poll: {error}");
-            tokio::time::sleep(POLL).await;
+    load.history.note(process, Op::Subscribe, subscription)?;
+    consumer.subscribe([&**topic]).await.context("subscribe")?;
+    Ok(consumer)
+}
+
+/// Polls once. An error is recorded and gives no records.
+pub(super) async fn poll(
+    history: &History,
+    process: &str,
+    consumer: &mut Consumer,
+) -> Result<Polled> {
+    let poll = history.invoke(process, Op::Poll, Line::default())?;
+    match consumer.poll(POLL_TIMEOUT).await {
+        Ok(polled) => poll.ok(poll_line(&polled)).map(|()| polled),
+        Err(error) => {
+            poll.unknown(error)?;
+            tokio::time::sleep(POLL_TIMEOUT).await;
+            Ok(Polled::default())
         }
     }
-    consumer.close(Duration::from_secs(5)).await;
-    println!("{count} records read");
+}
+
+/// Follows the copies and the compacted topic until the workload stops.
+pub(super) async fn tail(load: Arc<Load>) -> Result {
+    let process = "reader";
+    let mut consumer = consumer(load.client(process), None)?;
+    let partitions = partitions(&[&load.names.copies, &load.names.keyed]);
+    let assignment = places(partitions.iter().map(place));
+    load.history.note(process, Op::Assign, assignment)?;
+    consumer.assign(partitions).await;
+    while load.keeps_reading(100).await {
+        poll(&load.history, process, &mut consumer).await?;
+    }
+    consumer.close(CLOSE_TIMEOUT).await;
     Ok(())
 }
 
-fn has_caught_up(acknowledged: Option<&Ends>, positions: &BTreeMap<u32, i64>) -> bool {
-    acknowledged.is_some_and(|ends| {
-        let is_read = |(partition, end)| positions.get(partition).is_some_and(|at| at >= end);
-        ends.iter().all(is_read)
-    })
-}
-
-/// Builds the history line for the records of one poll.
-fn poll_line<'a>(load: &'a Load, records: &'a [ConsumerRecord]) -> Result<Line<'a>> {
-    let mut polls: Vec<Polled<'_>> = Vec::new();
-    for record in records {
-        let partition = u32::try_from(record.partition.partition)?;
-        // A tombstone has no value, so its record number is read from a header.
-        let identity = record
-            .value
-            .as_deref()
-            .or_else(|| record.headers.first()?.1.as_deref());
-        let read = Record {
-            offset: u64::try_from(record.offset)?,
-            value: Value(String::from_utf8_lossy(identity.unwrap_or_default())),
-            epoch: record
-                .leader_epoch
-                .and_then(|epoch| u32::try_from(epoch).ok()),
-        };
-        match polls.last_mut() {
-            Some(last) if last.partition == partition => last.records.push(read),
-            _ => polls.push(Polled {
-                topic: (&*load.topic).into(),
-                partition,
-                records: vec![read],
-            }),
-        }
+/// Reads every partition from its beginning to its end, with a new consumer.
+pub(super) async fn all(load: &Load, direct: &ClientConfig, admin: &Admin) -> Result {
+    let (process, history) = ("final-reader", &load.history);
+    let read = history.invoke(process, Op::FinalRead, Line::default())?;
+    let partitions = partitions(&load.names.topics());
+    let ends = ends(admin, &partitions, IsolationLevel::ReadCommitted).await;
+    if ends.len() < partitions.len() {
+        return Err(ChaosError("a partition has no end offset".to_owned()));
     }
-    Ok(Line {
-        polls: Some(polls),
-        ..Line::default()
-    })
+    let mut consumer = consumer(direct.clone(), None)?;
+    history.note(process, Op::Assign, places(partitions.iter().map(place)))?;
+    consumer.assign(partitions).await;
+    while ends
+        .iter()
+        .any(|(at, end)| consumer.position(at) < Some(*end))
+    {
+        poll(history, process, &mut consumer).await?;
+    }
+    consumer.close(CLOSE_TIMEOUT).await;
+    let ranges = ends.iter();
+    read.ok(places(
+        ranges.map(|(at, end)| place(at).between(0, end.unsigned_abs())),
+    ))
 }
 
-#[allow(
-    clippy::disallowed_methods,
-    reason = "this test program reads the real clock"
-)]
-fn now() -> Instant {
-    Instant::now()
+/// Returns the number that identifies a record. A tombstone carries it in a header.
+pub(super) fn identity(record: &ConsumerRecord) -> Cow<'_, str> {
+    let header = || record.headers.first()?.1.as_deref();
+    String::from_utf8_lossy(record.value.as_deref().or_else(header).unwrap_or_default())
+}
+
+pub(super) fn moved(event: &RebalanceEvent) -> &[TopicPartition] {
+    let (RebalanceEvent::Assigned(partitions)
+    | RebalanceEvent::Revoked(partitions)
+    | RebalanceEvent::Lost(partitions)) = event;
+    partitions
+}
+
+fn poll_line(polled: &Polled) -> Line<'_> {
+    let runs = polled.records.chunk_by(|a, b| a.partition == b.partition);
+    let polls = runs.map(|run| {
+        let records = run.iter().map(|record| Record {
+            offset: record.offset.unsigned_abs(),
+            value: Value(identity(record)),
+            epoch: record.leader_epoch.and_then(|epoch| epoch.try_into().ok()),
+        });
+        let place = place(&run[0].partition);
+        format::Polled {
+            topic: place.topic,
+            partition: place.partition,
+            records: records.collect(),
+        }
+    });
+    let rebalanced: Vec<_> = polled.events.iter().flat_map(moved).map(place).collect();
+    Line {
+        polls: Some(polls.collect()),
+        rebalanced: (!rebalanced.is_empty()).then_some(rebalanced),
+        ..Line::default()
+    }
 }

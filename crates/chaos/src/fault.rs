@@ -1,0 +1,230 @@
+//! The kinds of faults as rows of data, and the faults that a schedule plans.
+
+use std::{fmt, str::FromStr, time::Duration};
+
+use ottla_client::BrokerId;
+
+use crate::cluster::Halt;
+
+/// What a fault occupies on its node. Two faults never occupy the same resource of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Resource {
+    Process,
+    Network,
+}
+
+/// The nodes that one fault can hit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    One,
+    OneOrAll,
+}
+
+/// The data that a fault destroys on its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    Nothing,
+    Unsynced,
+    Disk,
+}
+
+/// How a fault is injected. Schedules and safety checks do not depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Halt(Halt),
+    Wipe,
+    Freeze,
+    Cut { from_clients: bool },
+    Delay,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Kind {
+    pub name: &'static str,
+    pub help: &'static str,
+    pub resource: Resource,
+    pub scope: Scope,
+    /// The range from which a seeded schedule draws the duration.
+    pub seconds: (u64, u64),
+    pub loss: Loss,
+    /// Whether the controller must fence a broker that suffers this fault, alone, for long.
+    pub expects_fencing: bool,
+    pub action: Action,
+}
+
+const KILL: Kind = Kind {
+    name: "kill",
+    help: "SIGKILL, and a restart",
+    resource: Resource::Process,
+    scope: Scope::OneOrAll,
+    seconds: (1, 5),
+    loss: Loss::Nothing,
+    expects_fencing: true,
+    action: Action::Halt(Halt::Kill),
+};
+
+const PARTITION: Kind = Kind {
+    name: "partition",
+    help: "the node reaches neither the other nodes nor the clients; connections stay open",
+    resource: Resource::Network,
+    scope: Scope::One,
+    seconds: (4, 8),
+    action: Action::Cut { from_clients: true },
+    ..KILL
+};
+
+pub const KINDS: &[Kind] = &[
+    KILL,
+    Kind {
+        name: "stop",
+        help: "a graceful shutdown with SIGTERM, and a restart",
+        seconds: (1, 3),
+        action: Action::Halt(Halt::Stop),
+        ..KILL
+    },
+    Kind {
+        name: "freeze",
+        help: "the process is suspended, as by a long pause of its machine",
+        seconds: (1, 8),
+        action: Action::Freeze,
+        ..KILL
+    },
+    PARTITION,
+    Kind {
+        name: "isolate",
+        help: "the node is cut off from the other nodes, but clients still reach it",
+        action: Action::Cut {
+            from_clients: false,
+        },
+        ..PARTITION
+    },
+    Kind {
+        name: "delay",
+        help: "all traffic of the node arrives late, by default by 100 ms in each direction",
+        seconds: (3, 6),
+        expects_fencing: false,
+        action: Action::Delay,
+        ..PARTITION
+    },
+    Kind {
+        name: "wipe",
+        help: "SIGKILL, and a restart with an empty disk",
+        seconds: (1, 3),
+        loss: Loss::Disk,
+        action: Action::Wipe,
+        ..KILL
+    },
+    Kind {
+        name: "power",
+        help: "the node dies and loses all that it has not synced to disk (not with --compose)",
+        seconds: (1, 3),
+        loss: Loss::Unsynced,
+        action: Action::Halt(Halt::PowerLoss),
+        ..KILL
+    },
+];
+
+/// The latency of a `delay` in each direction, unless a scenario sets it.
+pub(crate) const LATENCY: Duration = Duration::from_millis(100);
+
+impl Kind {
+    /// Looks up a kind among `kinds`. The error lists them.
+    pub fn named(name: &str, kinds: &'static [Kind]) -> Result<&'static Kind, String> {
+        kinds.iter().find(|kind| kind.name == name).ok_or_else(|| {
+            let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
+            format!(
+                "unknown fault {name:?}; the faults are {}",
+                names.join(", ")
+            )
+        })
+    }
+
+    /// Parses a target that this kind can hit.
+    pub fn target(&self, text: &str) -> Result<Target, String> {
+        let target = text.parse()?;
+        if target == Target::All && self.scope == Scope::One {
+            return Err(format!("{} hits one node, not all", self.name));
+        }
+        Ok(target)
+    }
+}
+
+/// The nodes that a fault aims at. A role is resolved when the fault starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    Node(BrokerId),
+    Controller,
+    /// Without a partition, the broker that leads most of the topic. Without a topic, one that the
+    /// clients use.
+    Leader(Option<String>, Option<i32>),
+    /// Without a name, the coordinator of a group or transactional id that the clients use.
+    Coordinator(Option<String>),
+    All,
+}
+
+impl FromStr for Target {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Target, String> {
+        let number = |text: &str| text.parse::<i32>().ok().filter(|number| *number >= 0);
+        let target = match text.split_once(':') {
+            None => match text {
+                "all" => Some(Target::All),
+                "controller" => Some(Target::Controller),
+                "leader" => Some(Target::Leader(None, None)),
+                "coordinator" => Some(Target::Coordinator(None)),
+                id => number(id).map(|id| Target::Node(BrokerId(id))),
+            },
+            Some((_, "")) => None,
+            Some(("coordinator", group)) => Some(Target::Coordinator(Some(group.to_owned()))),
+            Some(("leader", rest)) => match rest.split_once(':') {
+                None => Some(Target::Leader(Some(rest.to_owned()), None)),
+                Some(("", _)) => None,
+                Some((topic, index)) => {
+                    number(index).map(|index| Target::Leader(Some(topic.to_owned()), Some(index)))
+                }
+            },
+            Some(_) => None,
+        };
+        target.ok_or_else(|| {
+            format!(
+                "invalid target {text:?}; use a node id, controller, leader[:TOPIC[:PARTITION]], \
+                 coordinator[:GROUP] or all"
+            )
+        })
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Node(id) => write!(f, "{id}"),
+            Target::Controller => f.write_str("controller"),
+            Target::Leader(None, _) => f.write_str("leader"),
+            Target::Leader(Some(topic), None) => write!(f, "leader:{topic}"),
+            Target::Leader(Some(topic), Some(index)) => write!(f, "leader:{topic}:{index}"),
+            Target::Coordinator(None) => f.write_str("coordinator"),
+            Target::Coordinator(Some(group)) => write!(f, "coordinator:{group}"),
+            Target::All => f.write_str("all"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault {
+    pub kind: &'static Kind,
+    pub target: Target,
+    pub duration: Duration,
+    /// The wait after the round's previous fault has taken effect.
+    pub after: Duration,
+    /// Used by `delay` only.
+    pub latency: Duration,
+}
+
+/// Faults that overlap. A round starts on a healthy cluster, and ends when it has recovered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Round {
+    /// The time without faults before the round.
+    pub wait: Duration,
+    pub faults: Vec<Fault>,
+}

@@ -1,0 +1,95 @@
+//! Waits for a healthy cluster, and reads the facts that its promises depend on.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ottla_client::{Admin, BrokerId, ConfigResource, Health};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    cluster::{Cluster, State},
+    error::{ChaosError, Context, Result},
+    safety::{Facts, TopicFacts},
+};
+
+const PAUSE: Duration = Duration::from_millis(200);
+const FLUSH: &str = "flush.messages";
+const UNCLEAN: &str = "unclean.leader.election.enable";
+
+pub(super) enum Unhealthy {
+    /// With the exit status and the last errors of the node's log.
+    Exited(BrokerId, String),
+    /// What was still wrong when the time was up.
+    Problems(String),
+}
+
+/// Waits until every node runs and is healthy. The outer error is a failure to ask the cluster.
+pub(super) async fn wait(
+    cluster: &dyn Cluster,
+    admin: &Admin,
+    limit: Duration,
+) -> Result<std::result::Result<Health, Unhealthy>> {
+    let deadline = Instant::now() + limit;
+    loop {
+        let is_last = Instant::now() >= deadline;
+        let health = admin.health().await;
+        let mut problems: Vec<String> = health.problems().iter().map(ToString::to_string).collect();
+        for node in cluster.nodes() {
+            if let State::Exited(how) = cluster.state(node.id).await? {
+                return Ok(Err(Unhealthy::Exited(node.id, how)));
+            }
+            let has_joined = (node.address.is_none() || health.brokers.contains_key(&node.id))
+                && (!node.is_controller || health.controllers.contains_key(&node.id));
+            if !has_joined && problems.is_empty() {
+                problems.push(format!("node {} has not joined the cluster", node.id));
+            }
+        }
+        if problems.is_empty() {
+            return Ok(Ok(health));
+        }
+        if is_last {
+            return Ok(Err(Unhealthy::Problems(problems.join("; "))));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Reads the facts of a cluster that was just found healthy. A config that cannot be read counts
+/// as its riskier value.
+pub(super) async fn facts(admin: &Admin, health: &Health) -> Result<Facts> {
+    let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
+    for it in &health.partitions {
+        let least = copies.entry(&it.partition.topic).or_insert(usize::MAX);
+        *least = it.isr.len().min(*least);
+    }
+    let resource = |name: &str| ConfigResource::Topic(name.to_owned());
+    let resources: Vec<_> = copies.keys().copied().map(resource).collect();
+    let mut configs = BTreeMap::new();
+    for chunk in resources.chunks(1000) {
+        let described = admin.describe_configs_of(chunk, Some(&[FLUSH, UNCLEAN]), false);
+        configs.extend(described.await.context("read the topics' configs")?);
+    }
+    let topics = copies.iter().map(|(name, replicas)| {
+        let configs = configs.get(&resource(name)).and_then(|it| it.as_ref().ok());
+        let value = |key| configs?.get(key)?.value.as_deref();
+        TopicFacts {
+            name: format!("topic {name}"),
+            replicas: *replicas,
+            is_synced: value(FLUSH) == Some("1"),
+            allows_unclean_election: value(UNCLEAN) != Some("false"),
+        }
+    });
+    Ok(Facts {
+        voters: health.controllers.len(),
+        topics: topics.collect(),
+    })
+}
+
+impl Unhealthy {
+    /// Returns the reason not to start a run.
+    pub(super) fn at_start(self) -> ChaosError {
+        ChaosError(match self {
+            Unhealthy::Exited(node, how) => format!("node {node} is not running: {how}"),
+            Unhealthy::Problems(problems) => format!("the cluster is not healthy: {problems}"),
+        })
+    }
+}

@@ -1,0 +1,257 @@
+//! Injects the faults of one round: aims each, begins it, probes it, holds it and undoes it.
+//!
+//! # Invariants
+//! * A fault is undone even if beginning it failed, or the run is ending.
+//! * A round's faults begin in order, each once the previous one has been probed.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::future::join_all;
+use ottla_client::{Admin, BrokerId, ClientConfig, ConfigChange, ConfigResource};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::rounds::Engine;
+use crate::{
+    clock::RunMs,
+    cluster::{Halt, Link, State},
+    error::{ChaosError, Context, Result},
+    fault::{Action, Fault, Resource, Round, Target},
+    outcome::{Injected, seconds},
+};
+
+/// How long a role may be vacant, as during an election, before its fault gives up.
+const RESOLVE_LIMIT: Duration = Duration::from_secs(20);
+/// A probe that gets no response for this long shows that the node is out of reach.
+const PROBE_LIMIT: Duration = Duration::from_secs(1);
+/// From this duration on, a fault that expects fencing lasts until that is seen (F-1).
+const FENCED_AFTER: Duration = Duration::from_secs(4);
+const FENCING_LIMIT: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(100);
+
+/// A round in progress.
+struct Injection<'a> {
+    engine: &'a Engine<'a>,
+    /// Whether a fault on one broker must get it fenced: it is alone, and a quorum remains.
+    can_fence: bool,
+    /// Held by the fault that is beginning. Its waiters are served in order.
+    turn: tokio::sync::Mutex<()>,
+    occupied: Mutex<BTreeSet<(Resource, BrokerId)>>,
+    injected: Mutex<Vec<Injected>>,
+}
+
+/// Returns the faults that began, in order, and the first error.
+pub(super) async fn round(
+    engine: &Engine<'_>,
+    round: &Round,
+    voters: usize,
+) -> (Vec<Injected>, Result) {
+    let injection = Injection {
+        engine,
+        can_fence: round.faults.len() == 1 && voters >= 3,
+        turn: tokio::sync::Mutex::default(),
+        occupied: Mutex::default(),
+        injected: Mutex::default(),
+    };
+    let results = join_all(round.faults.iter().map(|fault| injection.run(fault))).await;
+    let mut injected = injection.injected.into_inner();
+    injected.sort_by_key(|fault| fault.start_ms);
+    (injected, results.into_iter().collect())
+}
+
+impl Injection<'_> {
+    async fn run(&self, fault: &Fault) -> Result {
+        let (engine, name) = (self.engine, fault.kind.name);
+        let turn = self.turn.lock().await;
+        if !engine.sleep(fault.after).await {
+            return Ok(());
+        }
+        let Some((nodes, target)) = self.aim(fault).await? else {
+            return Ok(());
+        };
+        let prober = self.prober(fault, nodes[0]).await;
+        let start_ms = engine.clock.now();
+        let (at, length) = (seconds(start_ms), fault.duration.as_secs_f64());
+        engine.progress(&format!("{at:>7}  {name} {target} for {length} s"));
+        let begun = self.begin(fault, &nodes).await;
+        let mut evidence = None;
+        if begun.is_ok() {
+            let until = Instant::now() + fault.duration;
+            evidence = self.probe(fault, &nodes, prober).await;
+            drop(turn);
+            let remaining = until.saturating_duration_since(Instant::now());
+            if engine.sleep(remaining).await && self.expects_fencing(fault, &nodes) {
+                let is_fenced = self.wait_until_fenced(nodes[0], start_ms).await;
+                evidence = match is_fenced {
+                    Some(true) => evidence.map(|seen| seen + "; the controller fenced it"),
+                    Some(false) => None,
+                    None => evidence,
+                };
+            }
+        }
+        let undone = join_all(nodes.iter().map(|node| self.undo(fault, *node))).await;
+        let is_own =
+            |(resource, node): &_| *resource == fault.kind.resource && nodes.contains(node);
+        self.occupied.lock().retain(|it| !is_own(it));
+        self.injected.lock().push(Injected {
+            kind: name,
+            target: target.clone(),
+            nodes: nodes.iter().map(|node| node.get()).collect(),
+            start_ms,
+            end_ms: engine.clock.now(),
+            recovered_ms: None,
+            evidence,
+        });
+        let all: Result = [begun].into_iter().chain(undone).collect();
+        all.context(format_args!("{name} {target}"))
+    }
+
+    /// Chooses and occupies the nodes, and describes them. Returns `None` if the run is ending.
+    async fn aim(&self, fault: &Fault) -> Result<Option<(Vec<BrokerId>, String)>> {
+        let (engine, resource) = (self.engine, fault.kind.resource);
+        let all = engine.cluster.nodes().iter().map(|node| node.id);
+        let deadline = Instant::now() + RESOLVE_LIMIT;
+        loop {
+            let found = match &fault.target {
+                Target::All => Some((all.clone().collect(), "all nodes".to_owned())),
+                Target::Node(node) => Some((vec![*node], format!("node {node}"))),
+                role => (engine.survey.resolve(role, engine.proxy).await)
+                    .map(|(node, role)| (vec![node], format!("node {node} ({role})"))),
+            };
+            // If another fault occupies the node, its role is about to move, or that fault to end.
+            if let Some((nodes, target)) = found {
+                let mut occupied = self.occupied.lock();
+                if !nodes.iter().any(|it| occupied.contains(&(resource, *it))) {
+                    occupied.extend(nodes.iter().map(|node| (resource, *node)));
+                    return Ok(Some((nodes, target)));
+                }
+            }
+            if Instant::now() >= deadline {
+                let (name, target) = (fault.kind.name, &fault.target);
+                return Err(ChaosError(format!(
+                    "{name} {target}: found no such node that is free of other faults"
+                )));
+            }
+            if !engine.sleep(POLL).await {
+                return Ok(None);
+            }
+        }
+    }
+
+    async fn begin(&self, fault: &Fault, nodes: &[BrokerId]) -> Result {
+        let cluster = self.engine.cluster;
+        match fault.kind.action {
+            Action::Halt(how) => cluster.halt(nodes, how).await,
+            Action::Wipe => {
+                cluster.halt(nodes, Halt::Kill).await?;
+                let wiped = join_all(nodes.iter().map(|node| cluster.wipe(*node)));
+                wiped.await.into_iter().collect()
+            }
+            Action::Freeze => {
+                let frozen = join_all(nodes.iter().map(|node| cluster.set_frozen(*node, true)));
+                frozen.await.into_iter().collect()
+            }
+            Action::Cut { .. } => self.set_link(fault, nodes[0], Link::Cut).await,
+            Action::Delay => {
+                let link = Link::Delayed(fault.latency);
+                self.set_link(fault, nodes[0], link).await
+            }
+        }
+    }
+
+    async fn undo(&self, fault: &Fault, node: BrokerId) -> Result {
+        let cluster = self.engine.cluster;
+        match fault.kind.action {
+            Action::Halt(_) | Action::Wipe => match cluster.state(node).await? {
+                State::Exited(_) => cluster.start(node).await,
+                State::Running | State::Frozen => Ok(()),
+            },
+            Action::Freeze => cluster.set_frozen(node, false).await,
+            Action::Cut { .. } | Action::Delay => self.set_link(fault, node, Link::Healthy).await,
+        }
+    }
+
+    async fn set_link(&self, fault: &Fault, node: BrokerId, link: Link) -> Result {
+        let between_nodes = self.engine.cluster.set_link(node, link).await;
+        if !matches!(
+            fault.kind.action,
+            Action::Cut {
+                from_clients: false
+            }
+        ) {
+            self.engine.proxy.set_link(node, link);
+        }
+        between_nodes
+    }
+
+    /// Connects the client for the probe of a fault that leaves the process alive.
+    async fn prober(&self, fault: &Fault, node: BrokerId) -> Option<Admin> {
+        let engine = self.engine;
+        let address = match fault.kind.action {
+            Action::Halt(_) | Action::Wipe => return None,
+            Action::Delay if !engine.cluster.supports_delay() => &engine.proxy.bootstrap(),
+            Action::Freeze | Action::Cut { .. } | Action::Delay => engine.address(node)?,
+        };
+        let config = ClientConfig {
+            bootstrap: ClientConfig::from_list(address).bootstrap,
+            ..engine.direct.clone()
+        };
+        let admin = Admin::new(config).ok()?;
+        admin.connect(2 * PROBE_LIMIT).await.ok()?;
+        Some(admin)
+    }
+
+    /// Returns what shows that the fault is in effect.
+    async fn probe(
+        &self,
+        fault: &Fault,
+        nodes: &[BrokerId],
+        prober: Option<Admin>,
+    ) -> Option<String> {
+        let engine = self.engine;
+        if matches!(fault.kind.action, Action::Halt(_) | Action::Wipe) {
+            for node in nodes {
+                let state = engine.cluster.state(*node).await.ok()?;
+                matches!(state, State::Exited(_)).then_some(())?;
+            }
+            return Some("the process had exited".to_owned());
+        }
+        if engine.address(nodes[0]).is_none() {
+            return Some("it was applied; the node has no client listener to probe".to_owned());
+        }
+        // A dry run changes nothing, but passes through the quorum, so it needs the node's links.
+        let change = [("log.cleaner.backoff.ms".to_owned(), ConfigChange::Delete)].into();
+        let (prober, resource) = (prober?, ConfigResource::Broker(nodes[0]));
+        let (began, limit) = (Instant::now(), fault.duration.clamp(POLL, PROBE_LIMIT));
+        let response = timeout(limit, prober.alter_configs(&resource, &change, true)).await;
+        let millis = began.elapsed().as_millis();
+        let is_delayed = fault.kind.action == Action::Delay && began.elapsed() >= fault.latency;
+        match response {
+            Ok(Ok(())) if is_delayed => Some(format!("a request through it took {millis} ms")),
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => (began.elapsed() >= fault.latency)
+                .then(|| format!("a request through it failed: {error}")),
+            Err(_) => Some(format!("a request through it hung for {millis} ms")),
+        }
+    }
+
+    fn expects_fencing(&self, fault: &Fault, nodes: &[BrokerId]) -> bool {
+        let engine = self.engine;
+        let has_witness = engine.direct.bootstrap.len() > 1;
+        let is_one_broker = matches!(nodes, [node] if engine.address(*node).is_some());
+        let is_long = fault.kind.expects_fencing && fault.duration >= FENCED_AFTER;
+        self.can_fence && has_witness && is_one_broker && is_long
+    }
+
+    /// Returns `None` if the run ended first.
+    async fn wait_until_fenced(&self, node: BrokerId, since: RunMs) -> Option<bool> {
+        let deadline = Instant::now() + FENCING_LIMIT;
+        while !self.engine.survey.saw_fenced(node, since) {
+            if Instant::now() >= deadline {
+                return Some(false);
+            }
+            self.engine.sleep(POLL).await.then_some(())?;
+        }
+        Some(true)
+    }
+}

@@ -1,0 +1,170 @@
+//! The text form of a schedule, with one round per line:
+//!
+//! ```text
+//! wait 2s                      # time without faults
+//! kill leader:orders:0 for 5s
+//! delay 2 for 6s by 300ms and freeze controller for 1.5s after 1s
+//! ```
+
+use std::{fmt, time::Duration};
+
+use crate::fault::{Action, Fault, Kind, LATENCY, Round, Target};
+
+/// The time without faults before a round that no `wait` precedes.
+const WAIT: Duration = Duration::from_secs(2);
+/// The longest duration of a run, and of anything in it.
+pub const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
+const SYNTAX: &str = "expected `FAULT TARGET for DURATION`, such as `kill leader for 5s`";
+
+/// Parses a scenario into its rounds, each with its line number. An error starts with `line N`.
+pub fn parse(text: &str, kinds: &'static [Kind]) -> Result<Vec<(usize, Round)>, String> {
+    let (mut rounds, mut wait) = (Vec::new(), None);
+    for (number, line) in (1..).zip(text.lines()) {
+        let at_line = |error: String| format!("line {number}: {error}");
+        let words = line.split_whitespace();
+        let words: Vec<&str> = words.take_while(|word| !word.starts_with('#')).collect();
+        match words[..] {
+            [] => {}
+            ["wait", time] => {
+                let (_, before) = wait.unwrap_or_default();
+                wait = Some((number, before + duration(time).map_err(at_line)?));
+            }
+            ["wait", ..] => return Err(at_line("expected `wait DURATION`".to_owned())),
+            _ => {
+                let faults = faults(&words, kinds).map_err(at_line)?;
+                let wait = wait.take().map_or(WAIT, |(_, wait)| wait);
+                rounds.push((number, Round { wait, faults }));
+            }
+        }
+    }
+    match wait {
+        _ if rounds.is_empty() => Err(format!("there is no fault; {SYNTAX}")),
+        Some((number, _)) => Err(format!("line {number}: no fault follows this `wait`")),
+        None => Ok(rounds),
+    }
+}
+
+fn faults(words: &[&str], kinds: &'static [Kind]) -> Result<Vec<Fault>, String> {
+    let mut faults: Vec<Fault> = Vec::new();
+    for words in words.split(|word| *word == "and") {
+        let fault = fault(words, kinds)?;
+        let collides = |other: &&Fault| {
+            let is_same_node =
+                matches!(fault.target, Target::Node(_)) && other.target == fault.target;
+            let has_all = fault.target == Target::All || other.target == Target::All;
+            other.kind.resource == fault.kind.resource && (is_same_node || has_all)
+        };
+        if let Some(other) = faults.iter().find(collides) {
+            let (first, second) = (other.kind.name, fault.kind.name);
+            return Err(format!("{first} and {second} cannot hit one node together"));
+        }
+        faults.push(fault);
+    }
+    Ok(faults)
+}
+
+fn fault(words: &[&str], kinds: &'static [Kind]) -> Result<Fault, String> {
+    let kind = Kind::named(words.first().ok_or(SYNTAX)?, kinds)?;
+    let [_, target, "for", time, options @ ..] = words else {
+        return Err(SYNTAX.to_owned());
+    };
+    let mut fault = Fault {
+        kind,
+        target: kind.target(target)?,
+        duration: duration(time)?,
+        after: Duration::ZERO,
+        latency: LATENCY,
+    };
+    for option in options.chunks(2) {
+        match option {
+            ["after", time] => fault.after = duration(time)?,
+            ["by", time] if kind.action == Action::Delay => fault.latency = duration(time)?,
+            _ => {
+                return Err(format!(
+                    "unexpected {:?}; only `after DURATION`, `by DURATION` (for delay) or `and` \
+                     can follow a fault",
+                    option.join(" ")
+                ));
+            }
+        }
+    }
+    Ok(fault)
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let units = [("ms", 1.0), ("s", 1e3), ("m", 60e3), ("h", 3600e3)];
+    let parsed = units.iter().find_map(|(unit, millis)| {
+        let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
+        Duration::try_from_secs_f64((number * millis).round() / 1e3).ok()
+    });
+    let parsed = parsed.filter(|duration| *duration <= DURATION_MAX);
+    parsed.ok_or_else(|| format!("{text:?} is not a duration up to 24h, such as 500ms, 2.5s or 1m"))
+}
+
+/// Writes rounds as a scenario that [`parse`] reads back.
+pub(crate) fn print(rounds: &[Round]) -> String {
+    let lines = |round: &Round| format!("wait {}s\n{round}\n", round.wait.as_secs_f64());
+    rounds.iter().map(lines).collect()
+}
+
+/// The round's line of a scenario, without its `wait`.
+impl fmt::Display for Round {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, fault) in self.faults.iter().enumerate() {
+            let and = if index == 0 { "" } else { " and " };
+            let (name, seconds) = (fault.kind.name, fault.duration.as_secs_f64());
+            write!(f, "{and}{name} {} for {seconds}s", fault.target)?;
+            if fault.latency != LATENCY {
+                write!(f, " by {}ms", fault.latency.as_millis())?;
+            }
+            if !fault.after.is_zero() {
+                write!(f, " after {}s", fault.after.as_secs_f64())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::KINDS;
+
+    #[test]
+    fn a_scenario_is_read_and_written() {
+        let text = "# comment\nkill leader:orders:0 for 5s # why\n\nwait 1m\nwait 500ms\n\
+                    delay 2 for 6s by 0.3s and freeze coordinator:a:b for 1.1s after 1s\n";
+        let (lines, rounds): (Vec<_>, Vec<_>) = parse(text, KINDS).unwrap().into_iter().unzip();
+        assert_eq!(lines, [2, 6]);
+        assert_eq!(
+            print(&rounds),
+            "wait 2s\nkill leader:orders:0 for 5s\nwait 60.5s\n\
+             delay 2 for 6s by 300ms and freeze coordinator:a:b for 1.1s after 1s\n"
+        );
+    }
+
+    #[test]
+    fn an_error_names_its_line_and_cause() {
+        for (line, cause) in [
+            ("crash 1 for 1s", "the faults are kill, stop"),
+            ("kill 1 5s", "expected `FAULT TARGET for DURATION`"),
+            ("kill 1 for 1s and", "expected `FAULT TARGET for DURATION`"),
+            ("kill leader:t:x for 1s", "invalid target"),
+            ("kill -1 for 1s", "invalid target"),
+            ("kill 1 for 5", "not a duration"),
+            ("kill 1 for -1s", "not a duration"),
+            ("kill 1 for 1e30h", "not a duration"),
+            ("kill 1 for 1s by 1s", "unexpected \"by 1s\""),
+            ("isolate all for 1s", "hits one node"),
+            ("kill 1 for 1s and freeze 1 for 1s", "cannot hit one node"),
+            ("kill all for 1s and stop leader for 1s", "cannot hit one"),
+            ("wait", "expected `wait DURATION`"),
+            ("wait 1s", "no fault follows"),
+        ] {
+            let error = parse(&format!("kill 1 for 1s\n{line}"), KINDS).unwrap_err();
+            assert!(error.starts_with("line 2: "), "{line}: {error}");
+            assert!(error.contains(cause), "{line}: {error}");
+        }
+        assert!(parse("# nothing", KINDS).is_err());
+    }
+}

@@ -1,0 +1,188 @@
+//! Deals rounds of faults from a seed. It reads no clock and no cluster state, so a seed always
+//! gives the same rounds.
+//!
+//! # Invariants
+//! * Every choice is dealt once before any is repeated.
+//! * A fault that destroys a disk or hits all nodes is alone in its round.
+
+use std::time::Duration;
+
+use ottla_client::BrokerId;
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom, seq::SliceRandom};
+
+use crate::fault::{Fault, Kind, LATENCY, Loss, Resource, Round, Scope, Target};
+
+/// A fault that a seeded schedule may deal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Choice {
+    pub kind: &'static Kind,
+    /// `None` draws a role or a node each time.
+    pub target: Option<Target>,
+}
+
+impl Choice {
+    /// Parses `FAULT[:TARGET]`.
+    pub fn parse(text: &str, kinds: &'static [Kind]) -> Result<Choice, String> {
+        let (name, target) = text.split_once(':').unzip();
+        let kind = Kind::named(name.unwrap_or(text), kinds)?;
+        let target = target.map(|target| kind.target(target)).transpose()?;
+        Ok(Choice { kind, target })
+    }
+
+    /// Returns each kind on one node, and `kill` and `power` also on all nodes.
+    pub fn defaults(kinds: impl Iterator<Item = &'static Kind>) -> Vec<Choice> {
+        let mut choices = Vec::new();
+        for kind in kinds {
+            choices.push(Choice { kind, target: None });
+            if kind.scope == Scope::OneOrAll && matches!(kind.name, "kill" | "power") {
+                let target = Some(Target::All);
+                choices.push(Choice { kind, target });
+            }
+        }
+        choices
+    }
+
+    /// Returns the smallest round with this choice, for checking it before a run.
+    pub fn example(&self) -> Round {
+        let fault = Fault {
+            kind: self.kind,
+            target: self.target.clone().unwrap_or(Target::Leader(None, None)),
+            duration: Duration::from_secs(self.kind.seconds.0),
+            after: Duration::ZERO,
+            latency: LATENCY,
+        };
+        Round {
+            wait: Duration::ZERO,
+            faults: vec![fault],
+        }
+    }
+
+    fn may_overlap(&self) -> bool {
+        self.kind.loss != Loss::Disk && self.target != Some(Target::All)
+    }
+}
+
+/// An endless sequence of rounds.
+pub(crate) struct Schedule {
+    random: StdRng,
+    choices: Vec<Choice>,
+    deck: Vec<Choice>,
+    targets: Vec<Target>,
+    hold: Option<Duration>,
+}
+
+impl Schedule {
+    /// `hold` replaces the random duration of every fault.
+    pub(crate) fn new(
+        seed: u64,
+        choices: Vec<Choice>,
+        nodes: &[BrokerId],
+        hold: Option<Duration>,
+    ) -> Schedule {
+        // Clients notice the loss of a leader most, so it is the most frequent target.
+        let mut targets = vec![Target::Leader(None, None); 4];
+        targets.extend([Target::Controller, Target::Coordinator(None)]);
+        targets.extend_from_within(4..);
+        targets.extend(nodes.iter().copied().map(Target::Node));
+        Schedule {
+            random: StdRng::seed_from_u64(seed),
+            choices,
+            deck: Vec::new(),
+            targets,
+            hold,
+        }
+    }
+
+    /// Draws a duration between two numbers of seconds, in steps of 100 ms.
+    fn between(&mut self, (from, to): (u64, u64)) -> Duration {
+        Duration::from_millis(100 * self.random.random_range(from * 10..=to * 10))
+    }
+
+    fn fault(&mut self, choice: Choice) -> Option<Fault> {
+        let drawn = self.targets.choose(&mut self.random)?.clone();
+        let duration = self.between(choice.kind.seconds);
+        Some(Fault {
+            kind: choice.kind,
+            target: choice.target.unwrap_or(drawn),
+            duration: self.hold.unwrap_or(duration),
+            after: Duration::ZERO,
+            latency: LATENCY,
+        })
+    }
+}
+
+impl Iterator for Schedule {
+    type Item = Round;
+
+    fn next(&mut self) -> Option<Round> {
+        if self.deck.is_empty() {
+            self.deck.clone_from(&self.choices);
+            self.deck.shuffle(&mut self.random);
+        }
+        let first = self.deck.pop()?;
+        let wants_two = self.random.random_bool(0.5) && first.may_overlap();
+        let second = self.deck.pop_if(|next| {
+            wants_two && next.may_overlap() && next.kind.resource != first.kind.resource
+        });
+        let mut faults = vec![self.fault(first)?];
+        if let Some(second) = second {
+            faults.push(self.fault(second)?);
+            // The probe of a network fault needs a running node, so that fault goes first.
+            faults.sort_by_key(|fault| fault.kind.resource != Resource::Network);
+            faults[1].after = self.between((0, 2));
+        }
+        let wait = self.between((1, 3));
+        Some(Round { wait, faults })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{fault::KINDS, scenario};
+
+    fn rounds(seed: u64, count: usize) -> Vec<Round> {
+        let nodes = [1, 2, 3].map(BrokerId);
+        let schedule = Schedule::new(seed, Choice::defaults(KINDS.iter()), &nodes, None);
+        schedule.take(count).collect()
+    }
+
+    #[test]
+    fn a_seed_determines_the_schedule_and_its_scenario_repeats_it() {
+        assert_eq!(rounds(7, 50), rounds(7, 50));
+        assert_ne!(rounds(7, 50), rounds(8, 50));
+        let parsed = scenario::parse(&scenario::print(&rounds(7, 500)), KINDS).unwrap();
+        let parsed: Vec<Round> = parsed.into_iter().map(|(_, round)| round).collect();
+        assert_eq!(parsed, rounds(7, 500));
+    }
+
+    #[test]
+    fn every_choice_is_dealt_before_any_is_repeated() {
+        let count = Choice::defaults(KINDS.iter()).len();
+        for seed in 0..100 {
+            let faults = rounds(seed, count).into_iter().flat_map(|r| r.faults);
+            let dealt = faults.map(|fault| (fault.kind.name, fault.target == Target::All));
+            let dealt: std::collections::BTreeSet<_> = dealt.take(count).collect();
+            assert_eq!(dealt.len(), count, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_wipe_or_an_outage_of_all_nodes_is_alone() {
+        let mut pairs = rounds(1, 2000);
+        pairs.retain(|round| round.faults.len() > 1);
+        assert!(pairs.len() > 100);
+        for fault in pairs.iter().flat_map(|round| &round.faults) {
+            assert!(fault.kind.name != "wipe" && fault.target != Target::All);
+        }
+    }
+
+    #[test]
+    fn a_choice_and_hold_fix_target_and_duration() {
+        let choice = Choice::parse("freeze:leader:orders", KINDS).unwrap();
+        let hold = Some(Duration::from_secs(70));
+        for round in Schedule::new(1, vec![choice], &[], hold).take(5) {
+            assert_eq!(round.to_string(), "freeze leader:orders for 70s");
+        }
+    }
+}

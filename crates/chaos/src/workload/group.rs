@@ -1,0 +1,63 @@
+//! A member of the consumer group, which commits what it has polled.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use ottla_client::RebalanceEvent;
+use ottla_verifier::format::{Change, Line, Op};
+use tokio::time::Instant;
+
+use super::{
+    Load,
+    history::{place, places},
+    read::{CLOSE_TIMEOUT, moved, poll, subscribe},
+};
+use crate::error::Result;
+
+/// A commit that takes this long may have left an attempt behind on an abandoned connection.
+const SLOW_COMMIT: Duration = Duration::from_millis(400);
+
+pub(super) async fn consume(load: Arc<Load>, process: &'static str) -> Result {
+    let (history, group) = (&load.history, load.names.group.as_str());
+    let mut consumer = subscribe(&load, process, process, group).await?;
+    let mut committed = BTreeMap::new();
+    while load.keeps_reading(200).await {
+        for event in poll(history, process, &mut consumer).await?.events {
+            // A revocation may be noticed after the session has expired, so it counts as a loss.
+            let change = match event {
+                RebalanceEvent::Assigned(_) => Change::Assigned,
+                RebalanceEvent::Revoked(_) | RebalanceEvent::Lost(_) => Change::Lost,
+            };
+            let ownership = Line {
+                group: Some(group.into()),
+                change: Some(change),
+                ..places(moved(&event).iter().map(place))
+            };
+            history.note(process, Op::Ownership, ownership)?;
+            committed.clear();
+        }
+        let (mut positions, assignment) = (consumer.positions(), consumer.assignment());
+        positions.retain(|partition, _| assignment.contains(partition));
+        if positions.is_empty() || positions == committed {
+            continue;
+        }
+        let offsets = positions.iter();
+        let request = Line {
+            group: Some(group.into()),
+            ..places(offsets.map(|(at, next)| place(at).at(next.offset.unsigned_abs())))
+        };
+        let began = Instant::now();
+        let commit = history.invoke(process, Op::CommitOffset, request.clone())?;
+        if let Err(error) = consumer.commit_offsets(&positions).await {
+            commit.unknown(error)?;
+            continue;
+        }
+        commit.ok(Line::default())?;
+        if began.elapsed() > SLOW_COMMIT {
+            let attempt = history.invoke(process, Op::CommitOffset, request)?;
+            attempt.unknown("an earlier attempt may still arrive (P-44)")?;
+        }
+        committed = positions;
+    }
+    consumer.close(CLOSE_TIMEOUT).await;
+    Ok(())
+}
