@@ -15,6 +15,9 @@ use crate::protocol::{Backlog, Position};
 
 /// The number of samples kept per group.
 const HISTORY_MAX: usize = 90;
+/// The number of partitions without a commit that one measurement lists. Any more are only counted,
+/// because a small subscription can name very many partitions.
+const UNCOMMITTED_MAX: usize = 100_000;
 
 pub(crate) type Groups = BTreeMap<String, GroupLag>;
 
@@ -24,8 +27,9 @@ pub(crate) async fn read_committed(
     image: Arc<Image>,
     ids: Option<BTreeSet<String>>,
 ) -> Result<Groups, GroupError> {
+    let scanned = Arc::clone(&image);
     let scan = coordinator.scan(move |coordinator| {
-        let mut groups = Vec::new();
+        let (image, mut groups) = (&scanned, Vec::new());
         for listing in coordinator.list() {
             if ids
                 .as_ref()
@@ -34,21 +38,66 @@ pub(crate) async fn read_committed(
                 continue;
             }
             let stored = coordinator.committed().group(&listing.group_id);
-            let partitions = stored.map_or_else(Vec::new, |stored| partitions(stored, &image));
-            let topics = partitions.chunk_by(|a, b| a.topic == b.topic);
+            let partitions = stored.map_or_else(Vec::new, |stored| partitions(stored, image));
+            let committed = partitions.chunk_by(|a, b| a.topic == b.topic);
+            let subscribed = coordinator.subscribed_topics(&listing.group_id).into_iter();
+            let existing = subscribed.filter(|name| image.topic_ids.contains_key(name));
+            let mut topics: BTreeSet<Arc<str>> = existing.map(Arc::from).collect();
+            topics.extend(committed.map(|rows| Arc::clone(&rows[0].topic)));
             let group = GroupLag {
                 kind: listing.group_type.as_str().to_owned(),
                 state: listing.state,
                 members: listing.members,
-                topics: topics.map(|rows| Arc::clone(&rows[0].topic)).collect(),
+                topics: topics.into_iter().collect(),
                 partitions,
                 ..GroupLag::default()
             };
-            groups.push((listing.group_id, group));
+            // A group that only stores offsets may read single partitions of a topic.
+            let reads_whole_topics = !listing.protocol_type.is_empty();
+            groups.push((listing.group_id, group, reads_whole_topics));
         }
         groups
     });
-    Ok(scan.await?.into_iter().collect())
+    let (mut groups, mut rows_left) = (Groups::new(), UNCOMMITTED_MAX);
+    for (id, mut group, reads_whole_topics) in scan.await? {
+        if reads_whole_topics {
+            add_uncommitted(&mut group, &image, &mut rows_left);
+        }
+        groups.insert(id, group);
+    }
+    Ok(groups)
+}
+
+/// Adds the partitions of a group's topics that have no committed offset.
+fn add_uncommitted(group: &mut GroupLag, image: &Image, rows_left: &mut usize) {
+    let mut added = Vec::new();
+    for name in &group.topics {
+        let Some(topic) = image.topic(name) else {
+            continue;
+        };
+        let rows = &group.partitions[group.partitions.partition_point(|row| row.topic < *name)..];
+        let rows = &rows[..rows.partition_point(|row| row.topic == *name)];
+        let missing = topic.partitions.len().saturating_sub(rows.len());
+        if missing > *rows_left {
+            group.unknown_partitions += missing;
+            continue;
+        }
+        *rows_left -= missing;
+        let indexes = topic.partitions.keys().map(|index| index.get());
+        let uncommitted = indexes.filter(|index| {
+            rows.binary_search_by_key(index, |row| row.partition)
+                .is_err()
+        });
+        added.extend(uncommitted.map(|partition| PartitionLag {
+            topic: Arc::clone(name),
+            partition,
+            ..PartitionLag::default()
+        }));
+    }
+    group.partitions.append(&mut added);
+    group
+        .partitions
+        .sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
 }
 
 /// Returns a group's committed offsets, or a share group's start offsets, in existing topics.
@@ -84,7 +133,7 @@ fn partitions(group: &CommittedGroup, image: &Image) -> Vec<PartitionLag> {
             .map(move |(index, committed)| PartitionLag {
                 topic: Arc::clone(&topic),
                 partition: index.0,
-                committed,
+                committed: Some(committed),
                 high_watermark: None,
                 lag: None,
             })
@@ -118,8 +167,12 @@ pub(crate) fn set_lag(
         for partition in &mut group.partitions {
             let backlog = position(partition, image).and_then(|position| backlogs.get(&position));
             partition.high_watermark = backlog.map(|backlog| backlog.high_watermark.get());
-            partition.lag = backlog.map(|backlog| lag(partition.committed, backlog, now_ms));
-            group.unknown_partitions += usize::from(backlog.is_none());
+            partition.lag = backlog.and_then(|backlog| match partition.committed {
+                Some(committed) => Some(lag(committed, backlog, now_ms)),
+                // Wherever a consumer starts, it has nothing to read in a partition without records.
+                None => backlog.timestamp.is_none().then(Lag::default),
+            });
+            group.unknown_partitions += usize::from(partition.lag.is_none());
         }
         group.lag = group
             .partitions
@@ -129,9 +182,10 @@ pub(crate) fn set_lag(
     }
 }
 
-/// Sets a group's history to `earlier` and its current lag, unless that is incomplete.
+/// Sets a group's history to `earlier` and its current lag, unless that omits a committed offset.
 pub(crate) fn extend_history(group: &mut GroupLag, mut earlier: Vec<LagSample>, time_ms: i64) {
-    if group.unknown_partitions == 0 {
+    let mut rows = group.partitions.iter();
+    if rows.all(|row| row.lag.is_some() || row.committed.is_none()) {
         if earlier.len() == HISTORY_MAX {
             earlier.remove(0);
         }
@@ -148,7 +202,7 @@ fn position(partition: &PartitionLag, image: &Image) -> Option<Position> {
         topic_id: *image.topic_ids.get(&*partition.topic)?,
         partition: PartitionIndex(partition.partition),
     };
-    Some((id, Offset::saturating(partition.committed)))
+    Some((id, Offset::saturating(partition.committed.unwrap_or(0))))
 }
 
 fn lag(committed: i64, backlog: &Backlog, now_ms: i64) -> Lag {
@@ -182,7 +236,11 @@ mod tests {
     fn history_keeps_the_newest_complete_samples() {
         let mut group = GroupLag::default();
         for time_ms in 0..200 {
-            group.unknown_partitions = usize::from(time_ms >= 190);
+            group.partitions = vec![PartitionLag {
+                committed: Some(0),
+                lag: (time_ms < 190).then(Lag::default),
+                ..PartitionLag::default()
+            }];
             let earlier = std::mem::take(&mut group.history);
             extend_history(&mut group, earlier, time_ms);
         }

@@ -12,6 +12,9 @@ use ottla_rpc::{
 use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag, Rates, TopicStats};
 use ottla_types::{Offset, PartitionId};
 
+/// The `committed` field of a partition without a commit, as in OffsetFetch.
+const NO_OFFSET: i64 = -1;
+
 pub(crate) type Position = (PartitionId, Offset);
 
 /// Why a broker sent no report. The reason is only logged.
@@ -188,7 +191,7 @@ fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
         partitions: map(group.partitions, |it| proto::PartitionLag {
             topic: it.topic.as_ref().into(),
             partition: it.partition,
-            committed: it.committed,
+            committed: it.committed.unwrap_or(NO_OFFSET),
             high_watermark: it.high_watermark,
             lag: it.lag.map(lag),
         }),
@@ -211,7 +214,7 @@ fn decode_group(group: proto::Group) -> (String, GroupLag) {
         partitions: map(group.partitions, |it| PartitionLag {
             topic: it.topic.into(),
             partition: it.partition,
-            committed: it.committed,
+            committed: (it.committed != NO_OFFSET).then_some(it.committed),
             high_watermark: it.high_watermark,
             lag: it.lag.map(lag),
         }),
@@ -256,7 +259,7 @@ mod tests {
         let partition = |known: bool| PartitionLag {
             topic: "t".into(),
             partition: 6,
-            committed: 7,
+            committed: known.then_some(0),
             high_watermark: known.then_some(0),
             lag: known.then(Lag::default),
         };

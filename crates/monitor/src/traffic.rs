@@ -65,6 +65,14 @@ impl Throughput {
         newer.map(|(time_ms, rates)| (*time_ms, *rates)).collect()
     }
 
+    pub(crate) fn by_broker(&self) -> BTreeMap<i32, Vec<ThroughputSample>> {
+        let sample = |(&time_ms, &rates)| ThroughputSample { time_ms, rates };
+        let brokers = self.0.iter();
+        brokers
+            .map(|(id, samples)| (id.get(), samples.iter().map(sample).collect()))
+            .collect()
+    }
+
     /// Returns the sums over all brokers, whose samples were copied at `copied_ms`.
     pub(crate) fn total(&self, copied_ms: i64) -> Vec<ThroughputSample> {
         let mut sums = BTreeMap::<i64, Rates>::new();

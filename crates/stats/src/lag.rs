@@ -32,10 +32,11 @@ pub struct LagSample {
 pub struct PartitionLag {
     pub topic: Arc<str>,
     pub partition: i32,
-    pub committed: i64,
+    /// The committed offset, or `None` if the group has committed none.
+    pub committed: Option<i64>,
     /// The high watermark, or `None` if no leader responded.
     pub high_watermark: Option<i64>,
-    /// The lag, or `None` if no leader responded.
+    /// The lag, or `None` if no leader responded, or if there are records but no committed offset.
     pub lag: Option<Lag>,
 }
 
@@ -46,12 +47,14 @@ pub struct GroupLag {
     /// The state as in ListGroups, such as `Stable`.
     pub state: String,
     pub members: usize,
-    /// The sorted names of the topics with committed offsets.
+    /// The sorted names of the topics that are subscribed or have committed offsets.
     pub topics: Vec<Arc<str>>,
     /// The sum over the partitions whose lag is known.
     pub lag: Lag,
+    /// The number of partitions that `lag` omits. Unless it is zero, `lag` is a lower bound.
     pub unknown_partitions: usize,
-    /// The partitions with a committed offset, sorted by topic and index.
+    /// The partitions that the group reads, sorted by topic and index. On a coordinator with very
+    /// many partitions without a commit, some of those count only in `unknown_partitions`.
     pub partitions: Vec<PartitionLag>,
     /// Up to 90 samples, oldest first. The history restarts when the coordinator moves.
     pub history: Vec<LagSample>,

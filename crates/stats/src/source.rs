@@ -23,6 +23,9 @@ pub trait ClusterStats: Send + Sync {
     /// Returns the cluster's client traffic of the last 15 minutes, oldest first.
     async fn throughput(&self) -> Gathered<Vec<ThroughputSample>>;
 
+    /// Like [`ClusterStats::throughput`], but for each broker id.
+    async fn broker_throughput(&self) -> Gathered<BTreeMap<i32, Vec<ThroughputSample>>>;
+
     /// Returns the size and traffic of the named topics, or of all topics if `None`.
     async fn topics(&self, names: Option<Vec<String>>) -> Gathered<BTreeMap<String, TopicStats>>;
 

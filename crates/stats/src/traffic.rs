@@ -27,7 +27,7 @@ impl AddAssign for Rates {
 pub struct ThroughputSample {
     /// The end of the interval in Unix milliseconds.
     pub time_ms: i64,
-    /// The sum over all brokers.
+    /// The traffic of one broker, or the sum over all.
     pub rates: Rates,
 }
 

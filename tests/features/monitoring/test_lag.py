@@ -1,7 +1,9 @@
 """Consumer lag, in the situations in which external exporters have reported it wrongly."""
 
+from contextlib import closing
+
 import pytest
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 from features.monitoring.scraping import FAST, commit, expect, produce, values
 from features.share.queues import Queue
@@ -9,6 +11,7 @@ from features.transactions.brokers import Brokers
 from features.transactions.partition import Partition
 from harness import topics
 from harness.ottla import OttlaProcesses
+from harness.waiting import until
 
 pytestmark = pytest.mark.full
 SETTINGS = FAST | {"transaction.state.log.num.partitions": "1"}
@@ -65,6 +68,22 @@ def test_a_partition_without_a_commit_has_no_series(cluster: OttlaProcesses, nam
     """https://github.com/danielqsj/kafka_exporter/issues/28"""
     commit(cluster, name, name, 1)
     expect(cluster, _RECORDS, [2], topic=name)
+
+
+def test_subscribed_partitions_without_a_commit_have_unknown_lag(cluster: OttlaProcesses, name: str) -> None:
+    unknown = "ottla_consumergroup_unknown_lag_partitions"
+    commit(cluster, name, name, 1)
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": name, "enable.auto.commit": False}
+    with closing(Consumer(settings)) as consumer:
+        consumer.subscribe([name])
+        until("an assignment", 30, lambda: (consumer.poll(0.1), consumer.assignment())[1])
+    expect(cluster, unknown, [2], consumergroup=name)
+    assert values(cluster, "kafka_consumergroup_lag_sum", topic=name) == []
+    assert values(cluster, "kafka_consumergroup_current_offset", topic=name) == [1]
+    assert values(cluster, _SECONDS, topic=name) == [_hours(2)]
+    commit(cluster, name, name, 1, 1, 1)
+    expect(cluster, "kafka_consumergroup_lag_sum", [6], topic=name)
+    assert values(cluster, unknown, consumergroup=name) == [0]
 
 
 def test_a_transaction_marker_has_no_age(cluster: OttlaProcesses, name: str) -> None:

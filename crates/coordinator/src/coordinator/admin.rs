@@ -46,6 +46,17 @@ impl Coordinator {
         }
     }
 
+    /// Returns the topics that a group's members subscribe to, as far as the broker can parse them.
+    pub fn subscribed_topics(&self, group_id: &str) -> BTreeSet<String> {
+        match self.groups.get(group_id).map(Group::kind) {
+            Some(Kind::Managed(group)) => group.membership.subscribed_topics(),
+            Some(Kind::Classic(group)) if group.is_consumer_group() => {
+                group.subscribed_topics().unwrap_or_default()
+            }
+            Some(Kind::Classic(_)) | None => BTreeSet::new(),
+        }
+    }
+
     /// Deletes an empty group and its offsets. The reply is emitted once the tombstones are
     /// committed.
     pub fn delete_group(&mut self, now: Now, group_id: &str, token: ReplyToken) {

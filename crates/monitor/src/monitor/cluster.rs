@@ -64,6 +64,14 @@ impl ClusterStats for Monitor {
         }
     }
 
+    async fn broker_throughput(&self) -> Gathered<BTreeMap<i32, Vec<ThroughputSample>>> {
+        let unreachable = self.throughput().await.unreachable;
+        Gathered {
+            value: self.state.throughput.lock().by_broker(),
+            unreachable,
+        }
+    }
+
     async fn topics(&self, names: Option<Vec<String>>) -> Gathered<BTreeMap<String, TopicStats>> {
         let merge = |all: &mut BTreeMap<String, TopicStats>, _, report: Report| {
             for (name, stats) in report.topics {

@@ -32,9 +32,13 @@ struct Partition<'a> {
 
 /// A group's sums over the partitions of one topic.
 struct TopicSums {
-    committed: f64,
+    /// Unknown without any committed offset.
+    committed: Option<f64>,
     /// Unknown if the lag of any partition is.
     lag: Option<Lag>,
+    /// The lag of the partitions with a committed offset. Alerts use its age, and an idle partition
+    /// that never gets a commit must not silence them.
+    committed_lag: Option<Lag>,
 }
 
 impl Exporter {
@@ -128,16 +132,21 @@ impl Exporter {
         families! { out, group in groups().map(|(id, group)| (Labels::default().group(id), group));
             "kafka_consumergroup_members" = group.members as f64, "Members of a group.";
             "ottla_consumergroup_unknown_lag_partitions" = group.unknown_partitions as f64,
-                "Partitions whose lag is unknown because no leader responded.";
+                "Partitions whose lag is unknown: no leader responded, or nothing is committed.";
         }?;
         let topics = groups().flat_map(|(id, group)| {
+            let unknown = group.partitions.iter().filter(|row| row.lag.is_none());
+            let lists_all = unknown.count() == group.unknown_partitions;
             group
                 .partitions
                 .chunk_by(|a, b| a.topic == b.topic)
-                .map(|rows| {
+                .map(move |rows| {
+                    let committed = || rows.iter().filter(|row| row.committed.is_some());
+                    let offsets = rows.iter().filter_map(|row| Some(row.committed? as f64));
                     let sums = TopicSums {
-                        committed: rows.iter().map(|row| row.committed as f64).sum(),
-                        lag: rows.iter().map(|row| row.lag).sum(),
+                        committed: offsets.reduce(|sum, offset| sum + offset),
+                        lag: rows.iter().map(|row| row.lag.filter(|_| lists_all)).sum(),
+                        committed_lag: committed().next().and(committed().map(|row| row.lag).sum()),
                     };
                     (Labels::topic(&rows[0].topic).group(id), sums)
                 })
@@ -147,7 +156,7 @@ impl Exporter {
                 "Sum of a group's committed offsets in a topic.";
             "kafka_consumergroup_lag_sum" = sums.lag.map(|lag| lag.records as f64),
                 "Sum of a group's lag in a topic, in offsets.";
-            "ottla_consumergroup_lag_seconds" = sums.lag.map(|lag| lag.seconds),
+            "ottla_consumergroup_lag_seconds" = sums.committed_lag.map(|lag| lag.seconds),
                 "Highest age of a group's first unconsumed batch in the partitions of a topic.";
         }?;
         let partitions = groups().flat_map(|(id, group)| {
@@ -159,7 +168,7 @@ impl Exporter {
             })
         });
         families! { out, row in partitions;
-            "kafka_consumergroup_current_offset" = row.committed as f64,
+            "kafka_consumergroup_current_offset" = row.committed.map(|offset| offset as f64),
                 "A group's committed offset in a partition.";
             "kafka_consumergroup_lag" = row.lag.map(|lag| lag.records as f64),
                 "Offsets from a group's committed offset to the high watermark.";
