@@ -39,6 +39,18 @@ def test_groups_are_listed_and_described_with_their_lag(world: World) -> None:
     world.run("group", "describe", fresh("none"), exit=3)
 
 
+def test_a_partial_lag_is_not_a_total(world: World) -> None:
+    topic, group = _group(world)
+    world.fill(topic, 5)
+    world.run("topic", "alter", topic, "--partitions", 3)
+    world.fill(topic, 7, "-p", 1)
+    (described,) = world.json("group", "describe", group)
+    equal([(row["log_end_offset"], row["lag"]) for row in described["partitions"]], [(15, 5), (7, None), (0, 0)], "rows")
+    equal([described[key] for key in ("total_lag", "known_lag", "unknown_lag_partitions")], [None, 5, 1], "the sums")
+    expected = ["total lag at least 5", "1 of 3 partitions is unknown: no committed offset"]
+    contains(world.run("group", "describe", group).out, expected, "the table")
+
+
 def test_members_are_shown_and_removed(world: World) -> None:
     topic, group = world.topic("member"), fresh("member")
     running = world.start("consume", topic, "--group", group)
@@ -52,7 +64,7 @@ def test_members_are_shown_and_removed(world: World) -> None:
         contains(world.run("group", "members", group).out, [f"{topic}:0,1,2", "ottla-cli"], "the table")
         (described,) = world.json("group", "describe", group)
         equal({row["member_id"] for row in described["partitions"]}, {members[0]["member_id"]}, "assigned member")
-        world.run("group", "delete", group, exit=1)
+        world.run("group", "delete", "-y", group, exit=1)
         done = world.run("group", "reset-offsets", group, "--topic", topic, "--to-earliest", "--execute", exit=1)
         contains(done.out + done.err, ["UNKNOWN_MEMBER_ID"], str(done))
         done = world.run("group", "remove-member", group, "--all")
@@ -98,11 +110,11 @@ def test_records_are_consumed_again_after_a_reset(world: World) -> None:
 
 def test_offsets_and_groups_are_deleted(world: World) -> None:
     topic, group = _group(world, 10, partitions=2)
-    done = world.run("group", "delete-offsets", group, f"{topic}:0")
+    done = world.run("group", "delete-offsets", "-y", group, f"{topic}:0")
     contains(done.out, [f"{topic}-0"], str(done))
-    equal(0 in _committed(world, group), False, "partition 0 has none any more")
-    world.run("group", "delete-offsets", group, fresh("none"), exit=3)
+    equal(_committed(world, group).get(0), None, "partition 0 has none any more")
+    world.run("group", "delete-offsets", "-y", group, fresh("none"), exit=3)
     missing = fresh("none")
-    report = {row["item"]: row["ok"] for row in world.json("group", "delete", group, missing, exit=4)}
+    report = {row["item"]: row["ok"] for row in world.json("group", "delete", "-y", group, missing, exit=4)}
     equal(report, {group: True, missing: False}, "the report")
-    world.run("group", "delete", group, exit=3)
+    world.run("group", "delete", "-y", group, exit=3)

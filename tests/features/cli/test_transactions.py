@@ -73,6 +73,17 @@ def test_an_open_transaction_can_be_found_and_aborted(world: World) -> None:
     world.run("transaction", "abort", name, exit=3)
 
 
+@pytest.mark.full
+def test_a_group_names_the_transaction_that_blocks_it(world: World) -> None:
+    topic, name, group = world.topic("blocked", 1), fresh("stuck"), fresh("group")
+    world.fill(topic, 2)
+    world.run("consume", topic, "--group", group, "--from-beginning", "--until-end")
+    with open_transaction(world, topic, name):
+        (found,) = until("the hint", LIMIT_S, lambda: world.json("group", "describe", group)[0]["blocking_transactions"])
+        assert (found["transactional_id"], found["partitions"]) == (name, {f"{topic}:0": 2})
+        contains(world.run("group", "describe", group).out, [f"of {name} is open since", f"{topic}:0 at 2"], "the hint")
+
+
 def test_a_tracked_transaction_is_aborted_on_one_partition_only_by_force(world: World) -> None:
     topic = world.topic("forced")
     abort = ("transaction", "abort", "--partition", f"{topic}:0", "--start-offset")

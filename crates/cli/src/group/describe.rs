@@ -16,6 +16,7 @@ use crate::{
     output::{Columns, print, print_json},
     session::Session,
     text::one_line,
+    time::show_timestamp,
 };
 
 #[derive(Debug, Args)]
@@ -43,8 +44,22 @@ struct Described {
     protocol_type: String,
     assignor: String,
     members: usize,
-    total_lag: i64,
+    /// `None` unless the lag of every partition is known.
+    total_lag: Option<i64>,
+    /// The sum over the partitions whose lag is known.
+    known_lag: i64,
+    unknown_lag_partitions: usize,
     partitions: Vec<Row>,
+    blocking_transactions: Vec<Blocking>,
+}
+
+/// An open transaction at which the group's `read_committed` consumers stop.
+#[derive(Serialize)]
+struct Blocking {
+    transactional_id: Option<String>,
+    start_time_ms: Option<i64>,
+    /// The last stable offset by `TOPIC:PARTITION`.
+    partitions: BTreeMap<String, i64>,
 }
 
 #[derive(Serialize)]
@@ -76,7 +91,10 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
             one_line(&group.group),
             group.state,
             group.members,
-            group.total_lag,
+            match group.total_lag {
+                Some(lag) => lag.to_string(),
+                None => format!("at least {}", group.known_lag),
+            },
             if group.assignor.is_empty() {
                 String::new()
             } else {
@@ -107,8 +125,40 @@ pub(crate) async fn run(session: &Session, arguments: &DescribeArguments) -> Out
             ]);
         }
         columns.print()?;
+        print(&notes(group))?;
     }
     Ok(())
+}
+
+/// Explains unknown lag and blocking transactions, one line each.
+fn notes(group: &Described) -> String {
+    let mut notes = String::new();
+    let unknown = group.partitions.iter().filter(|row| row.lag.is_none());
+    let (uncommitted, unavailable): (Vec<&Row>, Vec<&Row>) =
+        unknown.partition(|row| row.committed_offset.is_none() && row.log_end_offset.is_some());
+    for (rows, reason) in [
+        (uncommitted, "no committed offset"),
+        (unavailable, "no response from a leader"),
+    ] {
+        if !rows.is_empty() {
+            let (count, all) = (rows.len(), group.partitions.len());
+            notes += &format!("the lag of {count} of {all} partitions is unknown: {reason}\n");
+        }
+    }
+    for blocking in &group.blocking_transactions {
+        let stops = blocking.partitions.iter();
+        let stops: Vec<_> = stops.map(|(name, at)| format!("{name} at {at}")).collect();
+        let owner = blocking.transactional_id.as_deref().map(one_line);
+        let since = blocking.start_time_ms.map(show_timestamp);
+        notes += &format!(
+            "a transaction{} is open{} and blocks read_committed consumers in {}; \
+             see `ottla transaction list --open`\n",
+            owner.map(|id| format!(" of {id}")).unwrap_or_default(),
+            since.map(|at| format!(" since {at}")).unwrap_or_default(),
+            stops.join(", ")
+        );
+    }
+    notes
 }
 
 /// Describes a group, or fails if it does not exist. Brokers report an unknown group as `Dead`.
@@ -172,21 +222,33 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
                 .map(|partition| (partition, member)),
         );
     }
-    let partitions: BTreeSet<TopicPartition> = committed
+    let mut partitions: BTreeSet<TopicPartition> = committed
         .keys()
         .chain(readers.keys().copied())
         .cloned()
         .collect();
-    let ends = ends(session, &partitions).await?;
+    // A group that only stores offsets may read single partitions of a topic.
+    let reads_whole_topics = !group.protocol_type.is_empty();
+    let led = resolve(session, &mut partitions, reads_whole_topics).await?;
+    let ends = offsets(session, led, OffsetSpec::Latest).await;
+    let uncommitted = ends.keys().filter(|key| !committed.contains_key(key));
+    let starts = offsets(
+        session,
+        uncommitted.cloned().collect(),
+        OffsetSpec::Earliest,
+    )
+    .await;
     let rows: Vec<Row> = partitions
         .iter()
         .map(|partition| {
             let reader = readers.get(partition);
             let offset = committed.get(partition);
             let end = ends.get(partition).copied();
-            let lag = offset
-                .zip(end)
-                .map(|(offset, end)| end.saturating_sub(offset.offset).max(0));
+            let lag = end.and_then(|end| match offset {
+                Some(offset) => Some(end.saturating_sub(offset.offset).max(0)),
+                // Wherever a consumer starts, it has nothing to read in an empty partition.
+                None => (*starts.get(partition)? >= end).then_some(0),
+            });
             Row {
                 topic: partition.topic.to_string(),
                 partition: partition.partition,
@@ -203,6 +265,11 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
             }
         })
         .collect();
+    let lags = rows.iter().filter_map(|row| row.lag);
+    let unknown_lag_partitions = rows.len() - lags.clone().count();
+    let known_lag = lags.fold(0, i64::saturating_add);
+    // During a first rebalance, brokers do not report what the members subscribe to.
+    let is_joining = rows.is_empty() && !group.members.is_empty() && group.state != "Stable";
     Ok(Described {
         group: name.to_owned(),
         state: group.state,
@@ -210,39 +277,69 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
         protocol_type: group.protocol_type,
         assignor: group.protocol,
         members: group.members.len(),
-        total_lag: rows
-            .iter()
-            .filter_map(|row| row.lag)
-            .fold(0, i64::saturating_add),
+        total_lag: (unknown_lag_partitions == 0 && !is_joining).then_some(known_lag),
+        known_lag,
+        unknown_lag_partitions,
+        blocking_transactions: blocking_transactions(session, &rows).await,
         partitions: rows,
     })
 }
 
-/// Returns the latest offsets of the partitions that still exist and have a leader.
-async fn ends(
+/// Optionally adds the other partitions of the same topics, and returns those that have a leader.
+async fn resolve(
     session: &Session,
-    partitions: &BTreeSet<TopicPartition>,
-) -> Outcome<BTreeMap<TopicPartition, i64>> {
+    partitions: &mut BTreeSet<TopicPartition>,
+    whole_topics: bool,
+) -> Outcome<Vec<TopicPartition>> {
     let names: BTreeSet<&str> = partitions
         .iter()
         .map(|partition| &*partition.topic)
         .collect();
     let names: Vec<&str> = names.into_iter().collect();
     if names.is_empty() {
-        return Ok(BTreeMap::new());
+        return Ok(Vec::new());
     }
     let metadata = session.admin.describe_topics(Some(&names)).await?;
-    let wanted = partitions
-        .iter()
-        .filter(|partition| metadata.leader(partition).is_some())
-        .map(|partition| (partition.clone(), OffsetSpec::Latest))
-        .collect();
+    for (name, topic) in metadata.topics.iter().filter(|_| whole_topics) {
+        let indexes = topic.partitions.keys();
+        partitions.extend(indexes.map(|index| TopicPartition::new(&**name, *index)));
+    }
+    let led = partitions.iter().filter(|it| metadata.leader(it).is_some());
+    Ok(led.cloned().collect())
+}
+
+/// Returns the offsets of the partitions whose leader responds.
+async fn offsets(
+    session: &Session,
+    partitions: Vec<TopicPartition>,
+    spec: OffsetSpec,
+) -> ByPartition<i64> {
+    let wanted = partitions.into_iter().map(|key| (key, spec)).collect();
     let isolation = IsolationLevel::ReadUncommitted;
     let responses = session.admin.list_offsets(wanted, isolation).await;
-    let ends = responses
+    responses
         .into_iter()
-        .filter_map(|(partition, response)| Some((partition, response.ok()?.offset?)));
-    Ok(ends.collect())
+        .filter_map(|(partition, response)| Some((partition, response.ok()?.offset?)))
+        .collect()
+}
+
+async fn blocking_transactions(session: &Session, rows: &[Row]) -> Vec<Blocking> {
+    let behind = rows
+        .iter()
+        .filter(|row| row.log_end_offset.is_some() && row.lag != Some(0));
+    let committed = behind.map(|row| {
+        let partition = TopicPartition::new(row.topic.as_str(), row.partition);
+        (partition, row.committed_offset)
+    });
+    let found = session.admin.blocking_transactions(committed.collect());
+    let blocking = found.await.into_iter().map(|found| Blocking {
+        transactional_id: found.transactional_id,
+        start_time_ms: found.start_time_ms,
+        partitions: (found.partitions.iter())
+            .map(|(key, range)| (format!("{}:{}", key.topic, key.partition), range.start))
+            .collect(),
+    });
+    blocking.collect()
 }
 
 #[derive(Serialize)]
