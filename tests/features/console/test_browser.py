@@ -63,7 +63,7 @@ def test_no_page_is_wider_than_a_phone(browser: Browser, site: Site, shared_clus
     browser.resize(375)
     for path in (
         "", "topics", "topics/+new", "topics/+deleted", f"topics/{name}", f"topics/{name}/settings",
-        f"topics/{name}/messages", "groups",
+        f"topics/{name}/messages", "brokers", "brokers/1", "brokers/1/configs", "groups",
         f"groups/view?id={name}", f"groups/reset?id={name}&to=latest", "registry", "transactions", "security/quotas",
     ):
         browser.open(site.url + path)

@@ -43,3 +43,8 @@ def test_offline_partitions_and_a_dead_controller_are_named(start_cluster: Calla
     assert "Broker 2 is unavailable" in page.text
     rows = zip(page.column("Status"), page.column("End offset"), strict=True)
     assert sorted(rows) == [("in sync", "0"), ("offline", "–")]
+    brokers = site.get("brokers", sort="free", order="asc")
+    assert (brokers.column("State"), brokers.column("Out of sync")) == (["up", "down"], ["0", "1"])
+    dead = brokers.follow("Broker 2")
+    assert dead.column("This replica", "#replicas") == ["offline"] and not dead.texts(".chart")
+    assert "Broker 2 is down." in dead.follow("Configs").text

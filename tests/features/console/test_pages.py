@@ -8,6 +8,8 @@ from confluent_kafka.admin import ConfigResource, NewTopic
 
 from features.console import data
 from features.console.site import Site
+from features.share import queues
+from features.transactions.brokers import Brokers
 from harness import topics
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
@@ -24,10 +26,10 @@ SETTINGS = REGISTRY | {
 def test_every_section_loads(site: Site) -> None:
     page = site.wait("", "The cluster is healthy.")
     assert sorted(page.column("Role", "#quorum")) == ["active", "standby", "standby"]
-    for label in ("Topics", "Groups", "Schemas", "Transactions", "Security", "ACLs", "Quotas"):
+    for label in ("Brokers", "Topics", "Groups", "Schemas", "Transactions", "Security", "ACLs", "Quotas"):
         page = page.follow(label)
         assert page.status == 200 and label in page.texts("[aria-current]")
-    for path in ("topics/missing", "groups/view?id=missing", "registry/view?subject=missing"):
+    for path in ("topics/missing", "groups/view?id=missing", "registry/view?subject=missing", "brokers/9", "brokers/x"):
         assert site.get(path).status == 404
 
 
@@ -36,6 +38,7 @@ def test_a_misspelled_list_filter_is_an_error(site: Site) -> None:
     for path in (
         "topics?typo=1", "topics?show=typo", "groups?typo=1", "groups?type=typo", "groups?sort=typo", "registry?typo=1",
         "groups/reset?id=g&typo=1", "groups/reset?id=g&to=typo", "transactions?typo=1", "security/acls?typo=1",
+        "topics?sort=name&order=typo", "brokers?sort=typo", "brokers/1?show=typo",
     ):
         page = site.get(path)
         assert page.status == 400 and "“typo”" in page.text, path
@@ -113,12 +116,16 @@ def test_members_are_listed_and_prevent_a_reset(site: Site, shared_cluster: Ottl
     """IBM/event-streams#139: an assigned partition without a committed offset made the page fail."""
     name = f"running-{protocol}"
     topics.create(shared_cluster.bootstrap, name, partitions=2)
-    settings = {"group.id": name, "group.protocol": protocol, "client.id": "worker"}
+    data.produce(shared_cluster, name, 3)
+    settings = {"group.id": name, "enable.auto.commit": False, "group.protocol": protocol, "client.id": "worker"}
     with closing(Consumer({"bootstrap.servers": shared_cluster.bootstrap, **settings})) as consumer:
         consumer.subscribe([name])
         until("an assignment", 30, lambda: consumer.poll(0.1) or consumer.assignment())
         page = site.wait(f"groups?type={protocol}", name).follow(name)
-        assert page.column("Client", "#partitions") == ["worker"] * 2 and page.column("Lag", "#partitions") == ["–"] * 2
+        assert page.column("Client", "#partitions") == ["worker"] * 2
+        assert (page.column("End offset", "#partitions"), page.column("Lag", "#partitions")) == (["3", "0"], ["–", "0"])
+        assert page.texts("#lag") == ["≥ 0"] and "omits 1 partition with" in page.text
+        site.wait(f"groups?q={name}", "≥ 0")
         assert "stop the group's consumers" in site.post("groups/reset", id=name, offsets=f"{name}:0:0").text
 
 
@@ -133,6 +140,23 @@ def test_a_share_group_is_rewound(site: Site, shared_cluster: OttlaProcesses) ->
     assert site.wait(page.url, "jobs 0 7").column("Lag") == ["3"]
 
 
+def test_a_share_group_shows_its_traffic_and_dead_letter_topic(site: Site, shared_cluster: OttlaProcesses) -> None:
+    for topic in ("tasks", "failed-tasks"):
+        topics.create(shared_cluster.bootstrap, topic, partitions=1)
+    configs = {queues.DEAD_LETTERS: "tasks:failed-tasks"}
+    group = queues.create_group(Brokers(shared_cluster), configs)
+    with closing(ShareConsumer({"bootstrap.servers": shared_cluster.bootstrap, "group.id": group})) as consumer:
+        consumer.subscribe(["tasks"])
+
+        def shows_traffic() -> bool:
+            data.produce(shared_cluster, "tasks", 5)
+            consumer.poll(0.2)
+            return site.get("topics", q="tasks").column("Consumed/s")[-1] not in ("0 B", "–")
+
+        until("consumed bytes", 60, shows_traffic)
+    assert site.get("groups/view", id=group).texts("#dead-letters a") == ["tasks", "failed-tasks"]
+
+
 def test_long_lists_are_filtered_and_paged_by_the_server(site: Site, shared_cluster: OttlaProcesses) -> None:
     """kafbat/kafka-ui#1776: pages were slow on large clusters."""
     names, admin = [f"paged-{number:02}" for number in range(30)], topics.admin(shared_cluster.bootstrap)
@@ -142,13 +166,55 @@ def test_long_lists_are_filtered_and_paged_by_the_server(site: Site, shared_clus
     assert (page.column("Name"), page.follow("Next").column("Name")) == (names[:25], names[25:])
     assert len(site.get().texts(".map figure")) == 12
 
+    for name, count in (("paged-29", 1000), ("paged-27", 20), ("paged-03", 3)):
+        data.produce(shared_cluster, name, count)
+    page = page.follow("Records")
+    assert page.column("Records")[:4] == ["1,000", "20", "3", "0"] and page.texts("[aria-sort=descending]") == ["Records"]
+    assert page.follow("Records").follow("Next").column("Name")[-3:] == ["paged-03", "paged-27", "paged-29"]
+    assert page.submit("Filter", q="paged-0").column("Name")[0] == "paged-03"
+    page = page.follow("Name").follow("Name")
+    assert (page.column("Records")[0], page.column("Cleanup")[0]) == ("1,000", "delete")
+
+
+@pytest.mark.quick
+def test_a_broker_shows_its_replicas_and_configs(site: Site, shared_cluster: OttlaProcesses) -> None:
+    placed = NewTopic("placed", 3, replica_assignment=[[2, 1], [1, 2], [1, 3]])
+    admin = topics.admin(shared_cluster.bootstrap)
+    admin.create_topics([placed])["placed"].result(30)
+    roles = sorted(site.get("brokers").column("Roles"))
+    assert roles == ["broker, active controller", "broker, controller", "broker, controller"]
+    page = site.get().follow("Broker 2").submit("Filter", q="placed")
+    assert page.column("This replica", "#replicas") == ["leader", "in-sync"] and page.texts("#state") == ["up"]
+    assert f":{shared_cluster.nodes[2].kafka_port}" in page.text and page.column("Free", "#disks")[0].endswith("B")
+    assert page.submit("Filter", show="followed").column("Partition", "#replicas") == ["1"]
+    configs = page.follow("Configs")
+    node_id = configs.submit("Filter", q="node.id")
+    assert (node_id.column("Value"), node_id.column("Source")) == (["2"], ["static"]) and node_id.texts(".help")[0]
+    assert set(configs.submit("Filter", q="ssl.key.password").column("Value")) == {"hidden"}
+
+
+def test_an_open_transaction_is_shown_where_it_blocks(site: Site, shared_cluster: OttlaProcesses) -> None:
+    data.lagging_group(shared_cluster, "blocked", "payments")
+    producer = data.open_transaction(shared_cluster, "stuck", "payments")
+    data.produce(shared_cluster, "payments", 5)
+    data.commit(topics.admin(shared_cluster.bootstrap), "reads-uncommitted", "payments", 12)
+    page = site.wait("groups/view?id=blocked", "A transaction of stuck is open since")
+    assert "payments-0 at offset 10" in page.text
+    assert page.follow("See the transaction.").column("Transactional id") == ["stuck"]
+    assert not site.get("groups/view?id=reads-uncommitted").texts(".blocking")
+    messages = site.get("topics/payments/messages")
+    assert "Read 10 of 10 offsets 6 more behind an open transaction" in messages.text
+    assert "Read 16 of 16 offsets" in messages.follow("Show uncommitted").text
+    producer.commit_transaction(30)
+    until("no hint", 30, lambda: not site.get(page.url).texts(".blocking"))
+
 
 def test_an_open_transaction_is_aborted(site: Site, shared_cluster: OttlaProcesses) -> None:
     topics.create(shared_cluster.bootstrap, "ledger", partitions=1)
     producer = data.open_transaction(shared_cluster, "transfer", "ledger")
-    page = site.get("transactions")
+    page = site.get("transactions", q="transfer")
     assert (page.column("State"), page.column("Partitions")) == (["Ongoing"], ["ledger-0"])
-    assert page.submit("Abort").column("State") == ["Empty"]
+    assert page.submit("Abort").submit("Filter", q="transfer").column("State") == ["Empty"]
     with pytest.raises(KafkaException, match="FENCED"):
         producer.commit_transaction(10)
 

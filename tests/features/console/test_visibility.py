@@ -21,7 +21,9 @@ _LOGIN = plain_users("WEB", "alice") | {
     "ottla.http.security.listener.name": "WEB",
     "sasl.enabled.mechanisms": "PLAIN",
 }
-_LISTS = ("", "topics?show=all", "groups", "groups/view?id=public", "groups/reset?id=public&to=latest", "registry")
+_LISTS = (
+    "", "topics?show=all", "groups", "groups/view?id=public", "groups/reset?id=public&to=latest", "registry", "brokers/1",
+)
 
 
 def test_a_user_sees_only_permitted_names(start_cluster: Callable[..., OttlaProcesses]) -> None:
@@ -41,15 +43,23 @@ def test_a_user_sees_only_permitted_names(start_cluster: Callable[..., OttlaProc
         assert "secret" in admin.get(path).text
         assert page.status == 200 and "public" in page.text and "secret" not in str(page.html)
     assert alice.get("groups/view?id=public").texts("#lag") == ["≥ 6"]
+    assert alice.get("brokers").column("Free disk") == ["–"] * 3 and not alice.get("brokers/1").texts(".chart, #disks")
+    assert alice.get("topics").column("Cleanup") == ["–"]
     assert not alice.get("groups?topic=secret").texts("td") and not alice.get().texts(".chart, #quorum")
     for path in (
         "topics/secret", "topics/missing", "topics/secret/settings", "groups/view?id=secret", "groups/reset?id=secret",
-        "registry/view?subject=secret-value", "security", "security/acls", "security/quotas",
+        "registry/view?subject=secret-value", "security", "security/acls", "security/quotas", "brokers/1/configs",
     ):
         assert alice.get(path).status == 403, path
     assert not alice.get("topics/public/settings").texts("main form")
     assert alice.post("topics/public/delete", confirm="public").status == 403
     assert alice.post("groups/reset", id="public", offsets="public:0:0").status == 403
+
+    producer = data.open_transaction(cluster, "secret-writer", "public")
+    admin.wait("groups/view?id=public", "secret-writer")
+    page = alice.get("groups/view?id=public")
+    assert "A transaction is open" in page.text and "secret" not in str(page.html)
+    producer.abort_transaction(30)
 
     assert "No ACLs yet" in acls.submit("Delete").submit("Delete").text
     assert alice.get("topics/public").status == 403

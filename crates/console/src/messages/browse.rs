@@ -35,6 +35,8 @@ struct MessagesPage<'a> {
     /// The offsets of the whole search, and those that are left.
     total: u64,
     unread: u64,
+    /// The offsets from the last stable offsets on, which `total` omits.
+    unstable: u64,
     /// The cursor of the next request; empty at the end.
     next: String,
     problem: Option<PageError>,
@@ -68,8 +70,9 @@ fn step(request: &TopicRequest, cursor: Option<&Cursor>) -> Result<Response, Pag
         search,
         rows,
         is_single: cursor.is_some_and(|cursor| cursor.offsets() == 1),
-        total: scan.total,
+        total: scan.whole.offsets(),
         unread: scan.unread(),
+        unstable: scan.unstable()?,
         next: next.to_string(),
         problem: scan.require_complete().err(),
     })

@@ -28,8 +28,8 @@ pub(super) struct Scan {
     filter: Filter,
     merge: Merge,
     pub(super) decoder: Decoder,
-    /// The number of offsets that the search covers without a cursor.
-    pub(super) total: u64,
+    /// The offsets that the search covers without a cursor.
+    pub(super) whole: Cursor,
     /// The offsets that this scan set out to read.
     pub(super) planned: Cursor,
     /// The partitions that could not be read, with their remaining offsets and the reason.
@@ -72,7 +72,7 @@ impl Scan {
             request: request.clone(),
             merge: Merge::new(&planned, order != Order::Oldest, BUFFER_BYTES),
             decoder: Decoder::new(request.clone()),
-            total: whole.offsets(),
+            whole,
             admin,
             filter,
             planned,
@@ -146,6 +146,22 @@ impl Scan {
     /// Returns the number of offsets that are left in the available partitions.
     pub(super) fn unread(&self) -> u64 {
         self.merge.remaining().offsets()
+    }
+
+    /// Returns the number of offsets that open transactions hide in the available partitions.
+    pub(super) fn unstable(&self) -> Result<u64, PageError> {
+        let TopicRequest { cx, topic, search } = &self.request;
+        if search.uncommitted {
+            return Ok(0);
+        }
+        let indexes = self.whole.0.keys();
+        let available = indexes.filter(|index| !self.failed.contains_key(index));
+        let partitions = available.map(|index| TopicPartition::new(topic.as_str(), *index));
+        let ranges = self.admin.unstable_offsets(partitions.collect());
+        let mut ranges = cx.console.block_on(ranges)?;
+        // A search that ends earlier is not cut short by the transaction.
+        ranges.retain(|key, range| self.whole.0[&key.partition].end >= range.start);
+        Ok(ranges.values().map(|it| it.end.abs_diff(it.start)).sum())
     }
 
     /// Returns the cursor that continues this search, and retries its failed partitions.

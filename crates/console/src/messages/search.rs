@@ -94,6 +94,14 @@ impl Search {
             || (self.key_as, self.value_as) != (View::Auto, View::Auto)
     }
 
+    /// Returns the same search with open and aborted transactions.
+    pub(super) fn with_uncommitted(&self) -> Search {
+        Search {
+            uncommitted: true,
+            ..self.clone()
+        }
+    }
+
     pub(super) fn query_string(&self) -> String {
         serde_urlencoded::to_string(self).unwrap_or_default()
     }

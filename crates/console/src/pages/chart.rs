@@ -2,6 +2,8 @@
 
 use askama::Template;
 
+use ottla_stats::{Rates, ThroughputSample};
+
 use crate::format::Figure;
 
 /// A card with the latest value and an area chart that starts at zero.
@@ -39,6 +41,33 @@ impl Chart {
             points: points.collect(),
         }
     }
+}
+
+/// Draws the bytes in, the bytes out and the records in.
+pub(super) fn throughput(samples: &[ThroughputSample]) -> Vec<Chart> {
+    let series = |pick: fn(Rates) -> f64| {
+        samples
+            .iter()
+            .map(|sample| (sample.time_ms, pick(sample.rates)))
+            .collect()
+    };
+    vec![
+        Chart::new(
+            "Produced per second",
+            series(|rates| rates.bytes_in),
+            Figure::byte_size,
+        ),
+        Chart::new(
+            "Consumed per second",
+            series(|rates| rates.bytes_out),
+            Figure::byte_size,
+        ),
+        Chart::new(
+            "Records produced per second",
+            series(|rates| rates.records_in),
+            Figure::grouped,
+        ),
+    ]
 }
 
 #[cfg(test)]

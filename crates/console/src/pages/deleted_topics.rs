@@ -1,11 +1,14 @@
 //! Lists and undeletes deleted topics.
 
 use askama::Template;
-use axum::{Form, response::Response};
+use axum::{Form, extract::Query, response::Response};
 
 use ottla_client::DeletedTopic;
 
-use super::params::Params;
+use super::{
+    params::Params,
+    sorting::{Column, MAIN, Sorted},
+};
 use crate::{
     context::Context,
     error::{PageError, render},
@@ -17,12 +20,25 @@ use crate::{
 struct List<'a> {
     cx: &'a Context,
     rows: Vec<DeletedTopic>,
+    table: Sorted,
 }
 
-pub(super) async fn list(cx: Context) -> Result<Response, PageError> {
+const COLUMNS: &[Column<DeletedTopic>] = &[
+    Column::Text("name", |row| Some(row.name.to_string())),
+    Column::Amount("partitions", |row| row.partitions.whole()),
+    Column::Ordinal("deleted", |row| row.deleted_at_ms.whole()),
+    Column::Ordinal("until", |row| row.purge_at_ms.whole()),
+];
+
+pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
+    params.allow(&["sort", "order", "page"])?;
     let mut rows = cx.admin().list_deleted_topics().await?;
     rows.sort_by_key(|topic| std::cmp::Reverse(topic.index));
-    render(&List { cx: &cx, rows })
+    render(&List {
+        cx: &cx,
+        table: MAIN.show(&params, &mut rows, COLUMNS)?,
+        rows,
+    })
 }
 
 pub(super) async fn undelete(

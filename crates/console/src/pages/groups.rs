@@ -1,6 +1,8 @@
 //! The list of groups, and the members and lag of one group.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+mod hints;
+
+use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::{Form, extract::Query, response::Response};
@@ -9,15 +11,17 @@ use ottla_access::{Operation, Resource};
 use ottla_client::{AdminError, ErrorCode, GroupDescription, GroupMember};
 use ottla_stats::{GroupLag, Lag};
 
+use self::hints::Hints;
 use super::{
     chart::Chart,
-    params::{Pager, Params},
+    params::Params,
+    sorting::{Column, MAIN, Sorted, Table},
     sources,
 };
 use crate::{
     context::Context,
     error::{PageError, render},
-    format::Figure,
+    format::{self, Figure},
 };
 
 #[derive(Template)]
@@ -27,13 +31,30 @@ struct List<'a> {
     params: &'a Params,
     outage: Option<String>,
     rows: Vec<(&'a String, &'a GroupLag)>,
-    pager: Pager,
+    table: Sorted,
+}
+
+fn group_columns<'a>() -> [Column<(&'a String, &'a GroupLag)>; 6] {
+    [
+        Column::Text("id", |(id, _)| Some((*id).clone())),
+        Column::Text("type", |(_, group)| Some(group.kind.clone())),
+        Column::Text("state", |(_, group)| Some(group.state.clone())),
+        Column::Amount("members", |(_, group)| group.members.whole()),
+        Column::Amount("lag", |(_, group)| known_lag(group)?.records.whole()),
+        Column::Amount("age", |(_, group)| {
+            (known_lag(group)?.seconds * 1000.0).whole()
+        }),
+    ]
+}
+
+/// Returns the lag or its lower bound, unless that is zero and so says nothing.
+fn known_lag(group: &GroupLag) -> Option<Lag> {
+    (group.unknown_partitions == 0 || group.lag.records > 0).then_some(group.lag)
 }
 
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
-    params.allow(&["q", "topic", "type", "sort", "page"])?;
+    params.allow(&["q", "topic", "type", "sort", "order", "page"])?;
     let kind = params.choice("type", &["classic", "consumer", "share", "streams"])?;
-    let by_lag = params.choice("sort", &["lag"])? == "lag";
     let mut groups = cx.stats()?.groups().await;
     let (matches, topic) = (params.matcher(), params.get("topic"));
     let mut rows = Vec::new();
@@ -49,17 +70,14 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     }
     rows.sort_by_key(|(id, _)| *id);
     rows.dedup_by_key(|(id, _)| *id);
-    if by_lag {
-        rows.sort_by_key(|(_, group)| Reverse(group.lag.records));
-    }
-    let pager = params.paginate("page", &mut rows);
+    let table = MAIN.show(&params, &mut rows, &group_columns())?;
     let outage = sources::outage(&cx.image(), &groups.unreachable);
     render(&List {
         cx: &cx,
         params: &params,
         outage,
         rows,
-        pager,
+        table,
     })
 }
 
@@ -95,10 +113,11 @@ struct Details<'a> {
     description: &'a GroupDescription,
     group: &'a GroupLag,
     charts: [Chart; 2],
-    rows: Vec<((&'a str, i32), PartitionRow<'a>)>,
-    pager: Pager,
+    hints: Hints,
+    rows: Vec<KeyedRow<'a>>,
+    table: Sorted,
     members: Vec<&'a GroupMember>,
-    member_pager: Pager,
+    member_table: Sorted,
 }
 
 impl Details<'_> {
@@ -115,6 +134,38 @@ struct PartitionRow<'a> {
     lag_ms: Option<f64>,
     /// The client ids of the assigned members. A share group may assign several.
     clients: Vec<&'a str>,
+}
+
+/// A row with its topic and partition index.
+type KeyedRow<'a> = ((&'a str, i32), PartitionRow<'a>);
+
+fn partition_columns<'a>() -> [Column<KeyedRow<'a>>; 7] {
+    [
+        Column::Text("topic", |((topic, _), _)| Some((*topic).to_owned())),
+        Column::Ordinal("partition", |((_, index), _)| index.whole()),
+        Column::Amount("offset", |(_, row)| row.committed.whole()),
+        Column::Amount("end", |(_, row)| row.end.whole()),
+        Column::Amount("lag", |(_, row)| row.lag.whole()),
+        Column::Amount("age", |(_, row)| row.lag_ms.whole()),
+        Column::Text("client", |(_, row)| {
+            Some((*row.clients.first()?).to_owned())
+        }),
+    ]
+}
+
+const MEMBERS: Table = Table {
+    page: "members",
+    sort: "members-sort",
+    order: "members-order",
+};
+
+fn member_columns<'a>() -> [Column<&'a GroupMember>; 4] {
+    [
+        Column::Text("client", |member| Some(member.client_id.clone())),
+        Column::Text("host", |member| Some(member.client_host.clone())),
+        Column::Amount("partitions", |member| member.assignment.len().whole()),
+        Column::Text("id", |member| Some(member.member_id.clone())),
+    ]
 }
 
 pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
@@ -136,6 +187,12 @@ pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Re
     };
     let mut group = measured.value.remove(id).unwrap_or_else(unknown);
     hide_topics(&cx, &mut group);
+    // A coordinator of an older release reports only the partitions with a commit.
+    let unknown = partitions(&group, &description)
+        .into_values()
+        .filter(|row| row.lag.is_none());
+    group.unknown_partitions = group.unknown_partitions.max(unknown.count());
+    let hints = Hints::gather(&cx, id, &group).await;
     let mut rows = Vec::from_iter(partitions(&group, &description));
     rows.retain(|((topic, _), _)| sources::sees_topic(&cx, topic));
     let mut members: Vec<&GroupMember> = description.members.iter().collect();
@@ -146,6 +203,10 @@ pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Re
             .map(|sample| (sample.time_ms, pick(sample.lag)))
             .collect()
     };
+    let titles = match group.unknown_partitions {
+        0 => ["Lag in records", "Lag in time"],
+        _ => ["Known lag in records", "Known lag in time"],
+    };
     render(&Details {
         cx: &cx,
         id,
@@ -153,20 +214,17 @@ pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Re
         description: &description,
         group: &group,
         charts: [
+            Chart::new(titles[0], series(|lag| lag.records as f64), Figure::grouped),
             Chart::new(
-                "Lag in records",
-                series(|lag| lag.records as f64),
-                Figure::grouped,
-            ),
-            Chart::new(
-                "Lag in time",
+                titles[1],
                 series(|lag| lag.seconds * 1000.0),
                 Figure::duration,
             ),
         ],
-        pager: params.paginate("page", &mut rows),
+        hints,
+        table: MAIN.show(&params, &mut rows, &partition_columns())?,
         rows,
-        member_pager: params.paginate("members", &mut members),
+        member_table: MEMBERS.show(&params, &mut members, &member_columns())?,
         members,
     })
 }
@@ -183,7 +241,7 @@ pub(super) async fn describe(cx: &Context, id: &str) -> Result<GroupDescription,
     }
 }
 
-/// Joins the partitions that have an offset with those that are assigned.
+/// Joins the partitions that were measured with those that are assigned.
 fn partitions<'a>(
     group: &'a GroupLag,
     description: &'a GroupDescription,
@@ -191,7 +249,7 @@ fn partitions<'a>(
     let mut rows = BTreeMap::new();
     for measured in &group.partitions {
         let row = PartitionRow {
-            committed: Some(measured.committed),
+            committed: measured.committed,
             end: measured.high_watermark,
             lag: measured.lag.map(|lag| lag.records),
             lag_ms: measured.lag.map(|lag| lag.seconds * 1000.0),

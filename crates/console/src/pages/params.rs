@@ -82,18 +82,23 @@ impl Params {
         let skipped = (page - 1) * ROWS_PER_PAGE;
         rows.truncate(skipped + ROWS_PER_PAGE);
         rows.drain(..skipped);
+        let link = |page: usize| self.query_with(&[(name, &page.to_string())]);
         Pager {
             first: skipped + 1,
             last: skipped + rows.len(),
             total,
-            previous: (page > 1).then(|| self.query_with(name, page - 1)),
-            next: (page < pages).then(|| self.query_with(name, page + 1)),
+            previous: (page > 1).then(|| link(page - 1)),
+            next: (page < pages).then(|| link(page + 1)),
         }
     }
 
-    fn query_with(&self, name: &str, page: usize) -> String {
+    /// Returns the query string after `changes`, without empty fields.
+    pub(super) fn query_with(&self, changes: &[(&str, &str)]) -> String {
         let mut fields = self.0.clone();
-        fields.insert(name.to_owned(), page.to_string());
+        for (name, value) in changes {
+            fields.insert((*name).to_owned(), (*value).to_owned());
+        }
+        fields.retain(|_, value| !value.is_empty());
         serde_urlencoded::to_string(fields).unwrap_or_default()
     }
 }

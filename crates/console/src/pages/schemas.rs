@@ -13,7 +13,8 @@ use ottla_access::{Operation, Resource};
 use ottla_registry::{Snapshot, Version, topic_of};
 
 use super::{
-    params::{Pager, Params},
+    params::Params,
+    sorting::{Column, MAIN, Sorted},
     sources,
 };
 use crate::{
@@ -31,13 +32,22 @@ struct Subjects<'a> {
     cx: &'a Context,
     params: &'a Params,
     snapshot: &'a Snapshot,
-    pager: Pager,
+    table: Sorted,
     /// The latest version of each subject.
     rows: Vec<&'a Version>,
 }
 
+fn columns<'a>() -> [Column<&'a Version>; 4] {
+    [
+        Column::Text("subject", |row| Some(row.subject.to_string())),
+        Column::Text("format", |row| Some(row.content.format.to_string())),
+        Column::Amount("version", |row| Some(row.version.into())),
+        Column::Ordinal("id", |row| Some(row.id.into())),
+    ]
+}
+
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
-    params.allow(&["q", "page"])?;
+    params.allow(&["q", "sort", "order", "page"])?;
     let (snapshot, matches) = (cx.schemas().await?, params.matcher());
     let subjects = snapshot
         .subjects()
@@ -49,7 +59,7 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
         cx: &cx,
         params: &params,
         snapshot: &snapshot,
-        pager: params.paginate("page", &mut rows),
+        table: MAIN.show(&params, &mut rows, &columns())?,
         rows,
     })
 }

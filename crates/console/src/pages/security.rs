@@ -7,7 +7,8 @@ use ottla_access::{Acl, Operation, PatternType, Permission, QuotaKind, Resource,
 use ottla_client::{AdminError, ErrorCode, QuotaEntity, ScramMechanism};
 
 use super::{
-    params::{Pager, Params},
+    params::Params,
+    sorting::{Column, MAIN, Sorted},
     sources::may,
 };
 use crate::{
@@ -28,15 +29,18 @@ struct Users<'a> {
     cx: &'a Context,
     params: &'a Params,
     may_alter: bool,
-    pager: Pager,
+    table: Sorted,
     rows: Vec<(String, Vec<ScramMechanism>)>,
 }
+
+const USER_COLUMNS: &[Column<(String, Vec<ScramMechanism>)>] =
+    &[Column::Text("name", |(name, _)| Some(name.clone()))];
 
 pub(super) async fn users(
     cx: Context,
     Query(params): Query<Params>,
 ) -> Result<Response, PageError> {
-    params.allow(&["q", "page", "saved"])?;
+    params.allow(&["q", "sort", "order", "page", "saved"])?;
     let users = cx.admin().scram_users().await?.into_iter();
     let matches = params.matcher();
     let users = users.filter(|(name, _)| matches(name));
@@ -47,7 +51,7 @@ pub(super) async fn users(
         cx: &cx,
         params: &params,
         may_alter: may(&cx, Operation::Alter, Resource::CLUSTER),
-        pager: params.paginate("page", &mut rows),
+        table: MAIN.show(&params, &mut rows, USER_COLUMNS)?,
         rows,
     })
 }
@@ -81,12 +85,23 @@ struct Acls<'a> {
     params: &'a Params,
     has_authorizer: bool,
     may_alter: bool,
-    pager: Pager,
+    table: Sorted,
     rows: Vec<Acl>,
 }
 
+const ACL_COLUMNS: &[Column<Acl>] = &[
+    Column::Text("principal", |acl| Some(acl.principal.clone())),
+    Column::Text("operation", |acl| {
+        Some(format!("{} {}", acl.permission, acl.operation))
+    }),
+    Column::Text("resource", |acl| {
+        Some(format!("{} {}", acl.resource_type, acl.resource_name))
+    }),
+    Column::Text("host", |acl| Some(acl.host.clone())),
+];
+
 pub(super) async fn acls(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
-    params.allow(&["q", "page", "saved"])?;
+    params.allow(&["q", "sort", "order", "page", "saved"])?;
     let (has_authorizer, mut rows) = match cx.admin().acls().await {
         Err(AdminError::Rejected(error)) if error.code == ErrorCode::SecurityDisabled => {
             (false, Vec::new())
@@ -101,7 +116,7 @@ pub(super) async fn acls(cx: Context, Query(params): Query<Params>) -> Result<Re
         params: &params,
         has_authorizer,
         may_alter: has_authorizer && may(&cx, Operation::Alter, Resource::CLUSTER),
-        pager: params.paginate("page", &mut rows),
+        table: MAIN.show(&params, &mut rows, ACL_COLUMNS)?,
         rows,
     })
 }
@@ -133,7 +148,7 @@ struct Quotas<'a> {
     cx: &'a Context,
     params: &'a Params,
     may_alter: bool,
-    pager: Pager,
+    table: Sorted,
     rows: Vec<QuotaRow<'a>>,
 }
 
@@ -144,11 +159,27 @@ struct QuotaRow<'a> {
     value: f64,
 }
 
+fn quota_columns<'a>() -> [Column<QuotaRow<'a>>; 3] {
+    [
+        Column::Text("entity", |row| {
+            let named = row.entity.iter().filter(|(_, name)| !name.is_empty());
+            Some(
+                named
+                    .flat_map(|(kind, name)| [*kind, " ", *name, " "])
+                    .collect(),
+            )
+        }),
+        Column::Text("quota", |row| Some(row.key.to_owned())),
+        // Limits may be fractions.
+        Column::Amount("limit", |row| (row.value * 1e6).whole()),
+    ]
+}
+
 pub(super) async fn quotas(
     cx: Context,
     Query(params): Query<Params>,
 ) -> Result<Response, PageError> {
-    params.allow(&["q", "page", "saved"])?;
+    params.allow(&["q", "sort", "order", "page", "saved"])?;
     let quotas = cx.admin().quotas().await?;
     let (matches, mut rows) = (params.matcher(), Vec::new());
     for (entity, values) in &quotas {
@@ -168,7 +199,7 @@ pub(super) async fn quotas(
         cx: &cx,
         params: &params,
         may_alter: may(&cx, Operation::AlterConfigs, Resource::CLUSTER),
-        pager: params.paginate("page", &mut rows),
+        table: MAIN.show(&params, &mut rows, &quota_columns())?,
         rows,
     })
 }

@@ -120,7 +120,7 @@ pub(super) async fn show(
 }
 
 /// Restates a config in milliseconds or bytes in a larger unit.
-fn readable(key: &str, value: &str) -> Option<String> {
+pub(super) fn readable(key: &str, value: &str) -> Option<String> {
     let format: fn(&i64) -> String = match key.rsplit('.').next()? {
         "ms" => Figure::duration,
         "bytes" => Figure::byte_size,

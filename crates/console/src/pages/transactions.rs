@@ -8,7 +8,8 @@ use ottla_access::{Operation, Resource};
 use ottla_client::{TransactionDescription, TransactionListing};
 
 use super::{
-    params::{Pager, Params},
+    params::Params,
+    sorting::{Column, MAIN, Sorted},
     sources,
 };
 use crate::{
@@ -17,6 +18,8 @@ use crate::{
     format::{self, Figure},
 };
 
+const CONCURRENT_CALLS_MAX: usize = 100;
+
 #[derive(Template)]
 #[template(path = "transactions.html")]
 struct List<'a> {
@@ -24,7 +27,7 @@ struct List<'a> {
     params: &'a Params,
     outage: Option<String>,
     rows: Vec<Row>,
-    pager: Pager,
+    table: Sorted,
 }
 
 struct Row {
@@ -34,8 +37,16 @@ struct Row {
     may_abort: bool,
 }
 
+const COLUMNS: &[Column<Row>] = &[
+    Column::Text("id", |row| Some(row.id.clone())),
+    Column::Text("state", |row| Some(row.listing.state.clone())),
+    Column::Ordinal("producer", |row| row.listing.producer_id.get().whole()),
+    Column::Ordinal("coordinator", |row| row.listing.coordinator.get().whole()),
+    Column::Ordinal("since", |row| row.open.as_ref()?.start_time_ms.whole()),
+];
+
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
-    params.allow(&["q", "page"])?;
+    params.allow(&["q", "sort", "order", "page"])?;
     let (cx, image, admin) = (&cx, cx.image(), &sources::reader(&cx));
     let brokers: Vec<_> = image
         .live_brokers()
@@ -54,28 +65,30 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     let matches = params.matcher();
     listed.retain(|(id, _)| matches(id));
     listed.sort_by(|a, b| (!is_open(&a.1), &a.0).cmp(&(!is_open(&b.1), &b.0)));
-    let pager = params.paginate("page", &mut listed);
-    let rows = listed.into_iter().map(|(id, listing)| async move {
-        let open = match is_open(&listing) {
-            true => admin.describe_transaction(&id).await.ok(),
-            false => None,
-        };
-        let may_abort = listing.state == "Ongoing"
-            && sources::may(cx, Operation::Write, Resource::transactional_id(&id));
-        Row {
-            id,
-            listing,
-            open,
-            may_abort,
-        }
+    let rows = listed.into_iter().map(|(id, listing)| Row {
+        may_abort: listing.state == "Ongoing"
+            && sources::may(cx, Operation::Write, Resource::transactional_id(&id)),
+        id,
+        listing,
+        open: None,
     });
-    let rows = join_all(rows).await;
+    let mut rows: Vec<Row> = rows.collect();
+    let mut loaded = MAIN.rows_to_load(&params, &rows, COLUMNS, &["since"])?;
+    loaded.retain(|at| is_open(&rows[*at].listing));
+    for chunk in loaded.chunks(CONCURRENT_CALLS_MAX) {
+        let calls = chunk
+            .iter()
+            .map(|at| admin.describe_transaction(&rows[*at].id));
+        for (at, described) in chunk.iter().zip(join_all(calls).await) {
+            rows[*at].open = described.ok();
+        }
+    }
     render(&List {
         cx,
         params: &params,
         outage: sources::outage(&image, &unreachable),
+        table: MAIN.show(&params, &mut rows, COLUMNS)?,
         rows,
-        pager,
     })
 }
 

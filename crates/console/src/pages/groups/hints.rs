@@ -1,0 +1,67 @@
+//! What explains a group's lag: missing commits, open transactions and dead-letter topics.
+
+use std::time::Duration;
+
+use ottla_access::{Operation, Resource};
+use ottla_client::{Admin, BlockingTransaction, ConfigResource, TopicPartition};
+use ottla_stats::GroupLag;
+
+use crate::{context::Context, pages::sources};
+
+/// The time limit of each call. The page has already waited for the lag.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+const DEAD_LETTERS_KEY: &str = "ottla.share.dead.letter.topics";
+
+pub(super) struct Hints {
+    /// The number of partitions with records but without a committed offset.
+    pub(super) uncommitted: usize,
+    pub(super) blocking: Vec<BlockingTransaction>,
+    /// A share group's pairs of source topic and dead-letter topic.
+    pub(super) dead_letters: Vec<(String, String)>,
+}
+
+impl Hints {
+    /// Queries the brokers as the user. `group` must have only topics that the user may describe.
+    pub(super) async fn gather(cx: &Context, id: &str, group: &GroupLag) -> Hints {
+        let admin = cx.admin().timeout(CALL_TIMEOUT);
+        let behind = group.partitions.iter().filter(|row| {
+            row.high_watermark.is_some() && row.lag.is_none_or(|lag| lag.records > 0)
+        });
+        let committed = behind.clone().map(|row| {
+            let partition = TopicPartition::new(row.topic.clone(), row.partition);
+            (partition, row.committed)
+        });
+        let committed = committed.collect();
+        let uncommitted = behind.filter(|row| row.committed.is_none()).count();
+        let (blocking, dead_letters) = tokio::join!(
+            admin.blocking_transactions(committed),
+            dead_letters(cx, &admin, id, group)
+        );
+        Hints {
+            uncommitted,
+            blocking,
+            dead_letters: dead_letters.unwrap_or_default(),
+        }
+    }
+}
+
+async fn dead_letters(
+    cx: &Context,
+    admin: &Admin,
+    id: &str,
+    group: &GroupLag,
+) -> Option<Vec<(String, String)>> {
+    if group.kind != "share" || !cx.allows(Operation::DescribeConfigs, Resource::group(id)) {
+        return None;
+    }
+    let resource = ConfigResource::Group(id.to_owned());
+    let mut configs = admin.describe_configs(&resource).await.ok()?;
+    let value = configs.remove(DEAD_LETTERS_KEY)?.value?;
+    let pairs = value.split(',').filter_map(|pair| {
+        let (source, target) = pair.split_once(':')?;
+        let names = [source.trim(), target.trim()];
+        let is_visible = names.iter().all(|name| sources::sees_topic(cx, name));
+        is_visible.then(|| names.map(str::to_owned).into())
+    });
+    Some(pairs.collect())
+}
