@@ -1,5 +1,5 @@
 # The alerts that test_prometheus.py does not provoke in a cluster. One healthy hour, then one with every fault.
-rule_files: [../../deploy/monitoring/alerts.yml]
+rule_files: [../../../deploy/monitoring/alerts.yml]
 tests:
   - interval: 1m
     input_series:
