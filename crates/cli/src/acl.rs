@@ -10,6 +10,7 @@ use ottla_access::{Acl, Operation, PatternType, Permission};
 
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
+    confirm::Confirm,
     failure::{Failure, Outcome},
     output::{Columns, Report, print_json},
     session::Session,
@@ -52,7 +53,12 @@ enum AclCommand {
     Add(Rules),
     /// Delete the ACLs that `add` creates with the same arguments
     #[command(after_help = "Examples:\n  ottla acl delete alice write --topic orders")]
-    Delete(Rules),
+    Delete {
+        #[command(flatten)]
+        rules: Rules,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
     /// Explain whether a principal may perform an operation (exit code 1 if not)
     Check(check::CheckArguments),
 }
@@ -128,8 +134,10 @@ pub(crate) async fn run(arguments: AclArguments) -> Outcome {
                 report.add(acl.to_string(), "added", result);
             }
         }
-        AclCommand::Delete(rules) => {
+        AclCommand::Delete { rules, confirm } => {
             let acls = rules.acls()?;
+            let shown = Vec::from_iter(acls.iter().map(Acl::to_string));
+            confirm.ask(&format!("delete these ACLs: {}", shown.join("; ")))?;
             for (acl, result) in acls.iter().zip(session.admin.delete_acls(&acls).await?) {
                 let result = result.map_err(Failure::from).and_then(|existed| {
                     existed

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
     failure::{Failure, Outcome},
-    items::{or_dash, parse_broker, parse_pair, unique_pairs},
+    items::{or_dash, parse_broker, parse_config, unique_pairs},
     output::{Columns, Report, print, print_json},
     pattern::{Pattern, any_matches},
     session::Session,
@@ -103,7 +103,7 @@ struct PairsArguments {
     #[arg(value_name = "RESOURCE")]
     resource: Resource,
     /// Config keys and values
-    #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_pair)]
+    #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_config)]
     pairs: Vec<(String, String)>,
     /// Validate the change without applying it
     #[arg(long)]

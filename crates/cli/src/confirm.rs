@@ -23,6 +23,10 @@ pub(crate) struct Confirm {
 }
 
 impl Confirm {
+    pub(crate) const fn is_given(self) -> bool {
+        self.yes
+    }
+
     /// Asks at a terminal, and goes ahead without one. `action` completes "This will ...".
     ///
     /// # Errors
@@ -40,7 +44,7 @@ impl Confirm {
         }
     }
 
-    /// Like [`Confirm::ask`], for a loss that cannot be undone.
+    /// Like [`Confirm::ask`], for records or offsets that would be lost for good.
     ///
     /// # Errors
     /// Also fails if there is neither a terminal nor `--yes` (exit code 2).

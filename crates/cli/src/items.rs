@@ -30,6 +30,18 @@ impl FromStr for TopicSlice {
     }
 }
 
+/// Formats slices as they are typed, separated by spaces.
+pub(crate) fn show_slices(slices: &[TopicSlice]) -> String {
+    let show = |slice: &TopicSlice| match &slice.partitions {
+        None => slice.topic.clone(),
+        Some(numbers) => {
+            let numbers = Vec::from_iter(numbers.iter().map(i32::to_string));
+            format!("{}:{}", slice.topic, numbers.join(","))
+        }
+    };
+    Vec::from_iter(slices.iter().map(show)).join(" ")
+}
+
 fn parse_partitions(list: &str) -> Result<Vec<i32>, String> {
     list.split(',')
         .map(|one| parse_partition(one.trim()))
@@ -78,6 +90,34 @@ pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
         }
         _ => Err(format!("{text:?} is not KEY=VALUE")),
     }
+}
+
+/// Parses a config's `KEY=VALUE`. A value with a unit, as in `retention.ms=7d` or
+/// `segment.bytes=1GiB`, is converted to the key's unit.
+pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
+    let (key, value) = parse_pair(text)?;
+    let is_in = |unit| key.split('.').any(|part| part == unit);
+    let has_unit = value.starts_with(char::is_numeric) && value.ends_with(char::is_alphabetic);
+    let converted = if is_in("ms") && has_unit {
+        Some(crate::time::parse_duration(&value)?.as_millis())
+    } else if is_in("bytes") {
+        let units = [
+            ("KiB", 1 << 10),
+            ("MiB", 1 << 20),
+            ("GiB", 1 << 30),
+            ("TiB", 1 << 40),
+        ];
+        let decimal = [("KB", 1000), ("MB", 1_000_000), ("GB", 1_000_000_000)];
+        units
+            .into_iter()
+            .chain(decimal)
+            .find_map(|(unit, bytes): (&str, u128)| {
+                bytes.checked_mul(value.strip_suffix(unit)?.parse().ok()?)
+            })
+    } else {
+        None
+    };
+    Ok((key, converted.map_or(value, |number| number.to_string())))
 }
 
 pub(crate) fn show_ids(ids: &[BrokerId]) -> String {
@@ -130,6 +170,19 @@ mod tests {
         assert_eq!(replicas, [BrokerId(2), BrokerId(1)]);
         for invalid in ["t=1", "t:1", "t:1=", "t:x=1", ":1=1", "t:1=-1"] {
             assert!(parse_placement(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn config_values_may_have_units() {
+        for (text, value) in [
+            ("retention.ms=7d", "604800000"),
+            ("retention.ms=-1", "-1"),
+            ("segment.bytes=2MiB", "2097152"),
+            ("segment.bytes=7d", "7d"),
+            ("log.retention.hours=7d", "7d"),
+        ] {
+            assert_eq!(parse_config(text).unwrap().1, value);
         }
     }
 

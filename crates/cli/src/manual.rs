@@ -16,6 +16,12 @@ of which the TLS and SASL settings, `bootstrap.servers`, `client.id`, `schema.re
 `-b` or `OTTLA_BOOTSTRAP`. Results are printed as tables, or as JSON with `-o json`; messages go \
 to standard error.
 
+A command that destroys something asks first at a terminal, unless it has `--yes` (`-y`). Without a \
+terminal it never reads an answer. It then needs `--yes` if records or committed offsets would be lost \
+for good: `topic purge`, `topic delete-records`, `group delete`, `group delete-offsets`, and \
+`topic delete` of an internal topic or on Apache Kafka, which cannot undelete. `--unclean` and \
+`--permanent` count as `--yes` there. A command that is a dry run without `--execute` never asks.
+
 ";
 
 #[derive(Parser)]

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
+    confirm::Confirm,
     failure::{Exit, Failure, Outcome},
     items::parse_pair,
     output::{Columns, Report, print, print_json},
@@ -86,6 +87,8 @@ enum SchemaCommand {
         /// Also remove the schemas, which makes the records that use them unreadable
         #[arg(long)]
         permanent: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
 
@@ -127,7 +130,12 @@ pub(crate) async fn run(arguments: SchemaArguments) -> Outcome {
         SchemaCommand::Delete {
             subjects,
             permanent,
+            confirm,
         } => {
+            confirm.ask(match permanent {
+                true => "delete these schemas for good; records that use them become unreadable",
+                false => "delete these versions; their schemas stay readable by id",
+            })?;
             let mut report = Report::new(format);
             for target in subjects {
                 let version = target

@@ -63,7 +63,7 @@ enum TopicCommand {
     Undelete(undelete::DeletedArguments),
     /// Remove a deleted topic's files now, so that it cannot be undeleted
     #[command(after_help = undelete::PURGE_EXAMPLES)]
-    Purge(undelete::DeletedArguments),
+    Purge(undelete::PurgeArguments),
     /// Increase the partition count of topics
     Alter(alter::AlterArguments),
     /// Show one partition's leader, ISR, offsets and replica logs

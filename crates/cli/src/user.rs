@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
+    confirm::Confirm,
     failure::{Failure, Outcome},
     output::{Columns, Report, print, print_json},
     session::Session,
@@ -49,7 +50,12 @@ enum UserCommand {
     },
     /// Delete a user's credentials; its ACLs, quotas and open sessions remain
     #[command(after_help = "Examples:\n  ottla user delete alice")]
-    Delete(User),
+    Delete {
+        #[command(flatten)]
+        user: User,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -88,7 +94,13 @@ pub(crate) async fn run(arguments: UserArguments) -> Outcome {
             password_stdin,
             iterations,
         } => set(&session, &user, password_stdin, iterations).await,
-        UserCommand::Delete(user) => delete(&session, &user).await,
+        UserCommand::Delete { user, confirm } => {
+            confirm.ask(&format!(
+                "delete the password of {}, whose clients then cannot log in",
+                user.name
+            ))?;
+            delete(&session, &user).await
+        }
     }
 }
 

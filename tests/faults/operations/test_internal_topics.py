@@ -44,13 +44,13 @@ def test_destructive_changes_need_the_override(binary: Path, start_cluster: Star
     use_internal_topics(cluster)
     for topic in INTERNAL:
         for line in (
-            f"topic delete {topic}", f"topic alter {topic} --partitions 2", f"topic delete-records {topic} --all",
+            f"topic delete -y {topic}", f"topic alter {topic} --partitions 2", f"topic delete-records -y {topic} --all",
             f"config set topic/{topic} cleanup.policy=delete", f"config unset topic/{topic} cleanup.policy",
         ):
             assert OVERRIDE in site.run(line, code=1)
 
     site.run(f"config set topic/_schemas {OVERRIDE}=false cleanup.policy=compact,delete")
-    site.run("topic delete-records _schemas --before-offset 1")
+    site.run("topic delete-records -y _schemas --before-offset 1")
     site.run(f"config set topic/_schemas {OVERRIDE}=true cleanup.policy=compact")
     cluster.stop(1)
     cluster.restart(1)

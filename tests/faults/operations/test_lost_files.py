@@ -70,7 +70,7 @@ def test_the_only_replica_reports_a_gap_and_serves_the_rest(binary: Path, start_
     assert "a segment file is missing or too short" in cluster.log_path(1).read_text()
     assert topics.wait_in_sync(cluster, "orders")[0].leader == 1
     written |= site.write("orders", "d", 1)
-    site.run("topic delete-records orders --before-offset 2")
+    site.run("topic delete-records -y orders --before-offset 2")
     assert site.read("orders") == {place: value for place, value in written.items() if place[1] >= 2}
     until("the damage to end", 20, lambda: damaged() == 0)
 

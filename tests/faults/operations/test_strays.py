@@ -53,7 +53,7 @@ def test_a_forgotten_topic_is_kept_imported_and_purged(site: Site) -> None:
     site.back_up_controller()
     site.run("topic create orders -p 2 -r 2")
     written = site.write("orders", "before")
-    site.run("topic delete-records orders --before-offset 3")
+    site.run("topic delete-records -y orders --before-offset 3")
     written = {place: value for place, value in written.items() if place[1] >= 3}
     site.restore_controller()
 
@@ -107,7 +107,7 @@ def test_a_forgotten_undelete_leaves_a_stray(site: Site, case: str) -> None:
     if case.startswith("purged"):
         site.cluster.restart(CONTROLLER)
         site.cluster.restart(2)
-        site.run("topic purge orders")
+        site.run("topic purge -y orders")
         site.cluster.restart(1)
 
     site.wait_for_strays(1)

@@ -34,7 +34,7 @@ def test_a_topic_returns_with_its_id_records_configs_and_offsets(binary: Path, s
     site = Operator(binary, cluster)
     site.run("topic create orders -p 2 --config segment.ms=123456")
     written = site.write("orders", "before")
-    site.run("topic delete-records orders --before-offset 3")
+    site.run("topic delete-records -y orders --before-offset 3")
     site.run("group reset-offsets billing --topic orders --to-offset 15 --execute")
     (before,) = site.json("topic list --topic orders")
     site.run("topic delete orders")
@@ -52,7 +52,7 @@ def test_a_topic_returns_with_its_id_records_configs_and_offsets(binary: Path, s
     assert site.read("orders") == {place: value for place, value in written.items() if place[1] >= 3}
     assert len(site.run("consume orders --group billing --until-end").splitlines()) == 10
 
-    site.run("topic purge orders")
+    site.run("topic purge -y orders")
     assert site.json("topic list --deleted") == []
     until("the files are removed", 20, lambda: len(directories(cluster, "orders*")) == 2)
 

@@ -17,7 +17,7 @@ def test_a_hanging_transaction_is_found_and_aborted(binary: Path) -> None:
         topic = world.topic("hanging")
         with open_transaction(world, topic, "forgotten"):
             world.run("config", "set", "topic/__transaction_state", "ottla.internal.topic.protection=false")
-            world.run("topic", "delete", "__transaction_state")
+            world.run("topic", "delete", "-y", "__transaction_state")
         later = world.fill(topic, 2, "-p", 0)
         assert world.lines(topic, "--read-committed") == []
         until("a hanging transaction", LIMIT_S, lambda: world.attempt("transaction", "list", "--hanging").code == 0)

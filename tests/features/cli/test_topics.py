@@ -29,7 +29,7 @@ def test_topics_are_created_listed_described_grown_and_deleted(world: World) -> 
     world.run("topic", "alter", one, "-p", 5)
     equal(len(world.json("topic", "describe", one)[0]["partitions"]), 5, "after alter")
     world.run("topic", "alter", one, "-p", 4, exit=1)
-    world.run("topic", "delete", one, two)
+    world.run("topic", "delete", "-y", one, two)
     world.run("topic", "describe", one, exit=3)
     world.run("topic", "list", "--topic", one, exit=3)
 
@@ -43,10 +43,10 @@ def test_exit_codes_reflect_per_topic_results(world: World) -> None:
     world.run("topic", "create", name, "--if-not-exists")
     done = world.run("topic", "create", name, fresh("code"), exit=4)
     contains(done.out, ["created"], "the other one")
-    report = {row["item"]: row for row in world.json("topic", "delete", name, missing, exit=4)}
+    report = {row["item"]: row for row in world.json("topic", "delete", "-y", name, missing, exit=4)}
     equal((report[name]["ok"], report[missing]["ok"]), (True, False), "the report")
-    contains(world.run("topic", "delete", missing, exit=3).err, [missing, "`ottla topic list`"], "missing")
-    world.run("topic", "delete", missing, "--if-exists")
+    contains(world.run("topic", "delete", "-y", missing, exit=3).err, [missing, "`ottla topic list`"], "missing")
+    world.run("topic", "delete", "-y", missing, "--if-exists")
     world.run("topic", "list", "--topic", f"{missing}*", exit=3)
     world.run("topic", "create", "not/a/name", exit=1)
     world.run("topic", "create", fresh("code"), "-r", 99, exit=1)
@@ -113,15 +113,15 @@ def test_offsets_are_found_by_end_and_by_time(world: World) -> None:
 def test_the_oldest_records_are_deleted(world: World) -> None:
     topic = world.topic("trim", 2)
     world.fill(topic, 20, "--partition", 0)
-    command = ("topic", "delete-records", f"{topic}:0", "--before-offset", 12)
+    command = ("topic", "delete-records", "-y", f"{topic}:0", "--before-offset", 12)
     if world.not_served("DeleteRecords", *command):
         return
     contains(world.run(*command).out, [f"{topic}-0 begins at 12"], "the report")
     equal(world.lines(topic), [f"line {n}" for n in range(12, 20)], "what is left")
-    world.run("topic", "delete-records", f"{topic}:0", "--before-offset", 99, exit=1)
-    world.run("topic", "delete-records", topic, "--all")
+    world.run("topic", "delete-records", "-y", f"{topic}:0", "--before-offset", 99, exit=1)
+    world.run("topic", "delete-records", "-y", topic, "--all")
     equal(world.lines(topic), [], "after all")
-    world.run("topic", "delete-records", topic, "--before-time", "0", exit=3)
+    world.run("topic", "delete-records", "-y", topic, "--before-time", "0", exit=3)
 
 
 def test_preferred_leaders_are_elected(world: World) -> None:

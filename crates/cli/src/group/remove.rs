@@ -7,8 +7,9 @@ use ottla_client::{MemberToRemove, TopicPartition};
 
 use super::describe::{existing, group_type};
 use crate::{
+    confirm::Confirm,
     failure::{Failure, Outcome},
-    items::TopicSlice,
+    items::{TopicSlice, show_slices},
     output::Report,
     session::Session,
 };
@@ -19,9 +20,16 @@ pub(crate) struct DeleteArguments {
     /// Groups to delete
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Outcome {
+    let action = format!(
+        "delete {} with all committed offsets",
+        arguments.groups.join(", ")
+    );
+    arguments.confirm.require(&action)?;
     let mut report = Report::new(session.format);
     for group in &arguments.groups {
         let result = session.admin.delete_group(group).await;
@@ -42,10 +50,17 @@ pub(crate) struct DeleteOffsetsArguments {
     /// Topics or partitions, as TOPIC or TOPIC:0,1
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     slices: Vec<TopicSlice>,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(crate) async fn offsets(session: &Session, arguments: &DeleteOffsetsArguments) -> Outcome {
     let group = arguments.group.as_str();
+    let action = format!(
+        "delete the offsets of {group} for {}",
+        show_slices(&arguments.slices)
+    );
+    arguments.confirm.require(&action)?;
     if group_type(session, group).await?.as_deref() == Some("share") {
         return share_offsets(session, arguments).await;
     }

@@ -8,7 +8,7 @@ use ottla_client::{NewTopic, StrayPartition};
 use super::{Selection, show};
 use crate::{
     failure::{Failure, Outcome},
-    items::{parse_pair, unique_pairs},
+    items::{parse_config, unique_pairs},
     session::Session,
 };
 
@@ -37,7 +37,7 @@ pub(super) struct ImportArguments {
     #[arg(long, short = 'r', value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Config of a new topic (repeatable)
-    #[arg(long, short = 'c', value_name = "KEY=VALUE", value_parser = parse_pair)]
+    #[arg(long, short = 'c', value_name = "KEY=VALUE", value_parser = parse_config)]
     config: Vec<(String, String)>,
     /// Perform the import instead of previewing it
     #[arg(long)]

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_client::{BrokerId, ErrorCode, NewTopic};
+use ottla_client::{AdminError, BrokerId, ErrorCode, NewTopic, RequestError};
 
 use crate::{
+    confirm::Confirm,
     failure::{Failure, Outcome},
-    items::{parse_pair, parse_replicas, unique_pairs},
+    items::{parse_config, parse_replicas, unique_pairs},
     output::Report,
     session::Session,
 };
@@ -16,7 +17,7 @@ const CREATE_EXAMPLES: &str = "\
 Examples:
   ottla topic create orders
   ottla topic create orders payments -p 6 -r 3
-  ottla topic create orders --config retention.ms=86400000 --config min.insync.replicas=2
+  ottla topic create orders --config retention.ms=7d --config min.insync.replicas=2
   ottla topic create orders --replicas 1,2,3 --replicas 2,3,1
       two partitions; the first broker of each is its preferred leader
   ottla topic create orders --if-not-exists";
@@ -42,7 +43,7 @@ pub(crate) struct CreateArguments {
     )]
     replicas: Vec<Vec<BrokerId>>,
     /// Topic config (repeatable)
-    #[arg(long, short = 'c', value_name = "KEY=VALUE", value_parser = parse_pair)]
+    #[arg(long, short = 'c', value_name = "KEY=VALUE", value_parser = parse_config)]
     config: Vec<(String, String)>,
     /// Succeed without changes if the topic already exists
     #[arg(long)]
@@ -54,6 +55,13 @@ pub(crate) struct CreateArguments {
 
 pub(crate) async fn run(session: &Session, arguments: CreateArguments) -> Outcome {
     let configs = unique_pairs(&arguments.config)?;
+    if let [brokers] = arguments.replicas.as_slice()
+        && let [broker] = brokers.as_slice()
+    {
+        eprintln!(
+            "ottla: --replicas {broker} is one replica on broker {broker}; the replication factor is -r"
+        );
+    }
     let assignments: BTreeMap<i32, Vec<BrokerId>> = (0..).zip(arguments.replicas).collect();
     let topics: Vec<NewTopic> = arguments
         .names
@@ -102,10 +110,15 @@ pub(crate) struct DeleteArguments {
     /// Succeed if the topic does not exist
     #[arg(long)]
     if_exists: bool,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Outcome {
     let names: Vec<&str> = arguments.names.iter().map(String::as_str).collect();
+    if !arguments.confirm.is_given() {
+        confirm_deletion(session, &names, arguments.confirm).await?;
+    }
     let results = session.admin.delete_topics(&names).await?;
     let mut report = Report::new(session.format);
     for (name, result) in results {
@@ -117,4 +130,24 @@ pub(crate) async fn delete(session: &Session, arguments: &DeleteArguments) -> Ou
         report.add(name, "deleted", result);
     }
     report.end()
+}
+
+async fn confirm_deletion(session: &Session, names: &[&str], confirm: Confirm) -> Outcome {
+    let action = format!("delete {} with all records", names.join(", "));
+    if names
+        .iter()
+        .any(|name| name.starts_with("__") || *name == "_schemas")
+    {
+        return confirm.require(&format!(
+            "{action}; an internal topic holds the state of all groups, transactions or schemas"
+        ));
+    }
+    match session.admin.list_deleted_topics().await {
+        Err(AdminError::Request(RequestError::NotOttla { .. })) => {
+            confirm.require(&format!("{action}, for good"))
+        }
+        _ => confirm.ask(&format!(
+            "{action}; `ottla topic undelete` works for file.delete.delay.ms, by default one minute"
+        )),
+    }
 }

@@ -5,6 +5,7 @@ use ottla_client::{ElectionType, ErrorCode, TopicPartition};
 
 use super::select;
 use crate::{
+    confirm::Confirm,
     failure::{Failure, Outcome},
     items::TopicSlice,
     output::Report,
@@ -35,6 +36,8 @@ pub(crate) struct ElectArguments {
     /// Elect an out-of-sync replica if no in-sync replica is available; may lose records
     #[arg(long)]
     unclean: bool,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(crate) async fn run(session: &Session, arguments: &ElectArguments) -> Outcome {
@@ -42,6 +45,11 @@ pub(crate) async fn run(session: &Session, arguments: &ElectArguments) -> Outcom
         true => None,
         false => Some(select::partitions_of(session, &arguments.slices).await?),
     };
+    if arguments.unclean {
+        let action =
+            "let out-of-sync replicas lead, and lose the acknowledged records that they lack";
+        arguments.confirm.ask(action)?;
+    }
     let election = match arguments.unclean {
         true => ElectionType::Unclean,
         false => ElectionType::Preferred,

@@ -7,11 +7,12 @@ use ottla_client::{AdminError, ErrorCode, IsolationLevel, OffsetSpec, TopicParti
 
 use super::{offsets, select};
 use crate::{
+    confirm::Confirm,
     failure::{Failure, Outcome},
-    items::TopicSlice,
+    items::{TopicSlice, show_slices},
     output::Report,
     session::Session,
-    time::parse_timestamp_or_age,
+    time::{parse_timestamp_or_age, show_timestamp},
 };
 
 const EXAMPLES: &str = "\
@@ -38,6 +39,8 @@ pub(crate) struct DeleteRecordsArguments {
     /// Delete all existing records
     #[arg(long, group = "until")]
     all: bool,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -> Outcome {
@@ -63,6 +66,16 @@ pub(crate) async fn run(session: &Session, arguments: &DeleteRecordsArguments) -
                 .hint("use --all to delete all records"),
         );
     }
+    let which = match (arguments.before_offset, arguments.before_time) {
+        (Some(offset), _) => format!("the records below offset {offset}"),
+        (_, Some(time)) => format!("the records before {}", show_timestamp(time)),
+        _ => "all records".to_owned(),
+    };
+    let action = format!(
+        "delete {which} of {} for good",
+        show_slices(&arguments.slices)
+    );
+    arguments.confirm.require(&action)?;
     let mut report = Report::new(session.format);
     for (partition, result) in session.admin.delete_records(before).await {
         let done = match &result {

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::{
     arguments::Format,
+    confirm::Confirm,
     failure::{Failure, Outcome},
     output::{Columns, Report, print_json},
     session::Session,
@@ -35,6 +36,14 @@ pub(crate) struct DeletedArguments {
     /// Id of the deleted topic, if several had this name
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     topic_id: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PurgeArguments {
+    #[command(flatten)]
+    topic: DeletedArguments,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 #[derive(Serialize)]
@@ -94,8 +103,13 @@ pub(super) async fn undelete(session: &Session, arguments: &DeletedArguments) ->
     report.end()
 }
 
-pub(super) async fn purge(session: &Session, arguments: &DeletedArguments) -> Outcome {
-    let topic = find(session, arguments).await?;
+pub(super) async fn purge(session: &Session, arguments: &PurgeArguments) -> Outcome {
+    let topic = find(session, &arguments.topic).await?;
+    let action = format!(
+        "remove the records of the deleted topic {} for good",
+        topic.name
+    );
+    arguments.confirm.require(&action)?;
     let mut report = Report::new(session.format);
     report.add(
         topic.name.to_string(),

@@ -5,6 +5,7 @@ use ottla_client::TopicPartition;
 
 use super::hanging::{find_open, open_producers};
 use crate::{
+    confirm::Confirm,
     failure::{Failure, Outcome},
     items::{TopicSlice, parse_one_partition},
     output::Report,
@@ -30,9 +31,14 @@ pub(crate) struct AbortArguments {
     /// Do not check that the transaction is hanging; it may then still commit on other partitions
     #[arg(long, requires = "partition")]
     force: bool,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(crate) async fn run(session: &Session, arguments: &AbortArguments) -> Outcome {
+    arguments
+        .confirm
+        .ask("abort the transaction, and discard its uncommitted records")?;
     let mut report = Report::new(session.format);
     if let Some(id) = &arguments.id {
         // The producer may commit just before it is fenced, so do not claim more than this.
