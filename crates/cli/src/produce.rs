@@ -73,9 +73,9 @@ pub struct ProduceArguments {
     #[arg(long, short = 'i', value_enum, default_value_t = Input::Value)]
     input: Input,
     /// Split each line into key and value at the first occurrence of this text; `\t` is a tab
-    #[arg(long, short = 'k', value_name = "TEXT", value_parser = parse_separator)]
+    #[arg(long, short = 'K', value_name = "TEXT", value_parser = parse_separator)]
     key_separator: Option<String>,
-    /// Use this key for every record
+    /// Use this key for every record (also -k)
     #[arg(long, conflicts_with = "key_separator")]
     key: Option<String>,
     /// Add this header to every record (repeatable)
@@ -100,9 +100,10 @@ pub struct ProduceArguments {
     /// Maximum record size
     #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_MAX)]
     max_record_bytes: usize,
-    /// Timeout for delivering a record, including retries
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
-    delivery_timeout: Duration,
+    /// Timeout for delivering a record, including retries; the command stops at the first such
+    /// failure (default: 2m, or --timeout if that is below 30s)
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    delivery_timeout: Option<Duration>,
     /// Send all input in one transaction, which is aborted on any error or interrupt
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
@@ -122,20 +123,18 @@ enum Input {
     Json,
 }
 
-pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
-    let session = Session::open(&arguments.common).await?;
-    // Check that the topic exists, so that a typo does not auto-create one.
-    named_topics(&session, &[&arguments.topic])
-        .await
-        .map_err(|failure| {
-            let hint = format!("`ottla topic create {}` creates it", arguments.topic);
-            match failure.exit {
-                Exit::NotFound => failure.hint(hint),
-                _ => failure,
-            }
-        })?;
-    session.admin.close().await;
+impl ProduceArguments {
+    fn delivery_timeout(&self) -> Duration {
+        let lowered = Some(self.common.connection.timeout).filter(|it| it.as_secs() < 30);
+        self.delivery_timeout
+            .or(lowered)
+            .unwrap_or(Duration::from_secs(120))
+    }
+}
 
+pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
+    let limit = arguments.delivery_timeout();
+    check_topic(&arguments).await?;
     let encoders = arguments
         .encoding
         .load(&arguments.common.connection)
@@ -164,6 +163,7 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
             progress: &progress,
         };
         let fed = tokio::select! {
+            () = stats.timed_out.notified() => Err(Failure::failed("the rest of the input was not sent")),
             fed = feed.send_all(&mut input.lines) => fed,
             () = signals.next() => Err(Failure::new(
                 Exit::Interrupted,
@@ -172,7 +172,7 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
         };
         drop(feed);
         let finished = tokio::select! {
-            finished = sink.finish(fed) => finished,
+            finished = sink.finish(fed, if stats.has_timed_out() { Duration::ZERO } else { limit }) => finished,
             () = signals.next() => Err(Failure::new(
                 Exit::Interrupted,
                 "interrupted twice: some records were not delivered",
@@ -185,11 +185,24 @@ pub(crate) async fn run(arguments: ProduceArguments) -> Outcome {
     let (fed, ()) = tokio::join!(feeding, counting);
     progress.end();
     report(&arguments, &stats, began.elapsed())?;
-    fed?;
-    match stats.failed() {
-        0 => Ok(()),
-        _ => Err(Failure::already_reported(Exit::Failed)),
-    }
+    stats.outcome(fed)
+}
+
+/// Checks that the topic exists, so that a typo does not auto-create one.
+async fn check_topic(arguments: &ProduceArguments) -> Outcome {
+    let mut common = arguments.common.clone();
+    let limit = arguments.delivery_timeout().max(Duration::from_secs(1));
+    common.connection.timeout = common.connection.timeout.min(limit);
+    let session = Session::open(&common).await?;
+    let found = named_topics(&session, &[&arguments.topic]).await;
+    session.admin.close().await;
+    found.map(drop).map_err(|failure| match failure.exit {
+        Exit::NotFound => failure.hint(format!(
+            "`ottla topic create {}` creates it",
+            arguments.topic
+        )),
+        _ => failure,
+    })
 }
 
 /// Converts input lines to records and sends them to the producer.
@@ -268,7 +281,7 @@ pub(crate) fn send_failure(error: &SendError) -> Failure {
         SendError::NoSuchPartition(_) => Failure::not_found(error.to_string())
             .hint("`ottla topic describe` shows the partitions"),
         SendError::BufferFull => {
-            failure.hint("the send buffer is not draining: check `ottla cluster describe`")
+            failure.hint("the send buffer is not draining: check `ottla cluster health`")
         }
         SendError::Topic { .. } | SendError::TooLarge { .. } | SendError::Closed => failure,
     }
@@ -279,8 +292,8 @@ fn producer_config(arguments: &ProduceArguments) -> Outcome<ProducerConfig> {
     let mut config = arguments.batching.config(client);
     config.request_bytes_max = arguments.max_record_bytes;
     config.buffer_bytes = config.buffer_bytes.max(2 * arguments.max_record_bytes);
-    config.delivery_timeout = arguments.delivery_timeout;
-    config.block_max = arguments.delivery_timeout;
+    config.delivery_timeout = arguments.delivery_timeout();
+    config.block_max = arguments.delivery_timeout();
     config.create_missing_topics = false;
     Ok(config)
 }

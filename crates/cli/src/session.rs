@@ -69,14 +69,18 @@ impl Session {
     }
 
     pub(crate) fn unconnected(connection: &Connection, format: Format) -> Outcome<Session> {
-        let config = client_config(connection)?;
-        let bootstrap = config.bootstrap.join(",");
+        Session::with_config(client_config(connection)?, format)
+    }
+
+    /// Does not connect yet. The timeout of a call is the config's request timeout.
+    pub(crate) fn with_config(config: ClientConfig, format: Format) -> Outcome<Session> {
+        let (bootstrap, timeout) = (config.bootstrap.join(","), config.request_timeout);
         let admin = Admin::new(config).map_err(|error| Failure::usage(error.to_string()))?;
         Ok(Session {
             is_stale: false,
-            admin: admin.timeout(connection.timeout),
+            admin: admin.timeout(timeout),
             format,
-            timeout: connection.timeout,
+            timeout,
             bootstrap,
         })
     }

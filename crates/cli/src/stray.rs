@@ -104,8 +104,11 @@ impl Selection {
         let (brokers, down) = session.brokers(&self.broker).await?;
         let mut errors = Vec::from_iter(down.iter().map(|id| format!("broker {id} is down")));
         let mut strays = Vec::new();
-        for broker in brokers {
-            match session.admin.list_strays(broker).await {
+        let listing = brokers
+            .iter()
+            .map(|broker| session.admin.list_strays(*broker));
+        for (broker, listed) in brokers.iter().zip(futures::future::join_all(listing).await) {
+            match listed {
                 Ok(listed) => strays.extend(listed.into_iter().filter(|stray| self.matches(stray))),
                 Err(error) => errors.push(format!("broker {broker}: {error}")),
             }

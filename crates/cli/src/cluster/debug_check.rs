@@ -10,7 +10,8 @@ mod reading;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use clap::Args;
-use ottla_client::{PartitionDescription, Topic, TopicPartition};
+use ottla_chaos::ReplicaCheck;
+use ottla_client::{ClientConfig, PartitionDescription, Topic, TopicPartition};
 use ottla_invariants::Violation;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -97,16 +98,72 @@ struct Row {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &DebugCheckArguments) -> Outcome {
+    print_report(session.format, check(session, arguments).await?)
+}
+
+/// Runs the checks on `topics` for `ottla chaos`.
+pub(crate) async fn check_replicas(config: ClientConfig, topics: Vec<String>) -> ReplicaCheck {
+    let arguments = DebugCheckArguments {
+        topics: topics.iter().filter_map(|name| name.parse().ok()).collect(),
+        once_compacted: Vec::new(),
+        last: 1_000_000,
+        patience: Duration::from_secs(30),
+    };
+    let checked = async { check(&Session::with_config(config, Format::Json)?, &arguments).await };
+    let mut result = ReplicaCheck::default();
+    let checked = checked.await.unwrap_or_else(|failure| {
+        let reason = failure.context("compare the replicas").message;
+        result.unchecked.push(reason);
+        BTreeMap::new()
+    });
+    for (partition, found) in checked {
+        let violations = found.violations.iter();
+        let violations = violations.map(|it| format!("{partition}: {} ({})", it.what, it.id));
+        result.violations.extend(violations);
+        let unchecked = found.unchecked.iter();
+        (result.unchecked).extend(unchecked.map(|what| format!("{partition}: {what}")));
+    }
+    result
+}
+
+async fn check(
+    session: &Session,
+    arguments: &DebugCheckArguments,
+) -> Outcome<BTreeMap<TopicPartition, CheckResult>> {
     let deadline = Instant::now() + arguments.patience;
     let mut checked: BTreeMap<TopicPartition, CheckResult> = BTreeMap::new();
     loop {
+        await_brokers(session, deadline).await?;
         let round = round(session, arguments, &checked).await?;
         checked.retain(|partition, found| found.passed() || round.contains_key(partition));
         checked.extend(round);
         let is_done = checked.values().all(CheckResult::passed);
         if is_done || Instant::now() >= deadline {
             recheck_offsets(session, arguments, &mut checked).await?;
-            return print_report(session.format, checked);
+            return Ok(checked);
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Waits until every broker either responds or has left the metadata, which without a quorum it
+/// never does. A silent one would cost a timeout for each of its replicas.
+async fn await_brokers(session: &Session, deadline: Instant) -> Outcome {
+    loop {
+        let brokers = session.admin.broker_ids().await?;
+        let asking = brokers
+            .iter()
+            .map(|id| session.admin.describe_topics_of(*id, Some(&[])));
+        let responses = futures::future::join_all(asking).await;
+        let Some(error) = responses.into_iter().find_map(Result::err) else {
+            return Ok(());
+        };
+        if session.admin.broker_ids().await? == brokers && Instant::now() >= deadline {
+            let failure = Failure::from(error).context("a broker does not respond");
+            return Err(Failure {
+                exit: Exit::Partial,
+                ..failure
+            });
         }
         sleep(RETRY_INTERVAL).await;
     }

@@ -1,9 +1,14 @@
 //! Counts the delivery results of produced records.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, AtomicU64, Ordering},
+};
 
-use ottla_client::Delivery;
-use tokio::sync::mpsc;
+use ottla_client::{Delivery, DeliveryError, ErrorCode};
+use tokio::sync::{Notify, mpsc};
+
+use crate::failure::{Exit, Failure, Outcome};
 
 /// Number of failures that are printed individually; later ones are only counted.
 const PRINTED_FAILURES_MAX: u64 = 5;
@@ -22,6 +27,11 @@ pub(super) struct DeliveryStats {
     failed: AtomicU64,
     maybe_written: AtomicU64,
     bytes: AtomicU64,
+    has_timed_out: AtomicBool,
+    /// Notified when a record has reached its delivery timeout.
+    pub(super) timed_out: Notify,
+    /// The error code of the first record that a broker rejected.
+    rejection: OnceLock<ErrorCode>,
 }
 
 impl DeliveryStats {
@@ -39,6 +49,26 @@ impl DeliveryStats {
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_timed_out(&self) -> bool {
+        self.has_timed_out.load(Ordering::Relaxed)
+    }
+
+    /// Returns the command's result, given that of reading and sending the input.
+    pub(super) fn outcome(&self, fed: Outcome) -> Outcome {
+        let failure = match (fed, self.rejection.get()) {
+            (Err(failure), _) => failure,
+            (Ok(()), _) if self.failed() == 0 => return Ok(()),
+            (Ok(()), Some(code)) => Failure::failed(format!("records were rejected: {code}")),
+            (Ok(()), None) => Failure::already_reported(Exit::Failed),
+        };
+        Err(match self.has_timed_out() {
+            true => {
+                failure.hint("`ottla cluster health` shows whether brokers or the quorum are down")
+            }
+            false => failure,
+        })
     }
 
     /// Counts a failed record, and prints the error if it is one of the first few.
@@ -64,7 +94,28 @@ pub(super) async fn count(in_flight: &mut mpsc::Receiver<InFlight>, stats: &Deli
                 if error.may_have_happened() {
                     stats.maybe_written.fetch_add(1, Ordering::Relaxed);
                 }
-                stats.record_failure(&record.location, &error.to_string());
+                let mut reason = error.to_string();
+                match error {
+                    DeliveryError::TimedOut {
+                        last_error,
+                        may_have_happened,
+                    } => {
+                        stats.has_timed_out.store(true, Ordering::Relaxed);
+                        stats.timed_out.notify_one();
+                        reason += match (last_error, may_have_happened) {
+                            (Some(_), _) => "",
+                            (None, true) => ": the leader or an in-sync replica did not respond",
+                            (None, false) => {
+                                ": no leader was reachable, or no controller gave a producer id"
+                            }
+                        };
+                    }
+                    DeliveryError::Rejected { code, .. } => {
+                        stats.rejection.get_or_init(|| code);
+                    }
+                    _ => {}
+                }
+                stats.record_failure(&record.location, &reason);
             }
         }
     }

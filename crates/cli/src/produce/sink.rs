@@ -5,8 +5,12 @@ use std::time::Duration;
 use ottla_client::{
     Producer, ProducerConfig, TransactionConfig, TransactionError, TransactionalProducer,
 };
+use tokio::time::{Instant, timeout};
 
 use crate::failure::{Failure, Outcome};
+
+/// Time beyond the delivery timeout for the producer to report expired records, and for an abort.
+const GRACE: Duration = Duration::from_millis(500);
 
 pub(super) enum Sink {
     Plain(Producer),
@@ -28,17 +32,23 @@ impl Sink {
     }
 
     /// Delivers the queued records. `fed` is the result of reading and queueing the input, and
-    /// decides whether a transaction is committed or aborted.
-    pub(super) async fn finish(&mut self, fed: Outcome) -> Outcome {
+    /// decides whether a transaction is committed or aborted. `limit` is the time that the
+    /// records have left: a flush also waits for the responses to those that have expired.
+    pub(super) async fn finish(&mut self, fed: Outcome, limit: Duration) -> Outcome {
+        let began = Instant::now();
+        let limit = limit.saturating_add(GRACE);
         let producer = match self {
             Sink::Plain(producer) => {
-                producer.flush().await;
+                let _ = timeout(limit, producer.flush()).await;
                 return fed;
             }
             Sink::Transaction(producer) => producer,
         };
         let mut failure = match fed {
             Err(failure) => failure,
+            Ok(()) if timeout(limit, producer.flush()).await.is_err() => {
+                Failure::failed("records were not delivered in time")
+            }
             Ok(()) => match producer.commit().await {
                 Ok(()) => return Ok(()),
                 Err(error @ TransactionError::Abortable(_)) => error.into(),
@@ -48,8 +58,11 @@ impl Sink {
             },
         };
         failure.message.push_str("; nothing was committed");
-        if let Err(error) = producer.abort().await {
-            eprintln!("ottla: abort the transaction: {error}");
+        let left = limit.saturating_sub(began.elapsed()).max(GRACE);
+        match timeout(left, producer.abort()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => eprintln!("ottla: abort the transaction: {error}"),
+            Err(_) => eprintln!("ottla: the transaction stays open until --transaction-timeout"),
         }
         Err(failure)
     }

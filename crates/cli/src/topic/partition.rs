@@ -156,12 +156,17 @@ async fn replica_logs(
         .admin
         .clone()
         .timeout(REPLICA_TIMEOUT.min(session.timeout));
-    let mut ends = admin
-        .replica_end_offsets(partition, &description.replicas)
-        .await;
+    let replicas = &description.replicas;
+    let (mut ends, stored) = tokio::join!(
+        admin.replica_end_offsets(partition, replicas),
+        futures::future::join_all(
+            replicas
+                .iter()
+                .map(|broker| on_disk(&admin, *broker, partition))
+        )
+    );
     let mut logs = Vec::new();
-    for broker in &description.replicas {
-        let mut log = on_disk(&admin, *broker, partition).await;
+    for (broker, mut log) in replicas.iter().zip(stored) {
         log.role = match description.leader {
             Some(leader) if leader == *broker => "leader",
             _ => "follower",

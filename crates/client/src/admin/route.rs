@@ -141,8 +141,9 @@ impl Admin {
                 Ok(()) => {}
                 Err(RequestError::NotSentInTime) => return Err(AdminError::TimedOut(last)),
                 Err(error) if !error.is_retriable() => return Err(error.into()),
+                // An attempt that the deadline cut short explains less than the one before it.
                 Err(error) if Instant::now() >= deadline => {
-                    return Err(AdminError::TimedOut(Some(error.to_string())));
+                    return Err(AdminError::TimedOut(last.or(Some(error.to_string()))));
                 }
                 Err(error) => last = Some(error.to_string()),
             }

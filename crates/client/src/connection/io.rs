@@ -172,6 +172,10 @@ async fn read_responses(socket: &mut Reader, limit_bytes: usize, shared: &Shared
                 return "the listener uses TLS: set security.protocol to SSL or SASL_SSL"
                     .to_owned();
             }
+            Err(_) if buffer.starts_with(b"HTTP") => {
+                return "this is an HTTP port, such as the console's, not a Kafka listener"
+                    .to_owned();
+            }
             Err(error) => return error.to_string(),
         }
     }
