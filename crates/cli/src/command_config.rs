@@ -1,13 +1,16 @@
-//! `--command-config`: a Kafka client properties file, for the Java client or for librdkafka.
+//! `--command-config` and `-X`: Kafka client properties, for the Java client or for librdkafka.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use ottla_client::{ClientSecurity, Properties};
 
-use crate::failure::{Failure, Outcome};
+use crate::{
+    failure::{Failure, Outcome},
+    items::parse_pair,
+};
 
-/// The option that names a client properties file.
+/// The options that give client properties.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct CommandConfig {
     /// Kafka client properties file with TLS and SASL settings
@@ -19,24 +22,63 @@ pub(crate) struct CommandConfig {
         help_heading = "Connection"
     )]
     command_config: Option<PathBuf>,
+    /// Set a TLS, SASL or client.id property, overriding the file (repeatable)
+    #[arg(
+        short = 'X',
+        value_name = "KEY=VALUE",
+        value_parser = parse_property,
+        global = true,
+        help_heading = "Connection"
+    )]
+    client_property: Vec<String>,
 }
 
 impl CommandConfig {
     /// Reads the file and the key stores that it names. Without a file, the protocol is plaintext.
     pub(crate) fn load(&self) -> Outcome<(Properties, ClientSecurity)> {
-        let Some(path) = &self.command_config else {
+        let path = self.command_config.as_ref();
+        if path.is_none() && self.client_property.is_empty() {
             return Ok(Default::default());
-        };
+        }
         let load = || -> Result<_, Box<dyn std::error::Error>> {
             let variables = std::env::vars_os().filter_map(|(name, value)| {
                 Some((name.into_string().ok()?, value.into_string().ok()?))
             });
-            let text = std::fs::read_to_string(path)?;
+            let file = path.map(std::fs::read_to_string).transpose()?;
+            let text = format!(
+                "{}\n\n{}",
+                file.unwrap_or_default(),
+                self.client_property.join("\n")
+            );
             let properties =
                 ottla_config::client_properties(&text, &variables.collect::<Vec<_>>())?;
             let security = ClientSecurity::from_properties(&properties)?;
             Ok((properties, security))
         };
-        load().map_err(|error| Failure::usage(error.to_string()).context(path.display()))
+        let source = path.map_or("-X".into(), |path| path.to_string_lossy());
+        load().map_err(|error| Failure::usage(error.to_string()).context(source))
     }
+}
+
+/// Converts `KEY=VALUE` to a line of a properties file. Refuses a key that would have no effect.
+fn parse_property(text: &str) -> Result<String, String> {
+    const PREFIXES: [&str; 7] = [
+        "security.protocol",
+        "ssl.",
+        "sasl.",
+        "enable.ssl.",
+        "client.id",
+        "schema.registry.url",
+        "basic.auth.user.info",
+    ];
+    let (key, value) = parse_pair(text)?;
+    if !PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+        return Err(format!(
+            "{key} is not a connection setting; other settings are options"
+        ));
+    }
+    Ok(format!(
+        "{key}={}",
+        value.replace('\\', "\\\\").replace('\n', "\\n")
+    ))
 }

@@ -4,6 +4,7 @@ mod decode;
 mod format;
 mod progress;
 mod start;
+mod template;
 
 use std::{io::Write as _, time::Duration};
 
@@ -18,7 +19,8 @@ use self::{
     decode::{Decoded, Decoder},
     format::RecordFormat,
     progress::Printed,
-    start::{Plan, plan},
+    start::{Plan, expand_patterns, plan},
+    template::Template,
 };
 use crate::{
     arguments::{Connection, EXIT_CODES, Format},
@@ -38,6 +40,7 @@ Examples:
   ottla consume orders --from-beginning --until-end
   ottla consume orders --last 10 --until-end -o key-value --key-separator ': '
   ottla consume orders --since 2h -o json
+  ottla consume 'orders-*' -f '%t %p %o %k %s\\n'
   ottla consume orders --decode
   ottla consume orders --partition 0 --offset 1000 -n 1
   ottla consume orders payments --group billing
@@ -58,13 +61,16 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ConsumeArguments {
     #[command(flatten)]
     connection: Connection,
-    /// Topics to consume
+    /// Topics to consume: names, or globs ('orders-*') or '/regex/' that are matched once, at startup
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Start at the earliest offset; with --group, only for partitions without a committed offset
     #[arg(long, group = "from")]
     from_beginning: bool,
-    /// Start at this offset in each partition
+    /// Start at the end, which is the default
+    #[arg(long = "from-end", group = "from", hide = true)]
+    _from_end: bool,
+    /// Start at this offset in each partition; also `start`, `end`, or `-N` for --last N
     #[arg(long, value_name = "OFFSET", group = "from", value_parser = clap::value_parser!(i64).range(0..))]
     offset: Option<i64>,
     /// Start at this time, given as a timestamp or as an age such as `2h`
@@ -102,6 +108,10 @@ pub struct ConsumeArguments {
     /// Output format of each record
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Value)]
     output: Output,
+    /// Print each record by a template: %s value, %k key, %t topic, %p partition, %o offset,
+    /// %T timestamp, %h headers, %S and %K sizes, `\n` newline
+    #[arg(long, short = 'f', value_name = "TEMPLATE", conflicts_with_all = ["output", "key_separator", "record_separator"])]
+    format: Option<Template>,
     /// Separator between key and value; `\t` is a tab
     #[arg(long, short = 'k', value_name = "TEXT", default_value = "\\t", value_parser = parse_separator)]
     key_separator: String,
@@ -141,13 +151,14 @@ impl ConsumeArguments {
     }
 }
 
-pub(crate) async fn run(arguments: ConsumeArguments) -> Outcome {
+pub(crate) async fn run(mut arguments: ConsumeArguments) -> Outcome {
     let mut signals = Signals::new()?;
     let registry = arguments
         .decode
         .then(|| Registry::new(&arguments.registry, &arguments.connection));
     let decoder = registry.transpose()?.map(Decoder::new);
     let session = Session::with_format(&arguments.connection, Format::Table).await?;
+    arguments.topics = expand_patterns(&session, &arguments.topics).await?;
     let plan = plan(&session, &arguments).await?;
     session.admin.close().await;
     let mut consumer = Consumer::new(consumer_config(&arguments)?)
@@ -233,6 +244,7 @@ struct ConsumeLoop {
 impl ConsumeLoop {
     async fn all(&mut self) -> Outcome {
         let mut bytes = Vec::new();
+        let mut moved = (Instant::now(), self.consumer.positions());
         while !self.is_done() {
             let polled = self.consumer.poll(POLL_TIMEOUT).await.map_err(failure)?;
             self.record_start_offsets(&polled.records);
@@ -245,6 +257,18 @@ impl ConsumeLoop {
             self.handle_rebalance(&polled.events).await?;
             if Instant::now() >= self.next_commit {
                 self.commit().await?;
+            }
+            // Records are known to exist before the end, so silence means that a broker is failing.
+            if self.arguments.until_end {
+                let positions = self.consumer.positions();
+                if positions != moved.1 || self.consumer.assignment().is_empty() {
+                    moved = (Instant::now(), positions);
+                } else if moved.0.elapsed() > self.arguments.connection.timeout && !self.is_done() {
+                    return Err(
+                        Failure::failed("timed out before the end of all partitions")
+                            .hint("`ottla cluster health` shows whether their leaders are up"),
+                    );
+                }
             }
         }
         Ok(())
@@ -300,9 +324,9 @@ impl ConsumeLoop {
             match &mut self.decoder {
                 None => self.format.write(record, Decoded::default(), bytes)?,
                 Some(decoder) => {
-                    let (record, decoded) = decoder
-                        .decode(record, self.arguments.output != Output::Value)
-                        .await?;
+                    let has_key =
+                        self.arguments.output != Output::Value || self.arguments.format.is_some();
+                    let (record, decoded) = decoder.decode(record, has_key).await?;
                     self.format.write(&record, decoded, bytes)?;
                 }
             }

@@ -13,15 +13,18 @@ mod acl;
 mod arguments;
 mod batching;
 mod bench;
+mod chaos;
 mod clock;
 mod cluster;
 mod command_config;
 mod config;
 mod confirm;
 mod consume;
+mod denied;
 mod dump_log;
 mod failure;
 mod group;
+mod habits;
 mod healthcheck;
 mod items;
 #[cfg(test)]
@@ -45,5 +48,6 @@ mod transaction;
 mod user;
 
 pub use arguments::EXIT_CODES;
+pub use habits::parse_arguments;
 pub use quorum::{QuorumArguments, RecoverArguments};
 pub use run::{Command, run};

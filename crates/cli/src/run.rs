@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::{
-    acl, bench, cluster, config, consume, dump_log,
+    acl, bench, chaos, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
     group, healthcheck, produce, quorum, quota, schema, scrub, stray, topic, transaction, user,
 };
@@ -41,6 +41,8 @@ pub enum Command {
     Healthcheck(healthcheck::HealthcheckArguments),
     /// Measure throughput and latency
     Bench(Box<bench::BenchArguments>),
+    /// Test a cluster or your application against broker failures
+    Chaos(Box<chaos::ChaosArguments>),
     /// Print and verify log segments, indexes and snapshots
     DumpLog(dump_log::DumpLogArguments),
     /// Check the logs of running brokers or of a data directory for corruption
@@ -53,11 +55,12 @@ pub enum Command {
 /// thread.
 const WORKERS: usize = 2;
 
+/// Runs `command`, which was built from `matches`.
 #[must_use]
-pub fn run(command: Command) -> ExitCode {
+pub fn run(command: Command, matches: &clap::ArgMatches) -> ExitCode {
     match execute(command) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
+        Err(failure) => crate::denied::explain(failure, matches).report(),
     }
 }
 
@@ -93,6 +96,7 @@ fn execute(command: Command) -> Outcome {
             Command::Healthcheck(arguments) => healthcheck::run(&arguments),
             Command::Stray(arguments) => stray::run(arguments).await,
             Command::Bench(arguments) => bench::run(*arguments).await,
+            Command::Chaos(arguments) => chaos::run(*arguments).await,
             Command::DumpLog(arguments) => dump_log::run(&arguments),
             Command::Scrub(arguments) => scrub::run(&arguments).await,
         }

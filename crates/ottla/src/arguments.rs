@@ -45,8 +45,8 @@ pub(crate) struct Logging {
         help_heading = "Logging"
     )]
     pub(crate) log_format: LogFormat,
-    /// Log levels by target, such as `info,ottla_broker=debug` (default: info for servers, warn for
-    /// clients)
+    /// Log levels by target, such as `info,ottla_broker=debug` (default: info for `server`,
+    /// otherwise warn)
     #[arg(
         long,
         global = true,

@@ -3,7 +3,7 @@
 use std::{io::Write as _, process::ExitCode, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use clap::CommandFactory as _;
+use clap::{ArgMatches, CommandFactory as _};
 use ottla_server::{
     DevCredentials, DevOptions, ExitReason, Loggers, recover_quorum, run_dev, run_server,
 };
@@ -13,14 +13,14 @@ use crate::{
     logging,
 };
 
-pub(crate) fn run(arguments: Arguments) -> ExitCode {
+pub(crate) fn run(arguments: Arguments, matches: &ArgMatches) -> ExitCode {
     match arguments.command {
-        Command::Server(server) => match logging::start(&arguments.logging) {
+        Command::Server(server) => match logging::start(&arguments.logging, "info") {
             Ok(loggers) => exit(&run_server(server.config, server.overrides, loggers)),
             Err(error) => exit(&ExitReason::Config(format!("{error:#}"))),
         },
         Command::Dev(dev) => {
-            let result = logging::start(&arguments.logging)
+            let result = logging::start(&arguments.logging, "warn,audit=warn")
                 .and_then(|loggers| run_dev_cluster(dev, loggers));
             exit(&result.unwrap_or_else(|error| ExitReason::Start(format!("{error:#}"))))
         }
@@ -47,14 +47,14 @@ pub(crate) fn run(arguments: Arguments) -> ExitCode {
             ExitCode::SUCCESS
         }
         Command::Client(client) => match logging::start_for_client(&arguments.logging) {
-            Ok(()) => run_client(client),
+            Ok(()) => run_client(client, matches),
             Err(error) => exit(&ExitReason::Config(format!("{error:#}"))),
         },
         Command::Completion(completion) => print_completion(&completion),
     }
 }
 
-fn run_client(command: ottla_cli::Command) -> ExitCode {
+fn run_client(command: ottla_cli::Command, matches: &ArgMatches) -> ExitCode {
     if let ottla_cli::Command::Quorum(quorum) = &command
         && let Some(it) = quorum.recovery()
     {
@@ -66,7 +66,7 @@ fn run_client(command: ottla_cli::Command) -> ExitCode {
         );
         return recovered.map_or_else(|reason| exit(&reason), |()| ExitCode::SUCCESS);
     }
-    ottla_cli::run(command)
+    ottla_cli::run(command, matches)
 }
 
 fn print_completion(arguments: &CompletionArguments) -> ExitCode {
@@ -97,6 +97,12 @@ fn exit(reason: &ExitReason) -> ExitCode {
     }
     reason.into()
 }
+
+const DEV_NEXT_STEPS: &str = "  ottla topic create orders
+  seq 10 | ottla produce orders
+  ottla consume orders --from-beginning --until-end
+
+Only warnings are logged; --log-level info shows more. Stop with Ctrl-C.";
 
 fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result<ExitReason> {
     // The temporary directory is deleted when its guard is dropped, after the cluster has stopped.
@@ -145,7 +151,12 @@ fn run_dev_cluster(arguments: DevArguments, loggers: Arc<dyn Loggers>) -> Result
         println!("schema registry: {scheme}://127.0.0.1:{}", http_port + 1);
         println!("console: {scheme}://127.0.0.1:{http_port}/");
         println!("metrics: {scheme}://127.0.0.1:{http_port}/metrics");
-        println!("data: {path} ({kept}); stop with ctrl-c");
+        println!("data: {path} ({kept})");
+        println!("\nTry, in another terminal:");
+        if options.port != 9092 {
+            println!("  export OTTLA_BOOTSTRAP={bootstrap}");
+        }
+        println!("{DEV_NEXT_STEPS}");
     });
     Ok(reason)
 }

@@ -26,8 +26,8 @@ use crate::{
 const FIXED: &str = "audit=info,openraft=off,h2=warn,hyper=warn,tonic=warn";
 
 /// Initializes server logging and the panic hook. Returns a handle for changing log levels.
-pub(crate) fn start(logging: &Logging) -> Result<Arc<ProcessLoggers>> {
-    let loggers = start_at(logging, "info")?;
+pub(crate) fn start(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
+    let loggers = start_at(logging, default_level)?;
     crate::panics::abort_on_panic();
     Ok(loggers)
 }

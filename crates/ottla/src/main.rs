@@ -9,7 +9,9 @@ mod panics;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
+
+use crate::arguments::Arguments;
 
 /// Largest allocation that glibc should serve from its heap. This covers record buffers; larger
 /// ones benefit from `mmap`, which grows them without copying.
@@ -17,8 +19,9 @@ const KEPT_BLOCK_BYTES: usize = 4 << 20;
 
 fn main() -> ExitCode {
     keep_freed_memory();
-    let arguments = arguments::Arguments::parse();
-    commands::run(arguments)
+    let matches = ottla_cli::parse_arguments(Arguments::command);
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    commands::run(arguments, &matches)
 }
 
 /// Allocates and frees one large block to raise glibc's dynamic mmap and trim thresholds (see

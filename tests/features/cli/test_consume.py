@@ -50,7 +50,7 @@ def test_partitions_are_chosen(world: World) -> None:
 
 def test_output_format_options(world: World) -> None:
     topic = world.topic("print", 1)
-    world.run("produce", topic, "-k", ":", "-H", "a=1", "--null", "-", stdin="k:v\n-:-\n")
+    world.run("produce", topic, "-K", ":", "-H", "a=1", "--null", "-", stdin="k:v\n-:-\n")
     equal(world.lines(topic, "-o", "key-value", "-k", "=", "--null", "nothing"), ["k=v", "nothing=nothing"], "pairs")
     out = world.run("consume", topic, "--from-beginning", "-n", 2, "--record-separator", "\\0").out
     equal(out, "v\0\0", "separator")

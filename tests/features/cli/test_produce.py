@@ -33,14 +33,14 @@ def test_lines_of_standard_input_and_of_files_become_records(world: World) -> No
 
 def test_keys_headers_and_partitions_are_set(world: World) -> None:
     topic = world.topic("keys")
-    world.run("produce", topic, "-k", ":", "-H", "source=test", "--null", "NULL", stdin="k1:v:1\nk2:NULL\n")
+    world.run("produce", topic, "-K", ":", "-H", "source=test", "--null", "NULL", stdin="k1:v:1\nk2:NULL\n")
     world.run("produce", topic, "--key", "fixed", "--partition", 2, stdin="v3\n")
     found = world.run("consume", topic, "--from-beginning", "--until-end", "-o", "json").out.splitlines()
     records = {record["key"]: record for record in map(json.loads, found)}
     equal((records["k1"]["value"], records["k2"]["value"]), ("v:1", None), "values")
     equal(records["k1"]["headers"], [{"key": "source", "value": "test"}], "headers")
     equal((records["fixed"]["partition"], records["fixed"]["value"]), (2, "v3"), "partition")
-    world.run("produce", topic, "-k", ":", stdin="no separator\n", exit=1)
+    world.run("produce", topic, "-K", ":", stdin="no separator\n", exit=1)
     world.run("produce", topic, "--partition", 9, stdin="x\n", exit=3)
 
 
@@ -59,7 +59,7 @@ def test_every_acknowledgement_and_every_codec_works(world: World) -> None:
 
 def test_binary_records_survive_base64_and_json(world: World) -> None:
     topic, copy = world.topic("binary", 1), world.topic("copy")
-    world.run("produce", topic, "--base64", "-k", ":", stdin="AP8=:AAECCg==\n")
+    world.run("produce", topic, "--base64", "-K", ":", stdin="AP8=:AAECCg==\n")
     shown = world.run("consume", topic, "--from-beginning", "--until-end", "-o", "key-value", "-k", ":", "--base64")
     equal(shown.out, "AP8=:AAECCg==\n", "base64")
     line = {"key": None, "value": "snow ☃ \u0000", "headers": [{"key": "h", "value_base64": "/w=="}],

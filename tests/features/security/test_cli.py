@@ -51,7 +51,7 @@ def test_acl_check_names_the_deciding_rule(admin: Cli) -> None:
     alice, check = admin.login("alice"), "acl check alice write --topic team.a"
     admin.run("topic create team.a")
     assert "denied" in admin.run(check, code=1)
-    alice.run("produce team.a", "no\n", code=1)
+    assert "`ottla acl add USER write --topic team.a`" in alice.run("produce team.a", "no\n", code=1)
     admin.run("acl add alice read,write --topic team. --prefixed")
     assert admin.json(check)[0]["acl"]["resource_name"] == "team."
     alice.run("produce team.a", "yes\n")
@@ -64,6 +64,8 @@ def test_acl_check_names_the_deciding_rule(admin: Cli) -> None:
     admin.run(f"acl delete {deny}", code=3)
     assert "super" in admin.run("acl check admin alter --cluster")
     assert alice.run("consume team.a --from-beginning --until-end") == "yes\n"
+    assert "`ottla acl add USER read --group billing`" in alice.run("consume team.a -g billing", code=1)
+    assert "SASL_AUTHENTICATION_FAILED" in alice.run("topic list -X sasl.mechanism=SCRAM-SHA-256", code=1)
 
 
 def test_quotas_are_set_and_deleted(admin: Cli) -> None:

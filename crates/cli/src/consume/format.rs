@@ -7,7 +7,7 @@ use ottla_client::ConsumerRecord;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{ConsumeArguments, Output, decode::Decoded};
+use super::{ConsumeArguments, Output, decode::Decoded, template::Template};
 use crate::{
     failure::{Failure, Outcome},
     text::to_base64,
@@ -16,6 +16,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct RecordFormat {
     output: Output,
+    template: Option<Template>,
     key_separator: String,
     record_separator: String,
     null: String,
@@ -64,6 +65,7 @@ impl RecordFormat {
     pub(super) fn new(arguments: &ConsumeArguments) -> RecordFormat {
         RecordFormat {
             output: arguments.output,
+            template: arguments.format.clone(),
             key_separator: arguments.key_separator.clone(),
             record_separator: arguments.record_separator.clone(),
             null: arguments.null.clone(),
@@ -77,6 +79,10 @@ impl RecordFormat {
         decoded: Decoded,
         out: &mut Vec<u8>,
     ) -> Outcome {
+        if let Some(template) = &self.template {
+            template.write(record, &|field, out| self.field(field, out), out);
+            return Ok(());
+        }
         match self.output {
             Output::Value => self.field(record.value.as_ref(), out),
             Output::KeyValue => {
@@ -166,6 +172,7 @@ mod tests {
     fn format(output: Output) -> RecordFormat {
         RecordFormat {
             output,
+            template: None,
             key_separator: "=".to_owned(),
             record_separator: "\n".to_owned(),
             null: "NULL".to_owned(),
@@ -195,6 +202,21 @@ mod tests {
             text(&encoded, &record(Some(b"\xff\0"), Some(b""))),
             "/wA==\n"
         );
+    }
+
+    #[test]
+    fn a_template_prints_the_fields_that_it_names() {
+        let format = RecordFormat {
+            template: Some("%t/%p@%o %T %k(%K)=%s(%S) 5%%\\n".parse().unwrap()),
+            ..format(Output::Value)
+        };
+        assert_eq!(
+            text(&format, &record(None, Some(b"v"))),
+            "t/3@7 1000 NULL(-1)=v(1) 5%\n"
+        );
+        for invalid in ["json", "%", "%x", "%v{hex}"] {
+            assert!(invalid.parse::<Template>().is_err(), "{invalid}");
+        }
     }
 
     #[test]

@@ -8,8 +8,9 @@ use super::ConsumeArguments;
 use crate::{
     failure::{Failure, Outcome},
     items::{TopicSlice, or_dash},
+    pattern::Pattern,
     session::Session,
-    topic::{offsets_of, partitions_of},
+    topic::{matching_topics, offsets_of, partitions_of},
 };
 
 /// Start and end offsets of the partitions to consume.
@@ -18,6 +19,26 @@ pub(super) struct Plan {
     pub(super) begin: BTreeMap<TopicPartition, i64>,
     /// End offsets at startup; empty without `--until-end`.
     pub(super) ends: BTreeMap<TopicPartition, i64>,
+}
+
+/// Replaces each glob or regular expression by the topics that match it, except for internal ones.
+pub(super) async fn expand_patterns(session: &Session, typed: &[String]) -> Outcome<Vec<String>> {
+    let mut names = Vec::new();
+    for text in typed {
+        let pattern: Pattern = text.parse().map_err(Failure::usage)?;
+        if pattern.literal().is_some() {
+            names.push(text.clone());
+            continue;
+        }
+        let mut topics = matching_topics(session, &[pattern]).await?;
+        topics.retain(|_, topic| !topic.is_internal);
+        if topics.is_empty() {
+            return Err(Failure::not_found(format!("no topic matches {text}"))
+                .hint("`ottla topic list` lists the topics"));
+        }
+        names.extend(topics.keys().map(ToString::to_string));
+    }
+    Ok(names)
 }
 
 pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Outcome<Plan> {
@@ -35,8 +56,13 @@ pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Out
         true => query_offsets(session, &partitions, OffsetSpec::Latest, isolation).await?,
         false => BTreeMap::new(),
     };
-    let begin = match arguments.group {
-        Some(_) => BTreeMap::new(),
+    let begin = match &arguments.group {
+        Some(group) => {
+            // A member would retry an unreachable coordinator forever, and silently.
+            let reached = session.admin.group_offsets(group, Some(&partitions)).await;
+            reached.map_err(|error| Failure::from(error).context(format!("group {group}")))?;
+            BTreeMap::new()
+        }
         None => begin(session, arguments, &partitions).await?,
     };
     Ok(Plan { begin, ends })

@@ -1,0 +1,79 @@
+//! The output template of `ottla consume -f`, with the placeholders of kcat and rpk.
+
+use std::str::FromStr;
+
+use bytes::Bytes;
+use ottla_client::ConsumerRecord;
+
+use crate::text::parse_separator;
+
+const PLACEHOLDERS: &str = "svktpoTdhSVK%";
+
+/// Text in which each `%` is followed by one of [`PLACEHOLDERS`].
+#[derive(Clone, Debug)]
+pub(super) struct Template(String);
+
+impl FromStr for Template {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Template, String> {
+        let help = "use %s value, %k key, %t topic, %p partition, %o offset, %T timestamp, %h headers, \
+                    %S and %K sizes, or %%";
+        if !text.contains('%') {
+            return Err(format!("there is no placeholder: {help}"));
+        }
+        let text = parse_separator(text)?;
+        let mut characters = text.chars().peekable();
+        while characters.any(|character| character == '%') {
+            // rpk's modifiers, such as `%v{hex}`, are not supported.
+            let is_known = characters
+                .next()
+                .is_some_and(|it| PLACEHOLDERS.contains(it));
+            if !is_known || characters.peek() == Some(&'{') {
+                return Err(format!("unknown placeholder: {help}"));
+            }
+        }
+        Ok(Template(text))
+    }
+}
+
+impl Template {
+    /// Appends a record to `out`. `field` appends a key, a value or a header's value.
+    pub(super) fn write(
+        &self,
+        record: &ConsumerRecord,
+        field: &dyn Fn(Option<&Bytes>, &mut Vec<u8>),
+        out: &mut Vec<u8>,
+    ) {
+        let size = |field: &Option<Bytes>| {
+            field
+                .as_ref()
+                .map_or("-1".into(), |it| it.len().to_string())
+        };
+        let mut bytes = self.0.bytes();
+        while let Some(byte) = bytes.next() {
+            if byte != b'%' {
+                out.push(byte);
+                continue;
+            }
+            match bytes.next() {
+                Some(b's' | b'v') => field(record.value.as_ref(), out),
+                Some(b'k') => field(record.key.as_ref(), out),
+                Some(b't') => out.extend(record.partition.topic.bytes()),
+                Some(b'p') => out.extend(record.partition.partition.to_string().bytes()),
+                Some(b'o') => out.extend(record.offset.to_string().bytes()),
+                Some(b'T' | b'd') => out.extend(record.timestamp.to_string().bytes()),
+                Some(b'S' | b'V') => out.extend(size(&record.value).bytes()),
+                Some(b'K') => out.extend(size(&record.key).bytes()),
+                Some(b'h') => {
+                    for (index, (key, value)) in record.headers.iter().enumerate() {
+                        out.extend((index > 0).then_some(b','));
+                        out.extend(key.iter().chain(b"="));
+                        field(value.as_ref(), out);
+                    }
+                }
+                _ => out.push(b'%'),
+            }
+        }
+    }
+}
