@@ -7,7 +7,6 @@
 # The `credentials` service generates a certificate authority and passwords once. Each of its runs prints the client
 # settings and renews the nodes' certificate, which they reload without a restart. Only that service mounts the
 # authority's key and the administrator's password; each broker mounts a volume with its own files.
-version: "2.4"
 
 x-secured: &secured
   command: ["server", "--config", "/etc/ottla/credentials/server.properties"]

@@ -25,6 +25,7 @@ mapfile -t nodes < <("${compose[@]}" "$@" ps --quiet broker-1 broker-2 broker-3)
 for _ in {1..120}; do
     if [ "$(docker inspect --format '{{.State.Health.Status}}' "${nodes[@]}" | grep --count --line-regexp healthy)" = 3 ]; then
         echo "Three nodes are ready on localhost:9092, and the console on port 8080."
+        echo "To reach the cluster while a node is down: export OTTLA_BOOTSTRAP=localhost:9092,localhost:19092,localhost:29092"
         exit
     fi
     sleep 1

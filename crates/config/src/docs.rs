@@ -36,8 +36,9 @@ environment, then the file, then the default.
   would be unsafe: listeners, and the SASL settings and `ssl.client.auth` of a listener that uses
   them, need a restart.
 - The listeners in `controller.listener.names` carry controller traffic; all others serve Kafka
-  clients. The inter-broker listener also serves replication, on the same port. Replication is not
-  authenticated and is exempt from the connection limits, so give untrusted clients another listener.
+  clients. The inter-broker listener also serves replication, on the same port. Nodes
+  [log in and are authorized](../operations/securing.md#connections-between-nodes) as that listener requires, and have
+  [connection limits](limits.md) of their own. Without an authorizer, any client of that listener can act as a node.
 
 A complete file for node 1 of 3:
 
