@@ -213,15 +213,7 @@ pub(crate) async fn stored_offsets(
 async fn describe(session: &Session, name: &str) -> Outcome<Described> {
     let group = existing(session, name).await?;
     let (committed, share_lags) = stored_offsets(session, name, group.kind == "share").await?;
-    let mut readers: BTreeMap<&TopicPartition, &GroupMember> = BTreeMap::new();
-    for member in &group.members {
-        readers.extend(
-            member
-                .assignment
-                .iter()
-                .map(|partition| (partition, member)),
-        );
-    }
+    let readers = readers(&group);
     let mut partitions: BTreeSet<TopicPartition> = committed
         .keys()
         .chain(readers.keys().copied())
@@ -283,6 +275,15 @@ async fn describe(session: &Session, name: &str) -> Outcome<Described> {
         blocking_transactions: blocking_transactions(session, &rows).await,
         partitions: rows,
     })
+}
+
+/// Returns the member of each assigned partition; in a share group, one of them.
+fn readers(group: &GroupDescription) -> BTreeMap<&TopicPartition, &GroupMember> {
+    let mut readers = BTreeMap::new();
+    for member in &group.members {
+        readers.extend(member.assignment.iter().map(|key| (key, member)));
+    }
+    readers
 }
 
 /// Optionally adds the other partitions of the same topics, and returns those that have a leader.
