@@ -9,6 +9,8 @@ use ottla_client::{AdminError, BrokerError, ErrorCode, RequestError, Transaction
 pub(crate) enum Exit {
     Failed,
     Usage,
+    /// A test neither passed nor failed.
+    NoVerdict,
     /// A named resource does not exist, or a filter matched nothing.
     NotFound,
     Partial,
@@ -22,7 +24,7 @@ impl Exit {
         match self {
             Exit::BrokenPipe => 0,
             Exit::Failed => 1,
-            Exit::Usage => 2,
+            Exit::Usage | Exit::NoVerdict => 2,
             Exit::NotFound => 3,
             Exit::Partial => 4,
             Exit::Interrupted => 130,
@@ -137,7 +139,7 @@ impl From<AdminError> for Failure {
                 let last = last.map(|last| format!("; last error: {last}"));
                 let message = format!("timed out{}", last.unwrap_or_default());
                 Failure::failed(message)
-                    .hint("check the brokers with `ottla cluster describe`, or raise --timeout")
+                    .hint("check the cluster with `ottla cluster health`, or raise --timeout")
             }
         }
     }
