@@ -76,7 +76,7 @@ impl Proxy {
             clock,
             ports: (brokers.iter().map(|(id, _, port)| (id.0, port.number()))).collect(),
             recorder: Mutex::new(Recorder::new(clock)),
-            owners: Mutex::default(),
+            owners: Default::default(),
             connections: TaskTracker::new(),
             stop: Default::default(),
         });
@@ -134,6 +134,11 @@ impl Proxy {
     /// Returns whether some client has produced or fetched successfully.
     pub fn has_traffic(&self) -> bool {
         self.shared.recorder.lock().has_traffic
+    }
+
+    /// Returns whether a broker has acknowledged a record.
+    pub fn has_acknowledgement(&self) -> bool {
+        self.shared.recorder.lock().has_acknowledgement
     }
 
     /// Closes the proxy, rereads what the clients wrote, and judges each client. Call it when the

@@ -42,8 +42,9 @@ pub(super) struct Shared {
     /// The proxy's port for each broker id.
     pub ports: BTreeMap<i32, u16>,
     pub recorder: Mutex<Recorder>,
-    /// The processes that connected last, which are the likeliest to connect again.
-    pub owners: Mutex<VecDeque<u32>>,
+    /// The processes that connected last, which are the likeliest to connect again. The lock is
+    /// held during a search, so that a burst of connections does not start a thread for each.
+    pub owners: tokio::sync::Mutex<VecDeque<u32>>,
     pub connections: TaskTracker,
     pub stop: CancellationToken,
 }
@@ -214,7 +215,8 @@ async fn write_frame(mut to: Writer<'_>, frame: &[u8]) -> std::io::Result<()> {
 /// Returns the process that opened the connection.
 async fn owner(shared: &Arc<Shared>, client: &TcpStream) -> Option<u32> {
     let (peer, local) = (client.peer_addr().ok()?, client.local_addr().ok()?);
-    let recent = shared.owners.lock().clone();
+    let mut owners = shared.owners.lock().await;
+    let recent = owners.clone();
     let search = move || {
         // Read only if no recent process has the socket. The newest processes come first.
         let all = std::iter::once(()).flat_map(|()| {
@@ -226,7 +228,6 @@ async fn owner(shared: &Arc<Shared>, client: &TcpStream) -> Option<u32> {
         (0..3).find_map(|_| socket_owner(peer, local, recent.iter().copied().chain(all.clone())))
     };
     let pid = tokio::task::spawn_blocking(search).await.ok()??;
-    let mut owners = shared.owners.lock();
     if !owners.contains(&pid) {
         owners.push_front(pid);
         owners.truncate(OWNERS_MAX);

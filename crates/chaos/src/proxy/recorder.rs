@@ -25,6 +25,7 @@ const GAPS_MAX: usize = 8;
 pub(super) struct Recorder {
     pub trace: Trace,
     pub has_traffic: bool,
+    pub has_acknowledgement: bool,
     /// Whether a connection began with something else than a Kafka frame.
     pub has_foreign_protocol: bool,
     /// Each client's idempotent batches that have failed and were not acknowledged since.

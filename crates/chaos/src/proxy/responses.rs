@@ -141,6 +141,7 @@ impl Recorder {
                 let outcome = match ErrorCode::from_code(row.error_code) {
                     Some(ErrorCode::None | ErrorCode::DuplicateSequenceNumber) => {
                         self.has_traffic = true;
+                        self.has_acknowledgement = true;
                         Outcome::Acknowledged((row.base_offset >= 0).then_some(row.base_offset))
                     }
                     _ => Outcome::Failed(row.error_code),
