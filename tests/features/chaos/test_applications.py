@@ -1,0 +1,80 @@
+"""`ottla chaos` passes the correct sample applications, and explains the mistakes of the others."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.kafka import kafka_home
+
+pytestmark = pytest.mark.full
+
+_SAMPLES = Path(__file__).parents[2] / "examples/chaos"
+_LANGUAGES = pytest.mark.parametrize("language", ["python", pytest.param("java", marks=pytest.mark.kafka_home)])
+# The old leader keeps appending records that its followers never get.
+_ISOLATION = "isolate leader:orders:0 for 5s\n"
+# The followers get records whose acknowledgements the leader does not live to see.
+_LOST_ACKNOWLEDGEMENTS = "delay leader:orders:0 for 4s by 400ms and kill leader:orders:0 for 1s after 3s\n"
+
+
+def _sample(language: str, mode: str) -> list[str | Path]:
+    if language == "python":
+        return [sys.executable, _SAMPLES / "orders.py", mode]
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{kafka_home()}/libs/*", _SAMPLES / "Orders.java", mode]
+
+
+def _run(binary: Path, directory: Path, scenario: str, command: list[str | Path], code: int) -> dict[str, Any]:
+    """Returns the report's clients by name."""
+    (directory / "scenario.txt").write_text(scenario)
+    result = subprocess.run(
+        [binary, "chaos", "-o", "json", "--topic", "orders", "--scenario", "scenario.txt", "--", *command],
+        cwd=directory, env=os.environ | {"TMPDIR": str(directory)},
+        stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,
+    )
+    assert result.returncode == code, result.stdout + result.stderr
+    return {client["name"]: client for client in json.loads(result.stdout)["clients"]}
+
+
+def _failures(client: dict[str, Any]) -> dict[str, str]:
+    """Returns the fix for each kind of failure."""
+    return {finding["kind"]: finding["fix"] for finding in client["findings"] if finding["is_failure"]}
+
+
+@_LANGUAGES
+def test_a_correct_application_survives_what_breaks_the_others(binary: Path, workspace: Path, language: str) -> None:
+    scenario = _ISOLATION + _LOST_ACKNOWLEDGEMENTS + "kill coordinator for 1s\n"
+    clients = _run(binary, workspace, scenario, _sample(language, "correct"), 0)
+    assert clients["checkout"]["roles"] == ["producer, acks=all, idempotent"]
+    assert clients["billing"]["roles"] == ["consumer in group billing"]
+    assert clients["checkout"]["records_acknowledged"] and clients["billing"]["records_delivered"]
+    assert None not in clients["checkout"]["stalls_ms"]
+
+
+@pytest.mark.parametrize("language", [
+    pytest.param("python", marks=pytest.mark.quick), pytest.param("java", marks=pytest.mark.kafka_home),
+])
+def test_acks_1_loses_acknowledged_records(binary: Path, workspace: Path, language: str) -> None:
+    clients = _run(binary, workspace, "wait 1s\n" + _ISOLATION, _sample(language, "acks-1"), 1)
+    assert _failures(clients["checkout"])["lost"] == "Set acks=all."
+    assert not _failures(clients["billing"])
+
+
+@_LANGUAGES
+def test_retries_without_idempotence_store_records_twice(binary: Path, workspace: Path, language: str) -> None:
+    clients = _run(binary, workspace, _LOST_ACKNOWLEDGEMENTS * 3, _sample(language, "no-idempotence"), 1)
+    failures = _failures(clients["checkout"])
+    assert "enable.idempotence=true" in failures["duplicated"] and "lost" not in failures
+
+
+@_LANGUAGES
+def test_the_report_says_that_it_cannot_see_a_commit_before_processing(
+    binary: Path, workspace: Path, language: str
+) -> None:
+    clients = _run(binary, workspace, "wait 10s\nkill leader for 1s\n", _sample(language, "commit-first"), 0)
+    (unknown,) = clients["billing"]["unknowns"]
+    assert "cannot see whether a record was processed before its offset was committed" in unknown
+    assert ("enable.auto.offset.store=false" if language == "python" else "commitSync()") in unknown
