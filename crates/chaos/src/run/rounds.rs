@@ -121,7 +121,12 @@ impl Engine<'_> {
 
     async fn wait_for_traffic(&self) -> Result {
         let deadline = Instant::now() + TRAFFIC_LIMIT;
-        while !self.proxy.has_traffic() {
+        // A fault before the first acknowledgement can lose nothing. But an application may only read.
+        let has_begun = || match self.plan.command {
+            Some(_) => self.proxy.has_traffic(),
+            None => self.proxy.has_acknowledgement(),
+        };
+        while !has_begun() {
             let is_running = self.sleep(Duration::from_millis(50)).await;
             if !is_running || Instant::now() >= deadline {
                 let when = match is_running {
