@@ -71,7 +71,7 @@ pub fn run(plan: Plan, hooks: Hooks) -> LocalBoxFuture<'static, Result<Outcome>>
     Box::pin(async move {
         let directory = tempfile::Builder::new().prefix("ottla-chaos-").tempdir();
         let directory = directory.context("create a temporary directory")?;
-        let cluster = open(&plan, directory.path()).await?;
+        let cluster = open(&plan, &hooks, directory.path()).await?;
         let mut outcome = Outcome {
             cluster: cluster.description(),
             workload: plan.command.as_ref().map_or("built-in".to_owned(), |it| {
@@ -101,10 +101,10 @@ pub fn run(plan: Plan, hooks: Hooks) -> LocalBoxFuture<'static, Result<Outcome>>
     })
 }
 
-async fn open(plan: &Plan, directory: &Path) -> Result<Box<dyn Cluster>> {
+async fn open(plan: &Plan, hooks: &Hooks, directory: &Path) -> Result<Box<dyn Cluster>> {
     Ok(match &plan.nodes {
         Nodes::Compose { file, project } => {
-            Box::new(Compose::attach(file, project.as_deref()).await?)
+            Box::new(Compose::attach(file, project.as_deref(), hooks.progress).await?)
         }
         Nodes::Processes { binary, overrides } => {
             let own = workload::OVERRIDES
@@ -112,7 +112,9 @@ async fn open(plan: &Plan, directory: &Path) -> Result<Box<dyn Cluster>> {
                 .filter(|_| plan.command.is_none());
             let own = own.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
             let overrides: Vec<_> = own.chain(overrides.iter().cloned()).collect();
-            Box::new(Processes::start(binary, directory, 3, &overrides).await?)
+            let processes = Processes::start(binary, directory, 3, &overrides).await?;
+            (hooks.progress)(&format!("the console is at {}", processes.console_url()));
+            Box::new(processes)
         }
     })
 }

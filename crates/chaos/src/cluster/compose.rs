@@ -60,15 +60,15 @@ struct Member {
 
 impl Compose {
     /// Finds the nodes of the project that was started from `file`, and first undoes the faults that a
-    /// killed run has left in it. `project` chooses among several such projects.
-    pub async fn attach(file: &Path, project: Option<&str>) -> Result<Compose> {
+    /// killed run has left in it, which it reports to `progress`. `project` chooses among several such projects.
+    pub async fn attach(file: &Path, project: Option<&str>, progress: fn(&str)) -> Result<Compose> {
         let docker = Docker::default();
         let project = discovery::project_of(&docker.containers().await?, file, project)?;
         let claim = SocketAddr::from_abstract_name(format!("{NETWORK_PREFIX}{project:.80}"))
             .and_then(|name| UnixDatagram::bind_addr(&name))
             .context(format_args!("another `ottla chaos` is testing {project}"))?;
         if undo_faults(&docker, &project).await? {
-            eprintln!("Undid the faults that an interrupted run had left in project {project}.");
+            progress("undid the faults that a killed run had left in the project");
         }
         let since = docker.run(&["info", "--format={{.SystemTime}}"]).await?;
         let mut compose = Compose {

@@ -16,13 +16,14 @@ const PORTS_PER_NODE: u16 = 6;
 pub(super) const NODES_MAX: u16 = 9;
 const ATTEMPTS: usize = 20;
 
-/// With another value for one of these, traffic would bypass the faults or data the run's directory.
-const FIXED_KEYS: [&str; 13] = [
+/// With another value for one of these, nodes would collide, or escape the faults or the run's directory.
+const FIXED_KEYS: [&str; 14] = [
     "advertised.listeners",
     "broker.id",
     "controller.listener.names",
     "controller.quorum.bootstrap.servers",
     "controller.quorum.voters",
+    "http.listener",
     "inter.broker.listener.name",
     "listener.security.protocol.map",
     "listeners",

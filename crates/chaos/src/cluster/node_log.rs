@@ -14,10 +14,10 @@ pub(super) fn describe_exit(status: &str, lines: impl Iterator<Item = String>) -
         is_exit_message = line.starts_with("ottla: ")
             || is_exit_message && !line.starts_with(|first: char| first.is_ascii_digit());
         if is_exit_message || line.contains(" ERROR ") || line.contains(r#""level":"ERROR""#) {
-            errors.push(line);
+            errors.push(line.trim().to_owned());
             errors.drain(..errors.len().saturating_sub(ERRORS_QUOTED));
         }
     }
     errors.insert(0, status.to_owned());
-    errors.join("\n  ")
+    errors.join("; ")
 }

@@ -227,6 +227,10 @@ impl Injection<'_> {
         let millis = began.elapsed().as_millis();
         let is_delayed = fault.kind.action == Action::Delay && began.elapsed() >= fault.latency;
         match response {
+            Ok(Ok(())) if is_delayed && !engine.cluster.supports_delay() => Some(format!(
+                "a request took {millis} ms; only the clients' traffic was delayed, not that \
+                 between the nodes"
+            )),
             Ok(Ok(())) if is_delayed => Some(format!("a request through it took {millis} ms")),
             Ok(Ok(())) => None,
             Ok(Err(error)) => (began.elapsed() >= fault.latency)

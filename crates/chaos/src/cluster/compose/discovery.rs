@@ -144,9 +144,9 @@ pub(super) async fn client_address(
         });
     }
     Err(ChaosError(format!(
-        "{} has no listener that a run can use from this host:\n  {}",
+        "{} has no listener that a run can use from this host: {}",
         container.name(),
-        reasons.join("\n  ")
+        reasons.join("; ")
     )))
 }
 

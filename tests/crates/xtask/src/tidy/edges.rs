@@ -133,7 +133,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // Checks operation histories independently of the implementation.
     ("ottla-verifier", &[]),
-    ("ottla-chaos", &["client", "records", "verifier", "wire"]),
+    (
+        "ottla-chaos",
+        &["client", "config", "records", "verifier", "wire"],
+    ),
     (
         "ottla-sim",
         &[
