@@ -27,7 +27,7 @@ const POLL: Duration = Duration::from_millis(50);
 const KILL_WAIT: Duration = Duration::from_secs(5);
 
 /// A running command.
-pub struct Application {
+pub(crate) struct Application {
     child: Child,
     /// Its process group, and those that its descendants have started. Empty once they have ended.
     groups: BTreeSet<i32>,
@@ -37,7 +37,7 @@ pub struct Application {
 
 /// How the command ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub(crate) enum Ending {
     /// It exited with code 0 by itself.
     Finished,
     /// It obeyed SIGTERM.
@@ -50,7 +50,7 @@ pub enum Ending {
 
 impl Application {
     /// Starts `command` with `KAFKA_BOOTSTRAP_SERVERS` set to `bootstrap`.
-    pub fn start(
+    pub(crate) fn start(
         command: &[OsString],
         bootstrap: &str,
         stdout: Stdio,
@@ -81,12 +81,12 @@ impl Application {
     }
 
     /// Waits until the command exits by itself. Cancel-safe, and repeatable.
-    pub async fn exited(&mut self) -> Ending {
+    pub(crate) async fn exited(&mut self) -> Ending {
         ending(self.child.wait().await, "")
     }
 
     /// Sends SIGTERM to all of the command's processes, and SIGKILL to those left after `grace`.
-    pub async fn stop(mut self, grace: Duration) -> Ending {
+    pub(crate) async fn stop(mut self, grace: Duration) -> Ending {
         let earlier = self.child.try_wait().transpose();
         self.signal(Signal::TERM);
         let is_graceful = timeout(grace, self.all_ended()).await.is_ok();

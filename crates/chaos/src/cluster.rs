@@ -9,13 +9,13 @@ mod relay;
 use async_trait::async_trait;
 use ottla_client::BrokerId;
 
-pub use self::{compose::Compose, processes::Processes};
+pub(crate) use self::{compose::Compose, processes::Processes};
 use crate::error::{ChaosError, Result};
-pub use crate::link::Link;
+pub(crate) use crate::link::Link;
 
 /// A node of the cluster.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub(crate) struct Node {
     pub id: BrokerId,
     /// `HOST:PORT` of a client listener that this process can reach. `None` without the broker role.
     pub address: Option<String>,
@@ -35,7 +35,7 @@ pub enum Halt {
 
 /// What the operating system or the container engine reports of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum State {
+pub(crate) enum State {
     Running,
     Frozen,
     /// With the exit status and the last errors of its log.
@@ -44,7 +44,7 @@ pub enum State {
 
 /// Starts, ends and disconnects nodes. Each call returns when it has taken effect.
 #[async_trait]
-pub trait Cluster: Send + Sync {
+pub(crate) trait Cluster: Send + Sync {
     /// Says what is tested, such as "3 processes".
     fn description(&self) -> String;
     fn nodes(&self) -> &[Node];

@@ -7,9 +7,9 @@ use std::fmt::Display;
 #[error("{0}")]
 pub struct ChaosError(pub String);
 
-pub type Result<T = ()> = std::result::Result<T, ChaosError>;
+pub(crate) type Result<T = ()> = std::result::Result<T, ChaosError>;
 
-pub trait Context<T> {
+pub(crate) trait Context<T> {
     /// Prefixes the error with the step that failed, verb first.
     fn context(self, step: impl Display) -> Result<T>;
 }

@@ -1,21 +1,32 @@
-//! Injects faults into a cluster, and checks what its clients lose (`ottla chaos`).
+//! Injects faults into a cluster, and checks what its clients lose (`ottla chaos`, ADR 39).
+//!
+//! ```text
+//! application or built-in workload ──► proxy ──► node ◄── relay ──► node
+//! ```
+//!
+//! # Invariants
+//! * A run passes only with evidence that its faults took effect and that its clients met them.
+//! * No fault exceeds what the cluster promises to survive, unless the plan allows it.
+//! * Every fault is undone, however the run ends.
+//!
+//! Start with [`Plan`], then [`run()`].
 
-pub mod application;
-pub mod clock;
-pub mod cluster;
+mod application;
+mod clock;
+mod cluster;
 mod diagnosis;
-pub mod error;
-pub mod link;
-pub mod observed;
-pub mod proxy;
-pub mod socket_owner;
+mod error;
 mod fault;
+mod link;
+mod observed;
 mod outcome;
+mod proxy;
 mod report;
 mod run;
 mod safety;
 mod scenario;
 mod schedule;
+mod socket_owner;
 mod workload;
 
 pub use fault::KINDS;

@@ -19,7 +19,7 @@ const CHUNKS_IN_FLIGHT: usize = 256;
 
 /// The network between a node and the other nodes, or between a node and the clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Link {
+pub(crate) enum Link {
     #[default]
     Healthy,
     /// No byte passes and no connection is closed.
@@ -30,11 +30,11 @@ pub enum Link {
 
 /// The links that a connection crosses. Any of them cuts it, and the longest delay applies.
 #[derive(Clone, Debug)]
-pub struct Route(pub Vec<watch::Receiver<Link>>);
+pub(crate) struct Route(pub Vec<watch::Receiver<Link>>);
 
 impl Route {
     /// Waits until something that was sent at `sent` reaches the other side. Cancel-safe.
-    pub async fn arrival(&mut self, sent: Instant) {
+    pub(crate) async fn arrival(&mut self, sent: Instant) {
         loop {
             let (mut is_cut, mut delay) = (false, Duration::ZERO);
             for link in &mut self.0 {
@@ -66,7 +66,7 @@ impl Route {
     ///
     /// # Errors
     /// `to` cannot be written.
-    pub async fn pass(
+    pub(crate) async fn pass(
         mut self,
         from: &mut (dyn AsyncRead + Send + Unpin),
         to: &mut (dyn AsyncWrite + Send + Unpin),

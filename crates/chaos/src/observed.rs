@@ -6,7 +6,7 @@ use crate::clock::RunMs;
 
 /// The traffic of all clients of a run.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Observed {
+pub(crate) struct Observed {
     pub clients: Vec<Client>,
     /// Why there can be no verdict, such as "no client produced or fetched during a fault".
     pub gaps: Vec<String>,
@@ -50,7 +50,7 @@ pub struct Finding {
 
 /// From the start of a fault until the cluster had recovered.
 #[derive(Clone, Copy, Debug)]
-pub struct Window {
+pub(crate) struct Window {
     pub start_ms: RunMs,
     pub end_ms: RunMs,
 }

@@ -46,7 +46,7 @@ use crate::{
 const DRAIN: Duration = Duration::from_secs(2);
 
 /// One loopback listener per broker. Dropping it closes all connections.
-pub struct Proxy {
+pub(crate) struct Proxy {
     shared: Arc<Shared>,
     links: BTreeMap<BrokerId, watch::Sender<Link>>,
     listeners: TaskTracker,
@@ -55,7 +55,7 @@ pub struct Proxy {
 
 /// What the clients have used so far.
 #[derive(Clone, Debug, Default)]
-pub struct InUse {
+pub(crate) struct InUse {
     /// The most written ones first.
     pub partitions: Vec<TopicPartition>,
     pub groups: Vec<String>,
@@ -64,7 +64,7 @@ pub struct InUse {
 
 impl Proxy {
     /// Listens for each of `nodes` that is a broker. The nodes need not be up.
-    pub async fn start(nodes: &[Node], clock: Clock) -> Result<Proxy> {
+    pub(crate) async fn start(nodes: &[Node], clock: Clock) -> Result<Proxy> {
         let mut brokers = Vec::new();
         for node in nodes {
             if let Some(address) = node.address.clone() {
@@ -101,19 +101,19 @@ impl Proxy {
     }
 
     /// Returns the value for `bootstrap.servers`.
-    pub fn bootstrap(&self) -> String {
+    pub(crate) fn bootstrap(&self) -> String {
         let ports = self.shared.ports.values();
         Vec::from_iter(ports.map(|port| format!("{}:{port}", addresses::HOST))).join(",")
     }
 
     /// Changes the network between the clients and `node`.
-    pub fn set_link(&self, node: BrokerId, link: Link) {
+    pub(crate) fn set_link(&self, node: BrokerId, link: Link) {
         if let Some(sender) = self.links.get(&node) {
             sender.send_replace(link);
         }
     }
 
-    pub fn in_use(&self) -> InUse {
+    pub(crate) fn in_use(&self) -> InUse {
         let trace = &self.shared.recorder.lock().trace;
         let mut partitions = Vec::from_iter(trace.partitions.iter().filter(|(_, traffic)| {
             !traffic.is_deleted && (traffic.is_used() || !traffic.first_positions.is_empty())
@@ -132,18 +132,18 @@ impl Proxy {
     }
 
     /// Returns whether some client has produced or fetched successfully.
-    pub fn has_traffic(&self) -> bool {
+    pub(crate) fn has_traffic(&self) -> bool {
         self.shared.recorder.lock().has_traffic
     }
 
     /// Returns whether a broker has acknowledged a record.
-    pub fn has_acknowledgement(&self) -> bool {
+    pub(crate) fn has_acknowledgement(&self) -> bool {
         self.shared.recorder.lock().has_acknowledgement
     }
 
     /// Closes the proxy, rereads what the clients wrote, and judges each client. Call it when the
     /// clients have stopped and the cluster has recovered. `config` reaches the nodes directly.
-    pub async fn finish(self, config: &ClientConfig, faults: &[Window]) -> Result<Observed> {
+    pub(crate) async fn finish(self, config: &ClientConfig, faults: &[Window]) -> Result<Observed> {
         let shared = &self.shared;
         for link in self.links.values() {
             link.send_replace(Link::Healthy);

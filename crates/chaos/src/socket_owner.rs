@@ -7,7 +7,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 /// Returns the first of the processes `candidates` that has the socket from `peer` to `local`.
 ///
 /// Blocks on `/proc`. `None` if the socket is closed, or its process belongs to another user.
-pub fn socket_owner(
+pub(crate) fn socket_owner(
     peer: SocketAddr,
     local: SocketAddr,
     candidates: impl IntoIterator<Item = u32>,

@@ -38,7 +38,7 @@ const NETWORKS_LABEL: &str = "ottla.chaos.networks";
 /// Longer than `ottla.shutdown.timeout.ms`. Docker's default is 10 s.
 const STOP_LIMIT_S: &str = "60";
 
-pub struct Compose {
+pub(crate) struct Compose {
     docker: Docker,
     project: String,
     nodes: Vec<Node>,
@@ -61,7 +61,11 @@ struct Member {
 impl Compose {
     /// Finds the nodes of the project that was started from `file`, and first undoes the faults that a
     /// killed run has left in it, which it reports to `progress`. `project` chooses among several such projects.
-    pub async fn attach(file: &Path, project: Option<&str>, progress: fn(&str)) -> Result<Compose> {
+    pub(crate) async fn attach(
+        file: &Path,
+        project: Option<&str>,
+        progress: fn(&str),
+    ) -> Result<Compose> {
         let docker = Docker::default();
         let project = discovery::project_of(&docker.containers().await?, file, project)?;
         let claim = SocketAddr::from_abstract_name(format!("{NETWORK_PREFIX}{project:.80}"))

@@ -37,7 +37,7 @@ const EXIT_LIMIT: Duration = Duration::from_secs(120);
 /// All that a node gets of the user's environment, where `KAFKA_*` would be configuration.
 const INHERITED_VARIABLES: [&str; 3] = ["LD_LIBRARY_PATH", "RUST_BACKTRACE", "TMPDIR"];
 
-pub struct Processes {
+pub(crate) struct Processes {
     binary: PathBuf,
     layout: Layout,
     nodes: Vec<Node>,
@@ -70,7 +70,7 @@ impl Processes {
     ///
     /// The kernel kills a node when the thread that started it ends, so this and
     /// [`Cluster::start`] must not run on the blocking pool.
-    pub async fn start(
+    pub(crate) async fn start(
         binary: &Path,
         directory: &Path,
         count: usize,
@@ -118,7 +118,7 @@ impl Processes {
     }
 
     /// Returns the address of the first node's console.
-    pub fn console_url(&self) -> String {
+    pub(crate) fn console_url(&self) -> String {
         format!("http://{}/", self.layout.addresses(1).http)
     }
 
