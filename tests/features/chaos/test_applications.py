@@ -58,7 +58,9 @@ def test_a_correct_application_survives_what_breaks_the_others(binary: Path, wor
     pytest.param("python", marks=pytest.mark.quick), pytest.param("java", marks=pytest.mark.kafka_home),
 ])
 def test_acks_1_loses_acknowledged_records(binary: Path, workspace: Path, language: str) -> None:
-    clients = _run(binary, workspace, "wait 1s\n" + _ISOLATION, _sample(language, "acks-1"), 1)
+    # A JVM that has only just started may send nothing during the first round.
+    scenario = "wait 1s\n" + _ISOLATION * (1 if language == "python" else 3)
+    clients = _run(binary, workspace, scenario, _sample(language, "acks-1"), 1)
     assert _failures(clients["checkout"])["lost"] == "Set acks=all."
     assert not _failures(clients["billing"])
 
