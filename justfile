@@ -77,7 +77,7 @@ verify HISTORY:
 
 # Injects random faults into three nodes under load and verifies the history.
 chaos MINUTES="10" *ARGUMENTS="":
-    {{ cargo }} build --profile {{ profile }} --package ottla --package ottla-verifier --package ottla-chaos
+    {{ cargo }} build --profile {{ profile }} --package ottla --package ottla-verifier --package ottla-chaos-workload
     tests/python.sh -m faults.chaos --minutes {{ MINUTES }} {{ ARGUMENTS }}
 
 # Simulates ROUNDS simultaneous power failures of three nodes under load.

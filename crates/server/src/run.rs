@@ -140,22 +140,19 @@ async fn serve(
     let preflights = checks.collect::<Result<Vec<_>, ExitReason>>()?;
     let stopping = CancellationToken::new();
     // Start the nodes concurrently, because the quorum forms only when all voters are running.
-    let starts =
-        configs
-            .into_iter()
-            .zip(bound)
-            .zip(preflights)
-            .map(|((config, bound), (preflight, files))| {
-                Node::start(
-                    config,
-                    bound,
-                    Arc::clone(&loggers),
-                    control,
-                    preflight,
-                    files,
-                    &stopping,
-                )
-            });
+    let starts = configs.into_iter().zip(bound).zip(preflights).map(
+        |((config, bound), (preflight, files))| {
+            Node::start(
+                config,
+                bound,
+                Arc::clone(&loggers),
+                control,
+                preflight,
+                files,
+                &stopping,
+            )
+        },
+    );
     let mut starting = std::pin::pin!(futures::future::try_join_all(starts));
     let mut nodes = tokio::select! {
         nodes = &mut starting => nodes?,

@@ -42,12 +42,12 @@ _CLOSE_LIMIT_S = 30.0
 
 
 def program() -> Path:
-    """Returns the path of the `ottla-chaos` workload program, by default next to the binary under test."""
-    return Path(os.environ.get("OTTLA_CHAOS", default_binary().with_name("ottla-chaos")))
+    """Returns the path of the `ottla-chaos-workload` workload program, by default next to the binary under test."""
+    return Path(os.environ.get("OTTLA_CHAOS", default_binary().with_name("ottla-chaos-workload")))
 
 
 def require_program() -> None:
-    """Exits with a build hint if `ottla-chaos` is missing."""
+    """Exits with a build hint if `ottla-chaos-workload` is missing."""
     if not program().is_file():
         sys.exit(build_hint(program()))
 
@@ -84,7 +84,7 @@ class Load:
         self._tail = Tail(bootstrap, THEIRS, Polls(history, f"reader-{THEIRS}", THEIRS, number_in), debug)
         self.group = Group(GROUP, bootstrap, THEIRS, PARTITIONS, directory, config=SHORT_TIMEOUTS)
         topics.create(bootstrap, keyed.KEYED, keyed.PARTITIONS, {**ANY_TIME, **config, **keyed.CONFIG})
-        #: The `ottla-chaos` processes, by log file.
+        #: The `ottla-chaos-workload` processes, by log file.
         self._ours: dict[Path, subprocess.Popen[bytes]] = {}
         for topic, partitions, workload in ((OURS, PARTITIONS, []), (keyed.KEYED, keyed.PARTITIONS, ["keyed"])):
             command = [str(program()), bootstrap, topic, str(partitions), str(int(rate)), str(history.path), *workload]
@@ -98,7 +98,7 @@ class Load:
             self.group.start(f"member-{number}", host, *MEMBERS[kind])
         self._steady.__enter__()
         self._tail.start()
-        until("ottla-chaos started", 60, lambda: all("begun" in log.read_text() for log in self._ours))
+        until("the workload started", 60, lambda: all("begun" in log.read_text() for log in self._ours))
         until("acknowledgements", 60, lambda: self._steady.acks.acked > PARTITIONS)
         self.group.settle(60)
         return self
@@ -131,9 +131,9 @@ class Load:
             try:
                 code = process.wait(_FINISH_LIMIT_S)
             except subprocess.TimeoutExpired:
-                return [*found, f"ottla-chaos did not finish: {_last_errors(log)}"]
+                return [*found, f"the workload did not finish: {_last_errors(log)}"]
             if code != 0:
-                found.append(f"ottla-chaos exited with code {code}: {_last_errors(log)}")
+                found.append(f"the workload exited with code {code}: {_last_errors(log)}")
         reading = verdict.read(self.group)
         recorded.write(self._history.path, self.group)
         return found + reading.violations[:20]

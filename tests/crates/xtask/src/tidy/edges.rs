@@ -254,6 +254,8 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("ottla", &["config", "server", "cli"]),
+    // Ottla's client in the chaos tests that need root.
+    ("ottla-chaos-workload", &["client", "verifier"]),
     ("xtask", &["config"]),
 ];
 
@@ -283,6 +285,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-cli",
             "ottla",
             "ottla-chaos",
+            "ottla-chaos-workload",
         ],
     ),
     (
@@ -323,7 +326,10 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "xtask",
         ],
     ),
-    ("anyhow", &["ottla", "ottla-costs", "xtask"]),
+    (
+        "anyhow",
+        &["ottla", "ottla-chaos-workload", "ottla-costs", "xtask"],
+    ),
 ];
 
 pub(crate) fn check() -> Result<Vec<String>> {
