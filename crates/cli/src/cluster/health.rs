@@ -53,12 +53,13 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
             .unwrap_or_default()
             .saturating_sub(began.elapsed());
         if obstacles.is_empty() || left.is_zero() {
-            match session.format {
-                Format::Json => print_json(&to_json(&health, arguments.safe_to_stop))?,
-                Format::Table => show(&health, arguments.safe_to_stop, &obstacles)?,
-            }
+            let shown = match session.format {
+                Format::Json => print_json(&to_json(&health, arguments.safe_to_stop)),
+                Format::Table => show(&health, arguments.safe_to_stop, &obstacles),
+            };
+            // A closed pipe counts as success, and must not replace a negative verdict.
             return match obstacles.is_empty() {
-                true => Ok(()),
+                true => shown,
                 false => Err(Failure::already_reported(Exit::Failed)),
             };
         }
