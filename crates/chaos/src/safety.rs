@@ -52,6 +52,10 @@ pub(crate) fn risk(round: &Round, facts: &Facts) -> Option<String> {
     if has(Loss::Disk) && hits_several {
         return Some("a wipe is safe only while all other nodes are healthy (P-14)".to_owned());
     }
+    if has(Loss::Disk) && round.faults.iter().any(|fault| !fault.after.is_zero()) {
+        let reason = "a wipe must follow its health check at once: use `wait`, not `after` (P-14)";
+        return Some(reason.to_owned());
+    }
     if has(Loss::Disk) && facts.voters < 3 {
         return Some(format!(
             "the quorum has {} of the 3 voters that it needs to survive a lost disk (P-30)",
@@ -101,6 +105,7 @@ mod tests {
             ("wipe all for 1s", none, "P-14"),
             ("wipe 1 for 1s and wipe 2 for 1s", none, "P-14"),
             ("isolate 1 for 9s and wipe 2 for 1s", none, "P-14"),
+            ("wipe 1 for 1s after 10m", none, "P-14"),
             ("wipe 1 for 1s", single, "P-14"),
             ("power 1 for 1s", single, ""),
             ("power 1 for 1s", page, ""),

@@ -94,7 +94,7 @@ pub struct ChaosArguments {
     /// Use the running cluster of this compose file, instead of starting three nodes
     #[arg(long, value_name = "FILE", help_heading = "Cluster")]
     compose: Option<PathBuf>,
-    /// The compose project, if it was started with another name than its default
+    /// The compose project, if it was started with another name than its default (required for wipe)
     #[arg(
         long,
         value_name = "NAME",
@@ -179,7 +179,11 @@ async fn execute(arguments: &ChaosArguments) -> Outcome<ottla_chaos::Outcome> {
     plan.check().map_err(|error| Failure::usage(error.0))?;
     check_writable(&arguments.report)?;
     if let Some(file) = arguments.compose.as_ref().filter(|_| plan.wipes()) {
-        let action = format!("erase the disks of nodes of {}", file.display());
+        // Several projects can share a file, and the running one may not be the one that is meant.
+        let project = arguments.project_name.as_ref().ok_or_else(|| {
+            Failure::usage("a wipe needs --project-name; `docker compose ls` lists the projects")
+        })?;
+        let action = format!("erase the disks of nodes of {project} ({})", file.display());
         arguments.confirm.require(&action)?;
     }
     let (mut signals, mut hangup) = (Signals::new()?, signal(SignalKind::hangup())?);

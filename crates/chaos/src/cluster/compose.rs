@@ -84,11 +84,30 @@ impl Compose {
             _claim: claim,
         };
         compose.discover().await?;
+        compose.check_engine_is_local().await?;
         if let Err(error) = compose.create_networks().await {
             let _ = compose.close().await;
             return Err(error);
         }
         Ok(compose)
+    }
+
+    /// Otherwise the faults would hit one cluster, and the health checks another on this host.
+    async fn check_engine_is_local(&self) -> Result {
+        let query = ["context", "inspect", "--format={{.Endpoints.docker.Host}}"];
+        let engine = self.docker.run(&query).await?;
+        let is_local = |address: &str| {
+            let hosts = ["localhost:", "127.", "[::1]"];
+            hosts.iter().any(|host| address.starts_with(host))
+        };
+        let mut addresses = self.nodes.iter().filter_map(|it| it.address.as_deref());
+        if !engine.starts_with("unix://") && addresses.any(is_local) {
+            return Err(ChaosError(format!(
+                "the containers run on {}, but advertise this host: run `ottla chaos` there",
+                engine.trim()
+            )));
+        }
+        Ok(())
     }
 
     async fn discover(&mut self) -> Result {
@@ -111,6 +130,7 @@ impl Compose {
                 )));
             }
             let configured = discovery::configuration(&self.docker, container).await?;
+            wipe::check_survives_restart(container, &configured)?;
             let (id, roles) = (configured.server.node_id, configured.server.roles);
             let mut address = None;
             if roles.broker {

@@ -37,6 +37,9 @@ pub(super) struct Forward {
 pub(super) struct Relay {
     hosts: Vec<Host>,
     connections: TaskTracker,
+    /// Held during a search for a connection's process. Under load, peers reconnect faster than
+    /// parallel searches end.
+    search: tokio::sync::Mutex<()>,
 }
 
 struct Host {
@@ -67,6 +70,7 @@ impl Relay {
         Arc::new(Relay {
             hosts: forwards.into_iter().map(host).collect(),
             connections: TaskTracker::new(),
+            search: tokio::sync::Mutex::default(),
         })
     }
 
@@ -164,6 +168,7 @@ impl Relay {
 
     async fn source_of(&self, inbound: &TcpStream) -> Option<usize> {
         let (peer, local) = (inbound.peer_addr().ok()?, inbound.local_addr().ok()?);
+        let _turn = self.search.lock().await;
         let pids: Vec<_> = (self.hosts.iter().map(|host| host.status.lock().pid)).collect();
         let search = move || {
             let lookup = |_| socket_owner(peer, local, pids.iter().flatten().copied());

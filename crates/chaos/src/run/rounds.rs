@@ -96,6 +96,12 @@ impl Engine<'_> {
                     return Err(ChaosError(skipped));
                 }
                 self.progress(&skipped);
+                // A run cannot pass without a fault that the user named.
+                let list = match &self.plan.faults {
+                    Faults::Seeded { choices, .. } if choices.is_empty() => &mut outcome.notes,
+                    Faults::Seeded { .. } | Faults::Scenario(_) => &mut outcome.gaps,
+                };
+                list.push(skipped);
                 continue;
             }
             outcome.scenario += &scenario::print(std::slice::from_ref(&round));

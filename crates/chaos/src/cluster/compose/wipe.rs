@@ -58,9 +58,32 @@ fn check(node: &Container, directory: &Path, file: Option<&Path>, all: &[Contain
     }
 }
 
+/// Fails if the node's data is on a tmpfs, where every kill would be a wipe.
+pub(super) fn check_survives_restart(node: &Container, configured: &Configured) -> Result {
+    let listed = node.0["HostConfig"]["Tmpfs"].as_object().into_iter();
+    let listed = listed.flat_map(|paths| paths.keys().map(String::as_str));
+    let mounts = super::docker::items(&node.0["Mounts"]).filter(|it| it["Type"] == "tmpfs");
+    let mut paths = listed.chain(mounts.map(|it| text(&it["Destination"])));
+    let data = directories(configured);
+    match paths.find(|path| data.iter().any(|directory| directory.starts_with(path))) {
+        Some(path) => Err(ChaosError(format!(
+            "{} keeps its data on the tmpfs {path}, which every restart erases: use a volume",
+            node.name()
+        ))),
+        None => Ok(()),
+    }
+}
+
 pub(super) async fn wipe(docker: &Docker, node: &Container, configured: &Configured) -> Result {
     if let Some(obstacle) = obstacle(node, configured, &docker.containers().await?) {
         return Err(ChaosError(format!("nothing was wiped: {obstacle}")));
+    }
+    // The directory was derived from the container's configuration, which a script can override.
+    if configured.server.roles.broker {
+        let marker = configured.server.log_dir.join("meta.properties");
+        let marker = format!("{}:{}", node.id(), marker.display());
+        let found = docker.run(&["cp", &marker, "-"]).await;
+        found.map_err(|error| ChaosError(format!("nothing was wiped: {error}")))?;
     }
     let user = format!("--user={}", text(&node.0["Config"]["User"]));
     let volumes = format!("--volumes-from={}", node.id());
