@@ -147,10 +147,11 @@ impl ClassicGroup {
         let state = self.state;
         let generation_stored = self.generation_stored;
         let is_leader = self.is_leader(member_id);
-        let known = self
-            .members
-            .get(member_id)
-            .filter(|_| state != GroupState::PreparingRebalance);
+        // Subscriptions can be large, so only a request that starts a rebalance parses them.
+        self.check_member(member_id, request.group_instance_id.as_deref())?;
+        let known = self.members.get(member_id).filter(|member| {
+            state != GroupState::PreparingRebalance && member.protocols != request.protocols
+        });
         let cause = match known.is_none_or(|member| self.has_same_subscription(member, request)) {
             true => RebalanceCause::Rejoined,
             false => RebalanceCause::SubscriptionChanged,
