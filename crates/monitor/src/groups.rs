@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use ottla_coordinator::CommittedGroup;
@@ -18,6 +21,10 @@ const HISTORY_MAX: usize = 90;
 /// The number of partitions without a commit that one measurement lists. Any more are only counted,
 /// because a small subscription can name very many partitions.
 const UNCOMMITTED_MAX: usize = 100_000;
+/// The bytes of subscriptions that one measurement parses on the coordinator's task, in total and
+/// for one group. The lag of any other group counts as partial.
+const SUBSCRIPTION_BYTES_MAX: usize = 2 << 20;
+const GROUP_SUBSCRIPTION_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) type Groups = BTreeMap<String, GroupLag>;
 
@@ -28,6 +35,7 @@ pub(crate) async fn read_committed(
     ids: Option<BTreeSet<String>>,
 ) -> Result<Groups, GroupError> {
     let scanned = Arc::clone(&image);
+    let bytes_left = Arc::new(AtomicUsize::new(SUBSCRIPTION_BYTES_MAX));
     let scan = coordinator.scan(move |coordinator| {
         let (image, mut groups) = (&scanned, Vec::new());
         for listing in coordinator.list() {
@@ -40,7 +48,13 @@ pub(crate) async fn read_committed(
             let stored = coordinator.committed().group(&listing.group_id);
             let partitions = stored.map_or_else(Vec::new, |stored| partitions(stored, image));
             let committed = partitions.chunk_by(|a, b| a.topic == b.topic);
-            let subscribed = coordinator.subscribed_topics(&listing.group_id).into_iter();
+            let bytes = coordinator.subscription_bytes(&listing.group_id);
+            let is_parsed = bytes <= bytes_left.load(Relaxed).min(GROUP_SUBSCRIPTION_BYTES_MAX);
+            let subscribed = is_parsed.then(|| {
+                bytes_left.fetch_sub(bytes, Relaxed);
+                coordinator.subscribed_topics(&listing.group_id)
+            });
+            let subscribed = subscribed.into_iter().flatten();
             let existing = subscribed.filter(|name| image.topic_ids.contains_key(name));
             let mut topics: BTreeSet<Arc<str>> = existing.map(Arc::from).collect();
             topics.extend(committed.map(|rows| Arc::clone(&rows[0].topic)));
@@ -50,6 +64,7 @@ pub(crate) async fn read_committed(
                 members: listing.members,
                 topics: topics.into_iter().collect(),
                 partitions,
+                unknown_partitions: usize::from(!is_parsed),
                 ..GroupLag::default()
             };
             // A group that only stores offsets may read single partitions of a topic.

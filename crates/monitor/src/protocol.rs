@@ -180,6 +180,14 @@ impl Report {
 
 fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
     let lag = |Lag { records, seconds }| proto::Lag { records, seconds };
+    let rows = group.partitions.into_iter().map(|it| proto::PartitionLag {
+        topic: it.topic.as_ref().into(),
+        partition: it.partition,
+        committed: it.committed.unwrap_or(NO_OFFSET),
+        high_watermark: it.high_watermark,
+        lag: it.lag.map(lag),
+    });
+    let (uncommitted, partitions) = rows.partition(|it| it.committed == NO_OFFSET);
     proto::Group {
         id,
         kind: group.kind,
@@ -188,13 +196,8 @@ fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
         topics: map(group.topics, |topic| topic.as_ref().into()),
         lag: Some(lag(group.lag)),
         unknown_partitions: group.unknown_partitions as u64,
-        partitions: map(group.partitions, |it| proto::PartitionLag {
-            topic: it.topic.as_ref().into(),
-            partition: it.partition,
-            committed: it.committed.unwrap_or(NO_OFFSET),
-            high_watermark: it.high_watermark,
-            lag: it.lag.map(lag),
-        }),
+        partitions,
+        uncommitted,
         history: map(group.history, |it| proto::LagSample {
             time_ms: it.time_ms,
             lag: Some(lag(it.lag)),
@@ -202,7 +205,9 @@ fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
     }
 }
 
-fn decode_group(group: proto::Group) -> (String, GroupLag) {
+fn decode_group(mut group: proto::Group) -> (String, GroupLag) {
+    group.partitions.append(&mut group.uncommitted);
+    (group.partitions).sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     let lag = |proto::Lag { records, seconds }| Lag { records, seconds };
     let decoded = GroupLag {
         kind: group.kind,

@@ -54,6 +54,11 @@ impl ClassicGroup {
         Some(topics)
     }
 
+    pub(crate) fn subscription_bytes(&self) -> usize {
+        let protocols = self.members.values().flat_map(|member| &member.protocols);
+        protocols.map(|protocol| protocol.metadata.len()).sum()
+    }
+
     /// Returns when the group entered its current state. A timestamp of zero is unknown.
     pub(crate) fn state_since(&self) -> (MonotonicMs, WallClockMs) {
         (self.state_since, self.state_timestamp)

@@ -46,6 +46,15 @@ impl Coordinator {
         }
     }
 
+    /// Returns the size in bytes of what [`Self::subscribed_topics`] reads, without parsing it.
+    pub fn subscription_bytes(&self, group_id: &str) -> usize {
+        match self.groups.get(group_id).map(Group::kind) {
+            Some(Kind::Managed(group)) => group.membership.subscription_bytes(),
+            Some(Kind::Classic(group)) if group.is_consumer_group() => group.subscription_bytes(),
+            Some(Kind::Classic(_)) | None => 0,
+        }
+    }
+
     /// Returns the topics that a group's members subscribe to, as far as the broker can parse them.
     pub fn subscribed_topics(&self, group_id: &str) -> BTreeSet<String> {
         match self.groups.get(group_id).map(Group::kind) {

@@ -95,4 +95,8 @@ impl Membership {
             .cloned()
             .collect()
     }
+
+    pub(crate) fn subscription_bytes(&self) -> usize {
+        self.profile_bytes
+    }
 }

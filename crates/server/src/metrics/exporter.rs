@@ -143,9 +143,12 @@ impl Exporter {
                 .map(move |rows| {
                     let committed = || rows.iter().filter(|row| row.committed.is_some());
                     let offsets = rows.iter().filter_map(|row| Some(row.committed? as f64));
+                    let topic = self.image.topic(&rows[0].topic);
+                    let is_whole =
+                        lists_all || topic.is_some_and(|it| it.partitions.len() == rows.len());
                     let sums = TopicSums {
                         committed: offsets.reduce(|sum, offset| sum + offset),
-                        lag: rows.iter().map(|row| row.lag.filter(|_| lists_all)).sum(),
+                        lag: rows.iter().map(|row| row.lag.filter(|_| is_whole)).sum(),
                         committed_lag: committed().next().and(committed().map(|row| row.lag).sum()),
                     };
                     (Labels::topic(&rows[0].topic).group(id), sums)
@@ -160,7 +163,9 @@ impl Exporter {
                 "Highest age of a group's first unconsumed batch in the partitions of a topic.";
         }?;
         let partitions = groups().flat_map(|(id, group)| {
-            group.partitions.iter().map(|row| {
+            // A subscription alone needs no right on the topic, so it must not use up series.
+            let rows = group.partitions.iter();
+            rows.filter(|row| row.committed.is_some()).map(|row| {
                 (
                     Labels::topic(&row.topic).partition(row.partition).group(id),
                     row,
