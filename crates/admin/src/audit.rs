@@ -97,7 +97,9 @@ impl Drop for AuditedChange {
             Some(ErrorCode::None) => "OK",
             Some(code) => code.name(),
         };
-        if !self.result.is_some_and(had_no_effect) {
+        // Any client can provoke NOT_COORDINATOR, for as many group names as it likes.
+        let is_noise = |code| had_no_effect(code) || code == ErrorCode::NotCoordinator;
+        if !self.result.is_some_and(is_noise) {
             self.record_event(result);
         }
         for (part, change) in audit_parts(&self.change) {

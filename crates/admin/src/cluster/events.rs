@@ -87,7 +87,11 @@ fn row(
         _ => return None,
     }
     let mut message = event.message.clone();
-    if !event.details.is_empty() && cx.allows(Operation::DescribeConfigs, configs) {
+    let sees_configs = |resource| cx.allows(Operation::DescribeConfigs, resource);
+    if !event.details.is_empty()
+        && sees_configs(configs)
+        && (row.group.is_empty() || sees_configs(Resource::group(&row.group)))
+    {
         message.push_str(&event.details);
     }
     Some(

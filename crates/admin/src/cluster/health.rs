@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use ottla_access::{Operation, Resource};
 use ottla_broker::BrokerState;
 use ottla_gateway::RequestContext;
@@ -21,9 +19,9 @@ pub(crate) async fn describe(
     let reason = match broker.staleness() {
         // A short gap may be an election, which the barrier waits for.
         known if sees_cluster && known.map_or(Duration::ZERO, |it| it.age) < timeout => {
-            let deadline = cx.default_deadline().min(Instant::now() + timeout);
-            let failed = broker.barrier(deadline).await.err();
-            failed.map(|_| match broker.staleness() {
+            let deadline = cx.controller_deadline(request.confirm_timeout_ms);
+            let confirmed = cx.call_controller(deadline, broker.barrier(deadline)).await;
+            confirmed.err().map(|_| match broker.staleness() {
                 Some(staleness) => staleness.to_string(),
                 None => "the controller quorum did not confirm it in time".to_owned(),
             })
