@@ -45,7 +45,8 @@ def test_a_partial_lag_is_not_a_total(world: World) -> None:
     world.run("topic", "alter", topic, "--partitions", 3)
     world.fill(topic, 7, "-p", 1)
     (described,) = world.json("group", "describe", group)
-    equal([(row["log_end_offset"], row["lag"]) for row in described["partitions"]], [(15, 5), (7, None), (0, 0)], "rows")
+    rows = [(row["log_end_offset"], row["lag"]) for row in described["partitions"]]
+    equal(rows, [(15, 5), (7, None), (0, 0)], "rows")
     equal([described[key] for key in ("total_lag", "known_lag", "unknown_lag_partitions")], [None, 5, 1], "the sums")
     expected = ["total lag at least 5", "1 of 3 partitions is unknown: no committed offset"]
     contains(world.run("group", "describe", group).out, expected, "the table")

@@ -99,7 +99,8 @@ def test_dev_prints_only_its_banner(binary: Path, tmp_path: Path) -> None:
         environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
         steps = [line for line in log.read_text().splitlines() if line.startswith("  ")]
         run = {"shell": True, "env": environment, "capture_output": True, "text": True, "timeout": LIMIT_S}
-        equal(len(subprocess.run(" && ".join(steps), check=True, **run).stdout.splitlines()), 11, "the suggested commands")
+        printed = subprocess.run(" && ".join(steps), check=True, **run).stdout
+        equal(len(printed.splitlines()), 11, "the suggested commands")
         mistake = f"ottla topic list -b localhost:{port + 1} --timeout 1s"
         until("the port's kind", LIMIT_S, lambda: "an HTTP port" in subprocess.run(mistake, check=False, **run).stderr)
     text = log.read_text()

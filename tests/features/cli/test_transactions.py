@@ -79,7 +79,9 @@ def test_a_group_names_the_transaction_that_blocks_it(world: World) -> None:
     world.fill(topic, 2)
     world.run("consume", topic, "--group", group, "--from-beginning", "--until-end")
     with open_transaction(world, topic, name):
-        (found,) = until("the hint", LIMIT_S, lambda: world.json("group", "describe", group)[0]["blocking_transactions"])
+        (found,) = until(
+            "the hint", LIMIT_S, lambda: world.json("group", "describe", group)[0]["blocking_transactions"]
+        )
         assert (found["transactional_id"], found["partitions"]) == (name, {f"{topic}:0": 2})
         contains(world.run("group", "describe", group).out, [f"of {name} is open since", f"{topic}:0 at 2"], "the hint")
 

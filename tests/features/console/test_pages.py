@@ -169,7 +169,8 @@ def test_long_lists_are_filtered_and_paged_by_the_server(site: Site, shared_clus
     for name, count in (("paged-29", 1000), ("paged-27", 20), ("paged-03", 3)):
         data.produce(shared_cluster, name, count)
     page = page.follow("Records")
-    assert page.column("Records")[:4] == ["1,000", "20", "3", "0"] and page.texts("[aria-sort=descending]") == ["Records"]
+    assert page.column("Records")[:4] == ["1,000", "20", "3", "0"]
+    assert page.texts("[aria-sort=descending]") == ["Records"]
     assert page.follow("Records").follow("Next").column("Name")[-3:] == ["paged-03", "paged-27", "paged-29"]
     assert page.submit("Filter", q="paged-0").column("Name")[0] == "paged-03"
     page = page.follow("Name").follow("Name")

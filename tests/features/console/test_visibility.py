@@ -22,7 +22,8 @@ _LOGIN = plain_users("WEB", "alice") | {
     "sasl.enabled.mechanisms": "PLAIN",
 }
 _LISTS = (
-    "", "topics?show=all", "groups", "groups/view?id=public", "groups/reset?id=public&to=latest", "registry", "brokers/1",
+    "", "topics?show=all", "groups", "groups/view?id=public", "groups/reset?id=public&to=latest", "registry",
+    "brokers/1",
 )
 
 
