@@ -15,7 +15,7 @@ fi
 if [ -z "${OTTLA_BINARY:-}" ]; then
     prepare_build
     # The demo's command, so that nothing is compiled after the demo.
-    (cd "$OTTLA_ROOT" && cargo build --locked --profile quick --package ottla --package ottla-verifier)
+    (cd "$OTTLA_ROOT" && cargo build --locked --profile quick --package ottla)
 fi
 bash "$OTTLA_ROOT/deploy/build-image.sh" "${OTTLA_BINARY:-$CARGO_TARGET_DIR/quick/ottla}" "${OTTLA_IMAGE:-ottla:latest}"
 

@@ -1,4 +1,4 @@
-"""The demo's schedule of node failures."""
+"""The schedule of node failures for the secured cluster, whose traffic `ottla chaos` cannot read."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -45,8 +45,7 @@ def controller(cluster: Cluster, limit_s: float = 60) -> int:
 
 
 def run(
-    cluster: Cluster, topic: str, console: Console, progress: Progress, history: History,
-    rotate: Callable[[], None] | None = None,
+    cluster: Cluster, topic: str, console: Console, history: History, rotate: Callable[[], None], progress: Progress
 ) -> None:
     """Runs the fault schedule. `rotate` replaces the certificates before each fault.
 
@@ -55,9 +54,8 @@ def run(
     killed: set[int] = set()
     for fault in SCHEDULE:
         progress.reach(fault.down_at)
-        if rotate:
-            rotate()
-            console.step("rotated the certificate of every node without a restart")
+        rotate()
+        console.step("rotated the certificate of every node without a restart")
         wait_in_sync(cluster, topic)
         active = controller(cluster)
         victim = active if "controller" in fault.description else _other(cluster, active, killed)

@@ -16,7 +16,7 @@ NAME = "flights-readers"
 class Group:
     """The demo's consumer group. As a context manager, starts the members and kills them on exit."""
 
-    def __init__(self, bootstrap: str, topic: str, flights: int, directory: Path, history: Path) -> None:
+    def __init__(self, bootstrap: str, topic: str, flights: int, directory: Path, history: Path | None) -> None:
         self._bootstrap, self._topic, self._history = bootstrap, topic, history
         self._files = [directory / f"member-{n}.bin" for n in range(MEMBERS)]
         self._read = [0] * MEMBERS
@@ -33,7 +33,8 @@ class Group:
         for file in self._files:
             file.touch()
             command = [sys.executable, "-m", "examples.flights.member", "--bootstrap", self._bootstrap]
-            command += ["--topic", self._topic, "--group", NAME, "--file", str(file), "--history", str(self._history)]
+            command += ["--topic", self._topic, "--group", NAME, "--file", str(file)]
+            command += ["--history", str(self._history)] if self._history else []
             self._members.append(subprocess.Popen(command, stdin=subprocess.PIPE))
         return self
 

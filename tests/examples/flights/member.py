@@ -1,6 +1,6 @@
 """Run one member of the demo's consumer group until stdin is closed.
 
-Each received record is appended to a file as a fixed-size entry, and to the verifier history.
+Each received record is appended to a file as a fixed-size entry, and to the verifier history if there is one.
 """
 
 import argparse
@@ -52,8 +52,9 @@ class _Marker(ConsumerRebalanceListener):  # type: ignore[misc]
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("--bootstrap", "--topic", "--group", "--file", "--history"):
+    for name in ("--bootstrap", "--topic", "--group", "--file"):
         parser.add_argument(name, required=True)
+    parser.add_argument("--history", default=os.devnull)
     arguments = parser.parse_args()
     logging.basicConfig(level=logging.CRITICAL)
     stop, assigned = threading.Event(), threading.Event()

@@ -22,9 +22,9 @@ class PacedProducer:
     """A thread with one idempotent producer. Its record numbers are the flights' row numbers."""
 
     def __init__(
-        self, bootstrap: str, topic: str, flights: Sequence[Flight], duration_s: float, history: History
+        self, bootstrap: str, topic: str, flights: Sequence[Flight], duration_s: float, history: History | None
     ) -> None:
-        self.acks = AckLog(Sends(history, "producer", topic))
+        self.acks = AckLog(Sends(history, "producer", topic) if history else None)
         self._topic, self._flights = topic, flights
         self._pace = len(flights) / duration_s
         self._tail = int(len(flights) * (1 - _TAIL_SHARE))

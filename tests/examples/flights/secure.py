@@ -1,4 +1,4 @@
-"""`--secure`: runs the demo with TLS, SCRAM and ACLs, and rotates the nodes' certificate under load."""
+"""Stream the flights with TLS, SCRAM and ACLs, while nodes fail and their certificate is rotated."""
 
 import argparse
 import atexit
@@ -6,16 +6,47 @@ import json
 import os
 import shutil
 import subprocess
+import sys
+from functools import partial
 
+from examples.flights import faults
 from examples.flights.group import NAME
+from examples.flights.job import TOPIC, client_files, job
 from examples.flights.member import SECURITY_VARIABLE
-from harness import containers, http, target, topics
-from harness.cluster import Cluster
+from harness import containers, http, recorded, scenario, target, topics
+from harness.cluster import Cluster, Violation
+from harness.console import Console
 from harness.credentials import Credentials
+from harness.history import History, require_verifier
 from harness.local import run_directory
 from harness.waiting import until
 
 _USER = "flights"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="examples.flights.secure", description=__doc__)
+    target.add_arguments(parser)
+    parser.add_argument("--duration", type=float, default=90.0, help="seconds to spend producing (default: 90)")
+    arguments = parser.parse_args()
+    if arguments.target == "kafka":
+        parser.error("this needs an Ottla target")
+    require_verifier()
+    console, secured = Console(), Secured(arguments)
+    cluster = secured.cluster
+
+    def run() -> None:
+        secured.create_user(TOPIC)
+        console.step("created a SCRAM user with ACLs for one topic; all clients use SASL_SSL")
+        with client_files() as directory, History(directory / "flights.jsonl") as history:
+            history.begin("flights", [fault.description for fault in faults.SCHEDULE], recorded.OUTAGE_EVENTS)
+            inject = partial(faults.run, cluster, TOPIC, console, history, secured.rotate)
+            violations = job(cluster.bootstrap, arguments.duration, console, directory, history, inject)
+            console.step("verifying the history")
+            if violations := violations + recorded.violations(history):
+                raise Violation(violations)
+
+    return scenario.play(console, cluster, f"flights on {cluster.name}, secured", run)
 
 
 class Secured:
@@ -59,3 +90,7 @@ class Secured:
     def _ottla(self, *words: str) -> str:
         command = [self._binary, *words, "-b", self.cluster.bootstrap, "--command-config", self._credentials.admin]
         return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=60).stdout
+
+
+if __name__ == "__main__":
+    sys.exit(main())
