@@ -137,7 +137,7 @@ fn follow_deliveries(
                 &|| format!("{partition} at offset {start}, group {group}"),
             );
         }
-        let started_ms = peer.active.map_or(0, |(first_ms, _)| first_ms);
+        let started_ms = peer.first_read_ms.unwrap_or(0);
         let ready_ms = available_ms(start..end).unwrap_or(delivery.created_ms);
         let since_ms = ready_ms.max(last_ms).max(started_ms).min(delivery.at_ms);
         report.stall(since_ms..delivery.at_ms, Some(delivery.node), true);

@@ -391,6 +391,17 @@ fn a_stall_spans_the_retries_and_blames_the_wait_for_a_replaced_leader() {
 }
 
 #[test]
+fn a_producer_that_later_reads_its_records_has_not_waited_for_them() {
+    let mut run = Run::new(-1);
+    run.send(1, "a", acked(0));
+    run.store(&["a"]);
+    run.now_ms = 40_000;
+    run.trace.clients[0].first_read_ms = Some(run.now_ms);
+    run.deliver(0, 0..1);
+    assert!(run.observe().clients[0].stalls_ms[0] <= Some(10));
+}
+
+#[test]
 fn an_incomplete_or_empty_trace_has_no_verdict() {
     let mut run = jumping_group();
     run.commit(0, 8);

@@ -46,7 +46,8 @@ pub(crate) struct Peer {
     pub session_timeout_ms: Option<i32>,
     /// Its first and last request that produced, fetched or belonged to a group.
     pub active: Option<(RunMs, RunMs)>,
-    /// Its last request as a consumer.
+    /// Its first and last request as a consumer.
+    pub first_read_ms: Option<RunMs>,
     pub last_read_ms: Option<RunMs>,
     pub waits: Vec<Wait>,
 }

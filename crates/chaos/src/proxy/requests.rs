@@ -184,7 +184,9 @@ impl Recorder {
     }
 
     fn fetch(&mut self, request: &Pending, fetch: &FetchRequest) -> Result<Detail, String> {
-        self.active(request).last_read_ms = Some(request.sent_ms);
+        let peer = self.active(request);
+        peer.first_read_ms.get_or_insert(request.sent_ms);
+        peer.last_read_ms = Some(request.sent_ms);
         let mut offsets = Vec::new();
         for topic in &fetch.topics {
             let name = self.topic(&topic.topic, topic.topic_id.as_u128())?;
@@ -297,6 +299,7 @@ impl Recorder {
             self.charge(ENTRY_BYTES + group.len());
         }
         let peer = &mut self.trace.clients[request.client];
+        peer.first_read_ms.get_or_insert(request.sent_ms);
         peer.last_read_ms = Some(request.sent_ms);
         peer
     }
