@@ -1,6 +1,7 @@
 """Nothing reports a healthy cluster while nodes are dead or frozen, not even just after the fault (P-55)."""
 
 import json
+import os
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -80,11 +81,18 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
 @pytest.mark.full
 @pytest.mark.targets("kafka")
 @pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_one_failed_node_is_named_and_protects_the_others(cluster: Cluster, ottla: Ottla, fault: str) -> None:
+def test_one_failed_node_is_named_and_protects_the_others(
+    cluster: Cluster, ottla: Ottla, binary: Path, fault: str
+) -> None:
     topics.create(cluster.bootstrap, "orders", 3, {"min.insync.replicas": "2"})
     ottla(cluster, "cluster health --wait 60s", 0)
     ottla(cluster, "cluster health --safe-to-stop 1 --wait 60s", 0)
     assert "no such node" in ottla(cluster, "cluster health --safe-to-stop 9", 1).stdout
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "w") as unread:
+        command = [binary, "cluster", "health", "--safe-to-stop=9", "-b", cluster.bootstrap]
+        assert subprocess.run(command, stdout=unread, check=False).returncode == 1
     getattr(cluster, fault)(3)
     # The cluster has not noticed yet, and the failed node is a bootstrap server.
     ottla(cluster, "cluster health --safe-to-stop 1", 1)
