@@ -18,5 +18,5 @@ say "2/3 building into $CARGO_TARGET_DIR"
 cargo build --locked --profile quick --package ottla
 
 say "3/3 streaming the flights data set"
-exec "$CARGO_TARGET_DIR/quick/ottla" chaos --faults kill:leader,kill:controller,stop:leader --seed 1 --hold 5s --duration 28s \
+exec "$CARGO_TARGET_DIR/quick/ottla" chaos --faults kill:leader,kill:controller,stop:leader --seed 1 --hold 3s --duration 32s \
     --report "$CARGO_TARGET_DIR/ottla-chaos.html" --wait-for-exit "$@" -- tests/python.sh -m examples.flights
