@@ -1,3 +1,5 @@
+//! Tests of each rule of the diagnosis, on hand-made traces.
+
 use std::ops::Range;
 
 use ottla_client::BrokerId;

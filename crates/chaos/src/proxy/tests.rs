@@ -1,3 +1,5 @@
+//! Tests of the proxy against a scripted broker.
+
 use std::{future::Future, io::ErrorKind};
 
 use bytes::{Bytes, BytesMut};
