@@ -108,12 +108,18 @@ impl Elections {
         } else {
             self.timing.election_jitter
         };
-        lease_end + self.quorum.election_extension() + random(jitter)
+        lease_end + self.quorum.election_extension() + self.spread(jitter)
     }
 
     /// Returns the current time plus `pause` and jitter.
     fn after(&self, pause: Duration) -> Instant {
-        Instant::now() + pause + random(self.timing.election_jitter)
+        Instant::now() + pause + self.spread(self.timing.election_jitter)
+    }
+
+    /// Returns a random delay. A candidate syncs its own vote before it asks for others, so the
+    /// range must grow with the sync time: otherwise slow disks split the vote term after term.
+    fn spread(&self, jitter: Duration) -> Duration {
+        random(jitter + self.quorum.election_extension())
     }
 
     /// Keeps an idle stream open to the raft leader. If it closes and the leader then refuses
