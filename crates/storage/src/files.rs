@@ -3,9 +3,11 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustix::fs::Advice;
 use uuid::Uuid;
 
 mod cache;
@@ -125,6 +127,8 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Starts writing the file's dirty pages to the disk, so that the next sync has less to do. This
     /// makes nothing durable, and leaves write errors for that sync to report.
     fn start_writeback(&self) {}
+    /// Tells the page cache how a byte range will be used, like `posix_fadvise`.
+    fn advise(&self, _range: Range<u64>, _advice: Advice) {}
     /// Returns the modification time in milliseconds since the Unix epoch.
     fn modified_ms(&self) -> io::Result<i64>;
     /// Returns the file descriptor for `sendfile`, or `None` for an in-memory file.

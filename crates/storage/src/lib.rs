@@ -66,7 +66,7 @@ pub use error::{
 };
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 pub use journal::JournalStats;
-pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, Recovery};
+pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, OldPages, Recovery};
 pub use log_dir::{
     DirOwner, Disposal, FinalState, LogDir, OpenedDir, PartitionMarks, RetainedLog, Stray, Synced,
     check_formats,

@@ -35,6 +35,7 @@ mod damage;
 mod flush;
 mod journaling;
 mod open;
+mod page_cache;
 mod rebuild;
 mod recover;
 mod retention;
@@ -47,6 +48,7 @@ pub(crate) use damage::write_damage_marker;
 pub use flush::{FlushDone, FlushJob};
 pub use open::Recovery;
 pub(crate) use open::{Marks, OpenLog};
+pub use page_cache::OldPages;
 pub use retention::DeletedSegment;
 
 /// Maximum number of producer snapshots waiting to be written. The oldest is dropped first.
@@ -87,6 +89,7 @@ pub struct Log {
     dir_changes: u64,
     dir_synced: u64,
     journaling: journaling::Journaling,
+    taken_pages: page_cache::Taken,
     pending_snapshots: Vec<PendingSnapshot>,
     /// Bytes appended since the latest producer snapshot, which recovery would have to replay.
     unsnapshotted_bytes: u64,

@@ -40,6 +40,12 @@ impl Partition {
         if log.flushed_offset() >= log.log_end_offset() {
             self.flush.unflushed_since = None;
         }
+        // Only a leader has consumers.
+        if let Some(pages) = log.take_old_pages()
+            && self.replica.follower().is_some()
+        {
+            self.disk.io_pool.submit(|| pages.free());
+        }
         self.follower.ack_due = true;
         self.on_log_changed(env, now);
     }

@@ -2,6 +2,8 @@
 
 use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
+use std::num::NonZero;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -9,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
+use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, getrlimit};
 
@@ -169,6 +171,13 @@ impl File for OsFile {
         // The flags that wait must not be added: they would consume the error of a failed write.
         // SAFETY: the call takes no pointers, and `self` keeps the descriptor open.
         unsafe { libc::sync_file_range(self.0.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
+    fn advise(&self, range: Range<u64>, advice: Advice) {
+        // A length of zero would mean the rest of the file.
+        if let Some(bytes) = NonZero::new(range.end.saturating_sub(range.start)) {
+            let _ = rustix::fs::fadvise(&self.0, range.start, Some(bytes), advice);
+        }
     }
 
     fn modified_ms(&self) -> io::Result<i64> {

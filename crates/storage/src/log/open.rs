@@ -341,6 +341,7 @@ impl OpenLog {
             dir_changes: 0,
             dir_synced: 0,
             journaling: Journaling::new(self.journal),
+            taken_pages: None,
             pending_snapshots: Vec::new(),
             unsnapshotted_bytes: 0,
             snapshots: listing.snapshots,

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
-use rustix::io::Errno;
+use rustix::{fs::Advice, io::Errno};
 
 use super::{Cache, HandleId, is_removed};
 use crate::files::{Access, File, is_too_many_files, not_retriable};
@@ -213,6 +214,12 @@ impl File for Handle {
         // An evicted file has no dirty pages.
         if let Some(file) = &*self.file.read() {
             file.start_writeback();
+        }
+    }
+
+    fn advise(&self, range: Range<u64>, advice: Advice) {
+        if let Some(file) = &*self.file.read() {
+            file.advise(range, advice);
         }
     }
 

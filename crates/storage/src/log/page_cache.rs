@@ -1,0 +1,59 @@
+//! Frees the page cache behind the end of a log that nobody reads, such as a follower's (ADR 42).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use rustix::fs::Advice;
+
+use ottla_types::Offset;
+
+use super::Log;
+use crate::files::File;
+
+/// The unit that is freed, and the least that stays cached for the consumers of a new leader. The
+/// kernel frees no part of a larger page, and its largest is this size on x86.
+const STEP_BYTES: u64 = 2 << 20;
+
+/// The end of the pages that were last taken: a segment's base offset and a position.
+pub(super) type Taken = Option<(Offset, u64)>;
+
+/// Byte ranges of segments that can be removed from the page cache.
+#[derive(Debug)]
+pub struct OldPages(pub(crate) Vec<(Arc<dyn File>, Range<u64>)>);
+
+impl OldPages {
+    /// Frees the pages that are already on the disk. It may block.
+    pub fn free(self) {
+        for (file, range) in self.0 {
+            file.advise(range, Advice::DontNeed);
+        }
+    }
+}
+
+impl Log {
+    /// Returns the older part of what was appended since the last call, once there is enough of it.
+    /// A compacted log returns nothing, because the cleaner will read it.
+    pub fn take_old_pages(&mut self) -> Option<OldPages> {
+        let end = (self.active.end().position / STEP_BYTES).checked_sub(1)? * STEP_BYTES;
+        let next = (self.active.base_offset(), end);
+        let (base_offset, start) = self.taken_pages.replace(next)?;
+        if (base_offset, start) == next || self.config.compaction.is_some() {
+            return None;
+        }
+        let active = Arc::clone(&self.active.segment.file);
+        if base_offset == next.0 {
+            return Some(OldPages(vec![(active, start..end)]));
+        }
+        let previous = self.sealed.last().map(|segment| {
+            let start = if segment.base_offset == base_offset {
+                start
+            } else {
+                0
+            };
+            (Arc::clone(&segment.file), start..segment.size_bytes())
+        });
+        Some(OldPages(
+            previous.into_iter().chain([(active, 0..end)]).collect(),
+        ))
+    }
+}
