@@ -109,7 +109,7 @@ pub struct LogSlice {
 
 impl LogSlice {
     /// Returns whether the slice is in the active segment, whose data was validated on append and
-    /// is usually still in the page cache.
+    /// is usually still in the page cache, and no read has found an earlier part of it evicted.
     pub fn is_newest(&self) -> bool {
         self.is_newest
     }
@@ -325,7 +325,8 @@ impl LogReader {
             let newest = snapshot.segments.last();
             return found.map_err(within).map(|slice| LogSlice {
                 generation: snapshot.generation,
-                is_newest: newest.is_some_and(|newest| Arc::ptr_eq(newest, segment)),
+                is_newest: newest.is_some_and(|newest| Arc::ptr_eq(newest, segment))
+                    && slice.position >= segment.read_ahead_end.load(Ordering::Acquire),
                 ..slice
             });
         }

@@ -32,6 +32,8 @@ pub(crate) struct Segment {
     /// The end offset relative to the base offset (high 32 bits) and the end position (low 32
     /// bits).
     end: AtomicU64,
+    /// Cached bytes below this position may have been read ahead from the disk, unchecked.
+    pub(crate) read_ahead_end: AtomicU64,
 }
 
 impl Segment {
@@ -46,6 +48,7 @@ impl Segment {
             file,
             indexes,
             end: AtomicU64::new(pack(base_offset, end)),
+            read_ahead_end: AtomicU64::new(0),
         }
     }
 

@@ -4,6 +4,9 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rustix::fs::Advice;
 
 use ottla_records::{BadBatch, StreamCheck};
 use ottla_types::Offset;
@@ -55,7 +58,7 @@ impl LogReader {
     }
 
     /// Verifies the CRCs of `slice` and returns its valid prefix. Use it before sending data that
-    /// was not in the page cache.
+    /// was not in the page cache. What the kernel reads ahead meanwhile is not [`LogSlice::is_newest`].
     ///
     /// # Errors
     /// The same as [`LogReader::read`].
@@ -64,6 +67,13 @@ impl LogReader {
             if snapshot.generation != slice.generation {
                 return Err(AttemptError::Done(ReadError::Truncated));
             }
+            let segment = snapshot.segment_in(slice.segment, &slice.file);
+            if let Some(segment) = segment.filter(|_| slice.is_newest) {
+                (segment.read_ahead_end).fetch_max(segment.size_bytes(), Ordering::Release);
+            }
+            // On Linux this doubles the read-ahead, which keeps the disk busy between two fetches.
+            let range = slice.position..slice.position + slice.len as u64;
+            slice.file.advise(range, Advice::Sequential);
             let mut check = StreamCheck::new(slice.first_offset.get());
             let (mut buffer, mut found) = (vec![0; CHECK_CHUNK.min(slice.len)], Vec::new());
             let mut at = 0;
@@ -74,7 +84,6 @@ impl LogReader {
                 at += read;
             }
             // Inside a segment, `locate` has already compared the last batch with the next one.
-            let segment = snapshot.segment_in(slice.segment, &slice.file);
             if let Some(end) = segment.map(|segment| segment.end())
                 && slice.position + slice.len as u64 >= end.position
             {

@@ -316,3 +316,38 @@ fn readers_and_the_writer_never_disagree() {
     });
     assert_eq!(batch("x", 1).len(), batch("y", 1).len());
 }
+
+#[test]
+fn old_pages_are_taken_once_and_never_near_the_log_end() {
+    let mut rig = TestLog::new(LogConfig {
+        segment_bytes: 9 << 20,
+        ..LogConfig::default()
+    });
+    let value = "x".repeat(1 << 20);
+    let mut taken = Vec::new();
+    for mebibytes in 1..=14 {
+        rig.append(&value, 1);
+        let ranges = rig.log.take_old_pages().into_iter().flat_map(|it| it.0);
+        let ranges = ranges.filter(|(_, range)| !range.is_empty());
+        taken.extend(ranges.map(|(_, range)| (mebibytes, range.start >> 20..range.end >> 20)));
+    }
+    // The ninth batch starts the second segment.
+    let first = [(4, 0..2), (6, 2..4), (8, 4..6), (10, 6..8)];
+    assert_eq!(taken, [&first[..], &[(12, 0..2), (14, 2..4)]].concat());
+}
+
+#[test]
+fn p28_what_the_kernel_may_have_read_ahead_is_not_newest() {
+    let mut rig = TestLog::new(LogConfig::default());
+    let reader = rig.log.reader();
+    let slice = |at| reader.locate(offset(at), offset(at + 1), 1, true).unwrap();
+    for _ in 0..3 {
+        rig.append("before the cache miss", 1);
+    }
+    assert!(slice(2).is_newest());
+    reader.checked(&slice(0)).unwrap();
+    rig.append("after it", 1);
+    reader.checked(&slice(1)).unwrap();
+    assert!(!slice(2).is_newest());
+    assert!(slice(3).is_newest());
+}
