@@ -2,6 +2,7 @@
 
 mod flushes;
 mod log_starts;
+mod trash;
 
 use std::sync::{
     Arc,
@@ -11,11 +12,10 @@ use std::sync::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use ottla_storage::{DeletedSegment, DiskSpace, LogDir, OpenedDir};
-use ottla_types::MonotonicMs;
+use ottla_storage::{DiskSpace, LogDir, OpenedDir};
 
 use crate::{mailbox::Router, metrics::MetricsSnapshot, worker_pool::WorkerPool};
-pub(crate) use {flushes::Flushes, log_starts::LogStarts};
+pub(crate) use {flushes::Flushes, log_starts::LogStarts, trash::Trash};
 
 /// All disks of a broker, by [`Disk::number`].
 pub(crate) type Disks = Vec<Arc<Disk>>;
@@ -149,37 +149,4 @@ impl Space {
 /// Returns the free space that ends a block which began below `bytes`.
 pub(crate) fn with_slack(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 4)
-}
-
-/// Deleted segments whose files are kept for `file.delete.delay.ms`, because fetches may still be
-/// reading them.
-#[derive(Default)]
-pub(crate) struct Trash {
-    files: Mutex<Vec<(MonotonicMs, DeletedSegment)>>,
-}
-
-impl Trash {
-    pub(crate) fn put(&self, deleted: Vec<DeletedSegment>, due: MonotonicMs) {
-        if !deleted.is_empty() {
-            self.files
-                .lock()
-                .extend(deleted.into_iter().map(|segment| (due, segment)));
-        }
-    }
-
-    /// Removes the files whose deletion delay has passed, and returns their number. Blocks on disk I/O.
-    pub(crate) fn empty(&self, now: MonotonicMs) -> usize {
-        let due: Vec<_> = self
-            .files
-            .lock()
-            .extract_if(.., |(at, _)| *at <= now)
-            .collect();
-        let count = due.len();
-        for (_, segment) in due {
-            if let Err(error) = segment.remove() {
-                tracing::warn!(%error, "could not remove a deleted segment");
-            }
-        }
-        count
-    }
 }

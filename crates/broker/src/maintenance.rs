@@ -43,8 +43,10 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         let (trash, now) = (Arc::clone(&disk.trash), clock.now());
         // On a full disk, deleted segments do not wait for `file.delete.delay.ms`.
         let is_full = disk.space.is_blocked(Writer::Producer);
-        let until = if is_full { MonotonicMs(u64::MAX) } else { now };
-        disk.io_pool.submit(move || _ = trash.empty(until));
+        disk.io_pool.submit(move || match is_full {
+            true => _ = trash.empty(MonotonicMs(u64::MAX)),
+            false => trash.empty_gradually(now),
+        });
         if now >= next_checkpoint {
             next_checkpoint = now.plus_ms(interval_ms);
             checkpoint(&shared, &disk, &mut written).await;

@@ -7,14 +7,14 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_types::{Offset, TimeBounds};
 
 use super::Log;
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
-use crate::files::is_no_space;
+use crate::files::{Access, File, is_no_space, release_gradually};
 use crate::names;
 use crate::scan::ScanError;
 use crate::segment::Segment;
@@ -29,7 +29,12 @@ pub struct DeletedSegment {
     pub size_bytes: u64,
     state: Arc<DirState>,
     dir: PathBuf,
+    /// The handle that readers use.
+    file: Weak<dyn File>,
 }
+
+/// A smaller segment is freed at once.
+const GRADUAL_BYTES_MIN: u64 = 4 << 20;
 
 /// A segment's file suffixes in deletion order. `.log` is first, because startup removes orphaned
 /// indexes.
@@ -47,8 +52,7 @@ impl DeletedSegment {
     /// The directory cannot be modified. The next startup removes the files.
     pub fn remove(self) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
-            let name = names::segment_file(self.base_offset, suffix);
-            let path = self.dir.join(format!("{name}{}", names::DELETED));
+            let path = self.path(suffix);
             match self.state.files.remove_file(&path) {
                 Ok(()) => {}
                 // The partition may have been deleted meanwhile.
@@ -57,6 +61,32 @@ impl DeletedSegment {
             }
         }
         Ok(())
+    }
+
+    /// Like [`DeletedSegment::remove`], but frees the disk space in steps, so that it takes twice as
+    /// long and delays no sync by much.
+    ///
+    /// # Errors
+    /// As for [`DeletedSegment::remove`].
+    pub fn remove_gradually(self) -> Result<(), DiskError> {
+        let files = &self.state.files;
+        // A reader may still be sending the file.
+        let is_large = self.size_bytes > GRADUAL_BYTES_MIN && self.file.strong_count() == 0;
+        let file = is_large.then(|| files.open(&self.path(names::LOG), Access::ReadWrite));
+        let Some(Ok(file)) = file else {
+            return self.remove();
+        };
+        // A power loss must not bring the segment back shorter.
+        match files.sync_dir(&self.dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            synced => self.state.check_sync("sync", &self.dir, synced)?,
+        }
+        self.remove().map(|()| release_gradually(file))
+    }
+
+    fn path(&self, suffix: &str) -> PathBuf {
+        let name = names::segment_file(self.base_offset, suffix);
+        self.dir.join(name + names::DELETED)
     }
 }
 
@@ -213,6 +243,7 @@ impl Log {
                 size_bytes: segment.size_bytes(),
                 state: Arc::clone(&self.state),
                 dir: self.dir.clone(),
+                file: Arc::downgrade(&segment.file),
             });
         }
         self.dir_changes += 1;

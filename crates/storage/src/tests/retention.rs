@@ -1,14 +1,17 @@
 //! Tests for retention and the log start offset.
 
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+
 use bytes::Bytes;
-use ottla_types::WallClockMs;
+use ottla_types::{BrokerId, WallClockMs};
 
 use super::damage::{flip, scrub};
 use super::support::{
     NOW, TOPIC, TestLog, batch_at, config, epoch, fill, id, offset, segment_path,
 };
-use crate::LogConfig;
 use crate::testing::Faults;
+use crate::{LogConfig, LogDir, OsFiles};
 
 /// Returns a log of `count` batches with timestamps one second apart.
 fn timed(config: LogConfig, count: i64) -> (TestLog, Vec<Bytes>) {
@@ -376,5 +379,30 @@ fn x20_a_log_over_its_share_of_segments_rolls_only_by_size() {
         (0..3).for_each(|_| drop(rig.append("a", 1)));
         assert_eq!(rig.log.segment_count() > 1, rolls);
         assert_eq!(rig.restart().contents().len(), 3);
+    }
+}
+
+#[test]
+fn a_deleted_segment_is_freed_in_steps_unless_it_has_a_reader() {
+    for has_reader in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, _) = LogDir::open(root.path(), BrokerId(1), Arc::new(OsFiles)).unwrap();
+        let config = LogConfig {
+            segment_bytes: 9 << 20,
+            ..LogConfig::default()
+        };
+        let (mut log, _) = dir.open_log(TOPIC, id(), config, NOW).unwrap();
+        for _ in 0..2 {
+            let batch = batch_at(NOW.0, &"x".repeat(8 << 20), 1);
+            log.append_as_leader(batch, epoch(0), NOW).unwrap();
+        }
+        let observer = std::fs::File::open(log.path().join(format!("{:020}.log", 0))).unwrap();
+        let locate = || log.reader().locate(offset(0), offset(1), 1, true).unwrap();
+        let _slice = has_reader.then(locate);
+        for segment in log.set_log_start_offset(offset(1)).unwrap() {
+            segment.remove_gradually().unwrap();
+        }
+        let file = observer.metadata().unwrap();
+        assert_eq!((file.nlink(), file.len() > 8 << 20), (0, has_reader));
     }
 }
