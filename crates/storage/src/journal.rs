@@ -11,6 +11,7 @@
 //! * Without space in the journal, a flush syncs its segment instead of waiting.
 
 mod block;
+mod buffer;
 mod link;
 mod maintenance;
 mod replay;
@@ -57,6 +58,7 @@ pub(crate) struct Journal {
     /// Whether a log has tried to use the journal. No file is created before that.
     is_wanted: AtomicBool,
     state: Mutex<State>,
+    buffers: buffer::Buffers,
     /// The contents of the previous process's journal, read on first use.
     previous: Mutex<Option<Arc<replay::Previous>>>,
 }
@@ -110,6 +112,7 @@ impl Journal {
             next_link: AtomicU64::new(0),
             is_wanted: AtomicBool::new(false),
             state: Mutex::default(),
+            buffers: buffer::Buffers::default(),
             previous: Mutex::default(),
         }
     }
@@ -137,12 +140,14 @@ impl Journal {
     ) -> Result<usize, DiskError> {
         let dir = &self.dir;
         dir.ensure_online()?;
-        let (mut rest, mut files, mut buffer) = (entries, Vec::new(), Vec::new());
+        let (mut rest, mut files) = (entries, Vec::new());
         while !rest.is_empty()
             && let Some((file, position, count)) = self.reserve(rest, now)
         {
-            let block = block::encode(self.id, &rest[..count], &mut buffer);
-            let written = write_bytes_at(&*file, block, position as u64);
+            let written = self.buffers.with(|buffer| {
+                let block = block::encode(self.id, &rest[..count], buffer);
+                write_bytes_at(&*file, block, position as u64)
+            });
             dir.check_write("write journal", &dir.path, written)?;
             files.push(file);
             rest = &rest[count..];

@@ -49,34 +49,26 @@ pub(super) fn fit(entries: &[&JournalEntry], bytes_max: usize) -> Option<(usize,
         .last()
 }
 
-/// Empties `buffer` and pads it, so that the next `bytes` start at a page-aligned address as direct
-/// I/O requires. Returns the length of the padding.
-pub(super) fn align(buffer: &mut Vec<u8>, bytes: usize) -> usize {
-    buffer.clear();
-    buffer.reserve(bytes + PAGE_BYTES);
-    buffer.resize(buffer.as_ptr().align_offset(PAGE_BYTES), 0);
-    buffer.len()
-}
-
-pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut Vec<u8>) -> &'a [u8] {
-    let size = fit(entries, usize::MAX).map_or(0, |(_, size)| size);
-    let start = align(buffer, size);
-    buffer.put_bytes(0, HEADER_BYTES);
+/// Encodes a block at the start of `buffer`, which must be large enough for it.
+pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut [u8]) -> &'a [u8] {
+    let block = &mut buffer[..fit(entries, usize::MAX).map_or(0, |(_, size)| size)];
+    let mut rest = &mut block[HEADER_BYTES..];
     for entry in entries {
-        buffer.put_u64(entry.link.number);
-        buffer.put_u64(entry.position);
-        buffer.put_uint(entry.bytes as u64, 4);
+        rest.put_u64(entry.link.number);
+        rest.put_u64(entry.position);
+        rest.put_uint(entry.bytes as u64, 4);
         for batch in &entry.batches {
-            buffer.put_slice(batch);
+            rest.put_slice(batch);
         }
     }
-    let (mut header, body) =
-        buffer[start + ENVELOPE_BYTES..].split_at_mut(HEADER_BYTES - ENVELOPE_BYTES);
+    rest.fill(0);
+    let padding = rest.len();
+    let end = block.len() - padding;
+    let mut header = &mut block[ENVELOPE_BYTES..];
     header.put_u64(id);
-    header.put_uint(body.len() as u64, 4);
-    JOURNAL_BLOCK.seal_in_place(&mut buffer[start..]);
-    buffer.resize(start + size, 0);
-    &buffer[start..]
+    header.put_uint((end - HEADER_BYTES) as u64, 4);
+    JOURNAL_BLOCK.seal_in_place(&mut block[..end]);
+    block
 }
 
 /// Appends the entries of all intact blocks in a journal file to `entries`.
@@ -127,8 +119,8 @@ mod tests {
             batches: vec![Bytes::from_static(b"batch")],
             bytes: 5,
         };
-        let block = encode(1, &[&entry], &mut Vec::new()).to_vec();
-        assert_eq!(block.len(), PAGE_BYTES);
+        let block = encode(1, &[&entry], &mut [0xff; 2 * PAGE_BYTES]).to_vec();
+        assert_eq!(block[64..], [0; PAGE_BYTES - 64]);
         ottla_golden::check_bytes(ottla_types::Level::V1, "journal-block", &block[..64]);
     }
 }

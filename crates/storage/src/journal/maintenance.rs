@@ -9,12 +9,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::BufMut;
-
 use ottla_mutants::{Mutant, active};
 use ottla_types::MonotonicMs;
 
-use super::{DirtySegment, Journal, JournalFile, State, block};
+use super::{DirtySegment, Journal, JournalFile, State};
 use crate::error::DiskError;
 use crate::files::{Access, File, write_bytes_at};
 use crate::names;
@@ -174,12 +172,13 @@ impl Journal {
         if range.is_empty() {
             return Ok(());
         }
-        let (dir, mut buffer) = (&self.dir, Vec::new());
+        let dir = &self.dir;
         for position in range.clone().step_by(ZEROS_BYTES) {
             let bytes = ZEROS_BYTES.min(range.end - position);
-            let start = block::align(&mut buffer, bytes);
-            buffer.put_bytes(0, bytes);
-            let written = write_bytes_at(file, &buffer[start..], position as u64);
+            let written = self.buffers.with(|buffer| {
+                buffer[..bytes].fill(0);
+                write_bytes_at(file, &buffer[..bytes], position as u64)
+            });
             dir.check_write("write journal", &dir.path, written)?;
         }
         dir.check_sync("sync journal", &dir.path, file.sync())
