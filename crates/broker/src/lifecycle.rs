@@ -71,6 +71,11 @@ impl Broker {
 
         let tasks = parts.background_tasks(recover_with_retries(Arc::clone(&parts)).boxed());
 
+        for mailbox in parts.shared.router.all() {
+            let mailbox = Arc::clone(mailbox);
+            let relay = async move { mailbox.relay_wakes().await };
+            (parts.tasks).spawn(parts.stop.clone().run_until_cancelled_owned(relay));
+        }
         for (name, task) in tasks {
             let stop = parts.stop.clone();
             parts

@@ -13,10 +13,13 @@ mod router;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
+    future::poll_fn,
+    task::Poll,
     time::{Duration, Instant},
 };
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use ottla_types::{BrokerId, PartitionId};
 
@@ -54,6 +57,8 @@ struct State {
     is_turn_taken: bool,
     /// Whether a thread has been woken for the queued messages.
     is_waking: bool,
+    /// Whether [`Mailbox::relay_wakes`] is running.
+    has_relay: bool,
     closed: bool,
 }
 
@@ -68,6 +73,8 @@ impl State {
 pub(crate) struct Mailbox {
     state: Mutex<State>,
     wake: Condvar,
+    /// Asks [`Mailbox::relay_wakes`] to wake a thread.
+    relay: Notify,
     produce_bytes_max: usize,
     produce_entries_max: usize,
 }
@@ -77,6 +84,7 @@ impl Mailbox {
         Mailbox {
             state: Mutex::new(State::default()),
             wake: Condvar::new(),
+            relay: Notify::new(),
             produce_bytes_max,
             produce_entries_max,
         }
@@ -100,7 +108,7 @@ impl Mailbox {
         }
         state.produce_bytes += bytes;
         state.batch.produces.extend(produces);
-        self.notify(state);
+        self.notify_through_relay(state);
         Ok(())
     }
 
@@ -120,8 +128,13 @@ impl Mailbox {
         if state.closed {
             return;
         }
+        let is_from_network = matches!(input, Input::Frames(_));
         state.batch.inputs.push(input);
-        self.notify(state);
+        if is_from_network {
+            self.notify_through_relay(state);
+        } else {
+            self.notify(state);
+        }
     }
 
     /// Enqueues follower acknowledgements. Each replaces the queued one for its partition and
@@ -143,16 +156,49 @@ impl Mailbox {
                 }
             }
         }
-        self.notify(state);
+        self.notify_through_relay(state);
     }
 
-    fn notify(&self, mut state: parking_lot::MutexGuard<'_, State>) {
+    fn notify(&self, mut state: MutexGuard<'_, State>) {
         let wake = !state.is_turn_taken
             && !state.batch.is_empty()
             && !std::mem::replace(&mut state.is_waking, true);
         drop(state);
         if wake {
             self.wake.notify_one();
+        }
+    }
+
+    /// Like `notify`, for the network tasks.
+    fn notify_through_relay(&self, state: MutexGuard<'_, State>) {
+        if !state.has_relay {
+            self.notify(state);
+        } else if !state.is_turn_taken && !state.is_waking {
+            drop(state);
+            self.relay.notify_one();
+        }
+    }
+
+    /// Wakes the shard for network tasks, but only after the other ready tasks have run. A thread
+    /// that is woken at once often preempts them, and then runs a round for a single request.
+    pub(crate) async fn relay_wakes(&self) {
+        struct Stop<'a>(&'a Mailbox);
+        impl Drop for Stop<'_> {
+            fn drop(&mut self) {
+                let mut state = self.0.state.lock();
+                state.has_relay = false;
+                self.0.notify(state);
+            }
+        }
+        let _stop = Stop(self);
+        self.state.lock().has_relay = true;
+        loop {
+            self.relay.notified().await;
+            // A task that wakes itself goes to the back of the run queue. `yield_now` would also
+            // poll the sockets, which costs a system call.
+            poll_fn(|cx| Poll::Ready(cx.waker().clone())).await.wake();
+            futures::pending!();
+            self.notify(self.state.lock());
         }
     }
 
@@ -298,6 +344,28 @@ mod tests {
         }
         let batch = mailbox.take();
         assert_eq!(batch.rejected.len(), REJECTED_MAX);
+    }
+
+    #[tokio::test]
+    async fn the_shard_is_woken_after_the_ready_tasks_or_when_the_relay_ends() {
+        let mailbox = Mailbox::new(100, 10);
+        let is_woken = || mailbox.state.lock().is_waking;
+        let mut relay = Box::pin(mailbox.relay_wakes());
+        assert!(futures::poll!(&mut relay).is_pending());
+        assert!(mailbox.admit(vec![produce(1)]).is_ok());
+        for _ in 0..2 {
+            assert!(!is_woken());
+            assert!(futures::poll!(&mut relay).is_pending());
+        }
+        assert!(is_woken());
+        mailbox.take();
+        assert!(mailbox.admit(vec![produce(1)]).is_ok());
+        mailbox.post(Input::SpaceChanged);
+        assert!(is_woken(), "other inputs do not wait for the network");
+        mailbox.take();
+        assert!(mailbox.admit(vec![produce(1)]).is_ok());
+        drop(relay);
+        assert!(is_woken());
     }
 
     #[test]
