@@ -5,11 +5,15 @@ mod follower;
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    pin::{Pin, pin},
     time::Duration,
 };
 
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::Notify,
+    time::{Instant, Sleep},
+};
 
 use ottla_rpc::{
     convert,
@@ -37,7 +41,8 @@ struct LaneState {
     used: usize,
     /// Partitions that are blocked until flow-control credit returns.
     waiting: Vec<PartitionId>,
-    last_sent: Option<Instant>,
+    /// When the sender will next look for `marks` by itself. If unset, they must wake it.
+    marks_due: Option<Instant>,
     closed: bool,
 }
 
@@ -126,8 +131,7 @@ impl Lane {
         if state.closed {
             return;
         }
-        // If other offset updates are queued, the sender's timer is already running.
-        let is_first = state.marks.is_empty();
+        let is_first = state.marks.is_empty() && state.marks_due.is_none();
         state.marks.insert(id, frame);
         drop(state);
         if is_first {
@@ -176,21 +180,18 @@ impl Lane {
     }
 
     /// Takes the next message, or returns `Ok(None)` if the stream is closed. `Err` means that
-    /// nothing is ready, and carries the time when a delayed offset update is due.
+    /// nothing is ready, and carries the time at which the caller must try again unprompted.
     pub(crate) fn take(&self, now: Instant) -> Result<Option<LeaderMessage>, Option<Instant>> {
         let mut state = self.state.lock();
         if state.closed {
             return Ok(None);
         }
         if state.frames.is_empty() {
-            if state.marks.is_empty() {
-                return Err(None);
-            }
             // An idle stream sends offset updates immediately. A busy one batches them for
             // `MARKS_INTERVAL`.
-            let due = state.last_sent.map(|sent| sent + MARKS_INTERVAL);
-            if let Some(due) = due.filter(|due| *due > now) {
-                return Err(Some(due));
+            state.marks_due.take_if(|due| *due <= now);
+            if state.marks.is_empty() || state.marks_due.is_some() {
+                return Err(state.marks_due);
             }
         }
         let mut frames = Vec::new();
@@ -205,22 +206,51 @@ impl Lane {
             }
         }
         frames.extend(std::mem::take(&mut state.marks).into_values());
-        state.last_sent = Some(now);
+        state.marks_due = Some(now + MARKS_INTERVAL);
         Ok(Some(LeaderMessage { frames }))
     }
 
-    pub(crate) async fn next(&self) -> Option<LeaderMessage> {
+    /// Waits for the next message. `timer` is reused, because postponing it costs next to nothing.
+    pub(crate) async fn next(&self, mut timer: Pin<&mut Sleep>) -> Option<LeaderMessage> {
         loop {
             match self.take(Instant::now()) {
                 Ok(message) => return message,
                 Err(None) => self.notify.notified().await,
                 Err(Some(due)) => {
-                    tokio::select! {
-                        () = self.notify.notified() => {}
-                        () = tokio::time::sleep_until(due) => {}
-                    }
+                    timer.as_mut().reset(due);
+                    futures::future::select(pin!(self.notify.notified()), timer.as_mut()).await;
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use ottla_types::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn offset_updates_wake_only_a_sender_without_a_timer() {
+        let lane = Lane::new(1, BrokerId(2), BrokerEpoch::saturating(1), 100);
+        let id = PartitionId {
+            topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
+            partition: PartitionIndex(0),
+        };
+        let wakes = || {
+            lane.push_marks(id, Frame::default());
+            lane.notify.notified().now_or_never().is_some()
+        };
+        let (began, mut timer) = (Instant::now(), pin!(tokio::time::sleep(Duration::ZERO)));
+        for (wakes_sender, sent_after) in [(true, Duration::ZERO), (false, MARKS_INTERVAL)] {
+            assert_eq!(wakes(), wakes_sender);
+            assert_eq!(lane.next(timer.as_mut()).await.unwrap().frames.len(), 1);
+            assert_eq!(began.elapsed(), sent_after);
+        }
+        let idle = tokio::time::timeout(2 * MARKS_INTERVAL, lane.next(timer)).await;
+        assert!(idle.is_err() && wakes());
     }
 }

@@ -266,19 +266,14 @@ impl Replicate for ReplicationService {
         let receiving = Arc::clone(&streams);
         let shutdown = self.streams.shutdown.clone();
         self.streams.tasks.spawn(async move {
-            loop {
-                let message = tokio::select! {
-                    () = shutdown.cancelled() => break,
-                    message = inbound.message() => message,
-                };
-                match message {
-                    Ok(Some(message)) => receiving.receive(&reader, message),
-                    Ok(None) => break,
-                    Err(error) => {
-                        debug!(follower = %reader.follower, %error, "replica stream broke");
-                        break;
-                    }
+            let read = async {
+                while let Some(message) = inbound.message().await? {
+                    receiving.receive(&reader, message);
                 }
+                Ok::<(), Status>(())
+            };
+            if let Some(Err(error)) = shutdown.run_until_cancelled(read).await {
+                debug!(follower = %reader.follower, %error, "replica stream broke");
             }
             receiving.remove(kind, &reader);
         });
@@ -287,9 +282,10 @@ impl Replicate for ReplicationService {
             streams,
             kind,
         };
-        let outbound = futures::stream::unfold(guard, |guard| async move {
-            let message = guard.lane.next().await?;
-            Some((message, guard))
+        let timer = Box::pin(tokio::time::sleep(Duration::ZERO));
+        let outbound = futures::stream::unfold((guard, timer), |(guard, mut timer)| async move {
+            let message = guard.lane.next(timer.as_mut()).await?;
+            Some((message, (guard, timer)))
         });
         Ok(Box::pin(outbound))
     }
