@@ -159,7 +159,7 @@ impl BrokerHandle {
         };
         // Recheck the log end offset, so that it comes from the same view as the epoch being
         // confirmed.
-        let view = handle.view.load_full();
+        let view = handle.view.load();
         let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
         partition.offset > view.log_end_offset
             && self
@@ -264,7 +264,7 @@ impl ReadPlan {
 }
 
 fn plan(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHandle) -> ReadPlan {
-    let view = handle.view.load_full();
+    let view = handle.view.load();
     match check(&view, request, partition) {
         Err(error) => ReadPlan::Done(Err(error)),
         Ok(()) => plan_range(view, request, partition),

@@ -203,7 +203,7 @@ impl BrokerHandle {
         let Some(handle) = self.shared.registry.get(id) else {
             return Err(self.not_hosted(id).into());
         };
-        let view = handle.view.load_full();
+        let view = handle.view.load();
         if view.failed {
             return Err(self.unless_removed(id, ListOffsetsError::Storage));
         }

@@ -100,7 +100,7 @@ async fn pass(shared: &Shared, requested: bool) {
 }
 
 async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &Pace) -> io::Result<()> {
-    let view = log.view.load_full();
+    let view = log.view.load();
     let Some(reader) = view.reader.as_ref() else {
         return Ok(());
     };

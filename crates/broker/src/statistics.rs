@@ -54,7 +54,7 @@ impl BrokerHandle {
     ) -> Vec<((PartitionId, Offset), Option<i64>)> {
         let registry = Arc::clone(&self.shared.registry);
         let look_up = move |(id, offset)| {
-            let view = registry.get(id)?.view.load_full();
+            let view = registry.get(id)?.view.load();
             let timestamp = view
                 .reader
                 .as_ref()?

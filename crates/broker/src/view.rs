@@ -138,6 +138,23 @@ impl View {
     }
 }
 
+/// The latest view of a partition. The lock is held only to copy a pointer. An `ArcSwap` would
+/// inspect every thread of the process on each store, which happens several times per append.
+#[derive(Default)]
+pub(crate) struct PublishedView(Mutex<Arc<View>>);
+
+impl PublishedView {
+    pub(crate) fn load(&self) -> Arc<View> {
+        Arc::clone(&self.0.lock())
+    }
+
+    pub(crate) fn store(&self, view: Arc<View>) {
+        // Dropping a view can close files, so it must happen after the lock is released.
+        let previous = std::mem::replace(&mut *self.0.lock(), view);
+        drop(previous);
+    }
+}
+
 /// A fetch that waits for records on one or more partitions.
 ///
 /// It appears at most once in each partition's waiter list, however often it is woken.
@@ -178,7 +195,7 @@ pub(crate) struct PartitionHandle {
     /// The number of the disk that holds the log.
     pub(crate) disk: usize,
     pub(crate) topic_metrics: Arc<TopicMetrics>,
-    pub(crate) view: ArcSwap<View>,
+    pub(crate) view: PublishedView,
     /// The number of producers in the log, which the shard updates about once a second.
     pub(crate) producer_count: AtomicUsize,
     /// The same for its segments.
@@ -207,7 +224,7 @@ impl PartitionHandle {
             topic,
             disk,
             topic_metrics,
-            view: ArcSwap::default(),
+            view: PublishedView::default(),
             producer_count: AtomicUsize::new(0),
             segment_count: AtomicUsize::new(0),
             waiters: Mutex::new(Vec::new()),

@@ -56,7 +56,7 @@ impl BrokerHandle {
             .registry
             .get(id)
             .ok_or_else(|| self.not_hosted(id))?;
-        let view = handle.view.load_full();
+        let view = handle.view.load();
         if view.failed {
             return Err(self.unless_removed(id, FetchError::Storage));
         }
