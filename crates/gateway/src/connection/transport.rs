@@ -26,12 +26,11 @@ pub(super) fn try_read(
     cx: &mut Context<'_>,
     buffer: &mut impl BufMut,
 ) -> io::Result<usize> {
-    match stream {
-        Stream::Plain(socket) => socket.try_read_buf(buffer),
-        Stream::Tls(tls) => match tokio_util::io::poll_read_buf(Pin::new(tls), cx, buffer) {
-            Poll::Ready(read) => read,
-            Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
-        },
+    // Unlike `TcpStream::try_read_buf`, this takes a short read as the end of the available bytes,
+    // which saves a system call per request.
+    match tokio_util::io::poll_read_buf(Pin::new(stream), cx, buffer) {
+        Poll::Ready(read) => read,
+        Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
     }
 }
 
