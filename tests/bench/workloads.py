@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import TopicPartition
+from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
 from bench import librdkafka, perf
@@ -23,8 +23,8 @@ PARTITIONS = 12
 #: `flush`: acknowledged means fsynced on every in-sync replica; `page`: in the page cache of each.
 MODES = {"page": str(2**63 - 1), "flush": "1"}
 
-#: Broker settings with which retention keeps deleting during a run.
-BROKER_SETTINGS = {"log.retention.check.interval.ms": "1000"}
+#: Broker settings with which retention and the cleaner work during a run.
+BROKER_SETTINGS = {"log.retention.check.interval.ms": "1000", "log.cleaner.backoff.ms": "1000"}
 DURATION_S = 10
 
 _WARM_UP_S, _LIMIT_S = 3, 300
@@ -78,6 +78,22 @@ class Bench:
         os.sync()
         rate = report["records_per_s"]
         return ClientResult(report["records"], rate, report["p50_ms"], report["p99_ms"], uncounted=rate * warm_up_s)
+
+    def replay(
+        self, topic: str, seconds: int, connections: int, *words: str, size: int = 100, records: int = 1
+    ) -> ClientResult:
+        """Runs `ottla bench replay`. The result counts requests, not records."""
+        report = self.report(
+            "replay", "--topic", topic, "--clients", str(connections), "--threads", "1", *words,
+            "--record-bytes", str(size), "--batch-bytes", str(size * records),
+            "--warm-up", "0s", "--duration", f"{seconds}s", "--disk-mib", str(2**30),
+        )
+        return ClientResult(report["records"] // records, report["requests_per_s"], report["p50_ms"], report["p99_ms"])
+
+    def has_deleted(self, topic: str) -> bool:
+        """Returns whether the log start offset of the topic's first partition has advanced."""
+        admin, first = topics.admin(self.cluster.bootstrap), TopicPartition(topic, 0)
+        return admin.list_offsets({first: OffsetSpec.earliest()})[first].result(_LIMIT_S).offset > 0
 
     def report(self, *words: str) -> dict[str, Any]:
         """Runs `ottla bench` with these arguments, and returns its report."""
@@ -151,25 +167,39 @@ def replay(
     bench: Bench, what: str, connections: int, *words: str, size: int = 100, records: int = 1
 ) -> Iterator[NamedResult]:
     """Replays requests of `records` records while retention deletes. The results count requests, not records."""
-    with bench.topic(segment_ms="2000", retention_ms="2000") as topic:
-        admin, first = topics.admin(bench.cluster.bootstrap), TopicPartition(topic, 0)
-
+    # Retention is by size, because a topic that expires within a minute cannot use the journal.
+    with bench.topic(segment_ms="2000", retention_bytes="1") as topic:
         def client(seconds: int) -> ClientResult:
-            report = bench.report(
-                "replay", "--topic", topic, "--clients", str(connections), "--threads", "1", *words,
-                "--record-bytes", str(size), "--batch-bytes", str(size * records),
-                "--warm-up", "0s", "--duration", f"{seconds}s", "--disk-mib", str(2**30),
-            )
-            requests = report["records"] // records
-            return ClientResult(requests, report["requests_per_s"], report["p50_ms"], report["p99_ms"])
-
-        def warm_up() -> bool:
-            client(_WARM_UP_S)
-            return admin.list_offsets({first: OffsetSpec.earliest()})[first].result(_LIMIT_S).offset > 0
+            return bench.replay(topic, seconds, connections, *words, size=size, records=records)
 
         # The warm-up is a run of its own, so that the measured CPU time belongs to the counted requests.
-        until("retention deletes", _LIMIT_S, warm_up)
+        until("retention deletes", _LIMIT_S, lambda: client(_WARM_UP_S) and bench.has_deleted(topic))
         yield f"requests: {what}", measure(bench.cluster, size * records, lambda: client(bench.seconds))
+
+
+def background(bench: Bench) -> Iterator[NamedResult]:
+    """Replays 2,000 requests a second while retention deletes one large topic and the cleaner compacts another."""
+    closed = {"segment_bytes": str(32 << 20), "min_cleanable_dirty_ratio": "0"}
+    with bench.topic() as topic, bench.topic(3, **closed) as old, bench.topic(1, **closed) as table:
+        def client(seconds: int) -> ClientResult:
+            return bench.replay(topic, seconds, 64, "--rate", "2000")
+
+        def disturbed() -> ClientResult:
+            topics.configure(bench.cluster.bootstrap, old, {"retention.bytes": "1"})
+            topics.configure(bench.cluster.bootstrap, table, {"cleanup.policy": "compact"})
+            return client(bench.seconds)
+
+        producer, value = Producer({"bootstrap.servers": bench.cluster.bootstrap, **topics.CLIENT}), os.urandom(4096)
+        for name, count in ((old, bench.records(len(value))), (table, bench.records(len(value)) // 4)):
+            for number in range(count):
+                producer.produce(name, value, b"%d" % (number % (count // 2)))
+                if number % 10_000 == 0:
+                    producer.flush(_LIMIT_S)
+        assert producer.flush(_LIMIT_S) == 0
+        os.sync()
+        client(_WARM_UP_S)
+        yield "requests: 2,000/s beside retention and compaction", measure(bench.cluster, 100, disturbed)
+        assert bench.has_deleted(old)
 
 
 #: The workloads, by their name in `--workloads`.
@@ -189,6 +219,7 @@ WORKLOADS = {
         bench, "900 KiB, 12 connections, 2 in flight", 12, "--in-flight", "2", size=1024, records=900
     ),
     "replay-paced": lambda bench: replay(bench, "one record of 100 B, 2,000/s", 64, "--rate", "2000"),
+    "replay-background": background,
 }
 #: The workloads that need `rdkafka.c` compiled.
 WITH_LIBRDKAFKA = {"1KiB", "100B", "cold"}

@@ -4,7 +4,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from confluent_kafka import KafkaException
-from confluent_kafka.admin import AdminClient, NewTopic, TopicMetadata
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewTopic,
+    ResourceType,
+    TopicMetadata,
+)
 
 from harness.cluster import Cluster
 from harness.waiting import until
@@ -37,6 +45,13 @@ def create(
     request = NewTopic(topic, partitions, 3, config=settings)
     client.create_topics([request], operation_timeout=limit_s)[topic].result(limit_s)
     until(f"leaders of {topic}", limit_s, lambda: _all_led(client, topic, partitions))
+
+
+def configure(bootstrap: str, topic: str, changes: Mapping[str, str], limit_s: float = 60) -> None:
+    """Sets configs of a topic and keeps its others."""
+    entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in changes.items()]
+    client, resource = admin(bootstrap), ConfigResource(ResourceType.TOPIC, topic, incremental_configs=entries)
+    client.incremental_alter_configs([resource])[resource].result(limit_s)
 
 
 def describe(client: AdminClient, topic: str) -> dict[int, Partition] | None:

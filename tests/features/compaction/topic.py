@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
+from confluent_kafka.admin import NewTopic
 
 from harness import topics
 from harness.local import LocalCluster
@@ -31,9 +31,7 @@ class Topic:
         topics.wait_in_sync(cluster, self.name)
 
     def configure(self, key: str, value: str) -> None:
-        entry = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
-        resource = ConfigResource(ResourceType.TOPIC, self.name, incremental_configs=[entry])
-        self.admin.incremental_alter_configs([resource])[resource].result(LIMIT_S)
+        topics.configure(self.cluster.bootstrap, self.name, {key: value}, LIMIT_S)
 
     def put(self, records: Iterable[tuple[bytes | None, bytes | None]], codec: str = "none", batch: int = 10) -> None:
         """Produces keys and values, `batch` records at a time; raises the first delivery error."""
