@@ -9,7 +9,8 @@ use std::time::Instant;
 
 use super::File;
 
-/// Closes a removed file, shrinking it first if nothing else refers to it. Sleeps half of the time.
+/// Closes a removed file, shrinking it first if nothing else refers to it. Sleeps three quarters of
+/// the time.
 #[allow(
     clippy::disallowed_methods,
     reason = "simulated files have no descriptor"
@@ -30,7 +31,7 @@ pub(crate) fn release_gradually(file: Arc<dyn File>) {
         if file.set_len(steps * step).is_err() {
             return;
         }
-        std::thread::sleep(begun.elapsed());
+        std::thread::sleep(3 * begun.elapsed());
     }
 }
 

@@ -63,8 +63,8 @@ impl DeletedSegment {
         Ok(())
     }
 
-    /// Like [`DeletedSegment::remove`], but frees the disk space in steps, so that it takes twice as
-    /// long and delays no sync by much.
+    /// Like [`DeletedSegment::remove`], but frees the disk space in steps, so that it takes longer
+    /// but delays no sync by much.
     ///
     /// # Errors
     /// As for [`DeletedSegment::remove`].
