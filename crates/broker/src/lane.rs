@@ -233,8 +233,8 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn offset_updates_wake_only_a_sender_without_a_timer() {
+    #[test]
+    fn offset_updates_wake_only_a_sender_without_a_timer() {
         let lane = Lane::new(1, BrokerId(2), BrokerEpoch::saturating(1), 100);
         let id = PartitionId {
             topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
@@ -244,13 +244,12 @@ mod tests {
             lane.push_marks(id, Frame::default());
             lane.notify.notified().now_or_never().is_some()
         };
-        let (began, mut timer) = (Instant::now(), pin!(tokio::time::sleep(Duration::ZERO)));
-        for (wakes_sender, sent_after) in [(true, Duration::ZERO), (false, MARKS_INTERVAL)] {
-            assert_eq!(wakes(), wakes_sender);
-            assert_eq!(lane.next(timer.as_mut()).await.unwrap().frames.len(), 1);
-            assert_eq!(began.elapsed(), sent_after);
-        }
-        let idle = tokio::time::timeout(2 * MARKS_INTERVAL, lane.next(timer)).await;
-        assert!(idle.is_err() && wakes());
+        let (now, is_sent) = (Instant::now(), |at| lane.take(at).is_ok());
+        let due = now + MARKS_INTERVAL;
+        assert!(wakes() && is_sent(now));
+        assert_eq!(lane.take(now), Err(Some(due)));
+        assert!(!wakes() && !is_sent(now) && is_sent(due));
+        assert_eq!(lane.take(due + MARKS_INTERVAL), Err(None));
+        assert!(wakes());
     }
 }

@@ -31,6 +31,8 @@ pub(crate) use router::{Router, shard_of};
 const REJECTED_MAX: usize = 16_384;
 /// How often a thread without the turn checks whether the other is blocked while timers are due.
 const STANDBY_INTERVAL: Duration = Duration::from_millis(200);
+/// After this long, further messages do not wait for a relay whose thread may be busy.
+const RELAY_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// All messages that a shard takes from its mailbox for one round.
 #[derive(Default)]
@@ -59,13 +61,15 @@ struct State {
     is_waking: bool,
     /// Whether [`Mailbox::relay_wakes`] is running.
     has_relay: bool,
+    /// When the relay was first asked to wake a thread for the queued messages.
+    relayed_at: Option<tokio::time::Instant>,
     closed: bool,
 }
 
 impl State {
     fn take(&mut self) -> Batch {
         self.produce_bytes = 0;
-        self.is_waking = false;
+        (self.is_waking, self.relayed_at) = (false, None);
         std::mem::take(&mut self.batch)
     }
 }
@@ -170,10 +174,12 @@ impl Mailbox {
     }
 
     /// Like `notify`, for the network tasks.
-    fn notify_through_relay(&self, state: MutexGuard<'_, State>) {
-        if !state.has_relay {
+    fn notify_through_relay(&self, mut state: MutexGuard<'_, State>) {
+        let is_late = |at: tokio::time::Instant| at.elapsed() >= RELAY_DELAY_MAX;
+        if !state.has_relay || state.relayed_at.is_some_and(is_late) {
             self.notify(state);
-        } else if !state.is_turn_taken && !state.is_waking {
+        } else if !state.is_turn_taken && !state.is_waking && state.relayed_at.is_none() {
+            state.relayed_at = Some(tokio::time::Instant::now());
             drop(state);
             self.relay.notify_one();
         }
@@ -347,7 +353,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_shard_is_woken_after_the_ready_tasks_or_when_the_relay_ends() {
+    async fn the_shard_is_woken_after_the_ready_tasks_or_when_the_relay_fails() {
         let mailbox = Mailbox::new(100, 10);
         let is_woken = || mailbox.state.lock().is_waking;
         let mut relay = Box::pin(mailbox.relay_wakes());
@@ -362,6 +368,10 @@ mod tests {
         assert!(mailbox.admit(vec![produce(1)]).is_ok());
         mailbox.post(Input::SpaceChanged);
         assert!(is_woken(), "other inputs do not wait for the network");
+        mailbox.take();
+        mailbox.state.lock().relayed_at = Some(tokio::time::Instant::now() - RELAY_DELAY_MAX);
+        assert!(mailbox.admit(vec![produce(1)]).is_ok());
+        assert!(is_woken(), "the relay is late");
         mailbox.take();
         assert!(mailbox.admit(vec![produce(1)]).is_ok());
         drop(relay);
