@@ -326,7 +326,7 @@ impl LogReader {
             return found.map_err(within).map(|slice| LogSlice {
                 generation: snapshot.generation,
                 is_newest: newest.is_some_and(|newest| Arc::ptr_eq(newest, segment))
-                    && slice.position >= segment.read_ahead_end.load(Ordering::Acquire),
+                    && slice.position >= segment.evicted_end.load(Ordering::Acquire),
                 ..slice
             });
         }

@@ -32,8 +32,9 @@ pub(crate) struct Segment {
     /// The end offset relative to the base offset (high 32 bits) and the end position (low 32
     /// bits).
     end: AtomicU64,
-    /// Cached bytes below this position may have been read ahead from the disk, unchecked.
-    pub(crate) read_ahead_end: AtomicU64,
+    /// Pages below this position are known to have been evicted. Those that are cached now may have
+    /// been read ahead from the disk, unchecked.
+    pub(crate) evicted_end: AtomicU64,
 }
 
 impl Segment {
@@ -48,7 +49,7 @@ impl Segment {
             file,
             indexes,
             end: AtomicU64::new(pack(base_offset, end)),
-            read_ahead_end: AtomicU64::new(0),
+            evicted_end: AtomicU64::new(0),
         }
     }
 

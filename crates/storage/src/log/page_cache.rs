@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rustix::fs::Advice;
 
 use ottla_types::Offset;
 
 use super::Log;
-use crate::files::File;
+use crate::segment::Segment;
 
 /// The unit that is freed, and the least that stays cached for the consumers of a new leader. The
 /// kernel frees no part of a larger page, and its largest is this size on x86.
@@ -19,13 +20,14 @@ pub(super) type Taken = Option<(Offset, u64)>;
 
 /// Byte ranges of segments that can be removed from the page cache.
 #[derive(Debug)]
-pub struct OldPages(pub(crate) Vec<(Arc<dyn File>, Range<u64>)>);
+pub struct OldPages(pub(crate) Vec<(Arc<Segment>, Range<u64>)>);
 
 impl OldPages {
     /// Frees the pages that are already on the disk. It may block.
     pub fn free(self) {
-        for (file, range) in self.0 {
-            file.advise(range, Advice::DontNeed);
+        for (segment, range) in self.0 {
+            (segment.evicted_end).fetch_max(range.end, Ordering::Release);
+            segment.file.advise(range, Advice::DontNeed);
         }
     }
 }
@@ -40,7 +42,7 @@ impl Log {
         if (base_offset, start) == next || self.config.compaction.is_some() {
             return None;
         }
-        let active = Arc::clone(&self.active.segment.file);
+        let active = Arc::clone(&self.active.segment);
         if base_offset == next.0 {
             return Some(OldPages(vec![(active, start..end)]));
         }
@@ -50,7 +52,7 @@ impl Log {
             } else {
                 0
             };
-            (Arc::clone(&segment.file), start..segment.size_bytes())
+            (Arc::clone(segment), start..segment.size_bytes())
         });
         Some(OldPages(
             previous.into_iter().chain([(active, 0..end)]).collect(),

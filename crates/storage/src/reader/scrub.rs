@@ -69,7 +69,7 @@ impl LogReader {
             }
             let segment = snapshot.segment_in(slice.segment, &slice.file);
             if let Some(segment) = segment.filter(|_| slice.is_newest) {
-                (segment.read_ahead_end).fetch_max(segment.size_bytes(), Ordering::Release);
+                (segment.evicted_end).fetch_max(segment.size_bytes(), Ordering::Release);
             }
             // On Linux this doubles the read-ahead, which keeps the disk busy between two fetches.
             let range = slice.position..slice.position + slice.len as u64;
