@@ -213,6 +213,7 @@ impl Parts {
             let journal = journal::maintain(disk(), clock, is_recovered.clone());
             tasks.extend([
                 ("maintenance", maintenance::run(shared(), disk()).boxed()),
+                ("trash", maintenance::empty_trash(shared(), disk()).boxed()),
                 ("disk failure watch", failure_watch.boxed()),
                 ("journal maintenance", journal.boxed()),
             ]);

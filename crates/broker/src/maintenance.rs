@@ -8,7 +8,7 @@ use std::{
 
 use tracing::{error, info, warn};
 
-use ottla_storage::PartitionMarks;
+use ottla_storage::{PartitionMarks, RemovedFile};
 use ottla_types::MonotonicMs;
 
 use crate::{
@@ -40,13 +40,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             monitor.check(&shared);
         }
         check_space(&shared, &disk, &mut limits).await;
-        let (trash, now) = (Arc::clone(&disk.trash), clock.now());
-        // On a full disk, deleted segments do not wait for `file.delete.delay.ms`.
-        let is_full = disk.space.is_blocked(Writer::Producer);
-        disk.io_pool.submit(move || match is_full {
-            true => _ = trash.empty(MonotonicMs(u64::MAX)),
-            false => trash.empty_gradually(now),
-        });
+        let now = clock.now();
         if now >= next_checkpoint {
             next_checkpoint = now.plus_ms(interval_ms);
             checkpoint(&shared, &disk, &mut written).await;
@@ -58,6 +52,25 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         }
     }
     disk.failed.notify_one();
+}
+
+/// Removes the files of deleted segments, on one thread of the I/O pool at a time.
+pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
+    let clock = &shared.clock;
+    while !disk.log_dir.failed() {
+        let (trash, now, begun) = (Arc::clone(&disk.trash), clock.now(), clock.instant());
+        // On a full disk, deleted segments do not wait for `file.delete.delay.ms`.
+        let is_full = disk.space.is_blocked(Writer::Producer);
+        let step = move || match is_full {
+            true => trash.empty(),
+            false => trash.step(now),
+        };
+        let pause = match disk.io_pool.run(step).await {
+            Some(true) => RemovedFile::pause_after(clock.instant() - begun).min(INTERVAL),
+            Some(false) | None => INTERVAL,
+        };
+        clock.sleep(pause).await;
+    }
 }
 
 /// Waits for the log directory to fail, then notifies the controller and the shards.

@@ -122,7 +122,7 @@ async fn is_short_of_space(shared: &Shared, disk: &Disk) -> bool {
                 .is_ok_and(|it| it.usable_bytes < wanted_bytes)
         };
         // Segments that retention has deleted go first, because nobody can get them back.
-        (is_blocked || lacks_space()) && (trash.empty(MonotonicMs(u64::MAX)) == 0 || lacks_space())
+        (is_blocked || lacks_space()) && (!trash.empty() || lacks_space())
     };
     disk.io_pool.run(check).await == Some(true)
 }

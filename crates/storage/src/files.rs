@@ -17,6 +17,7 @@ mod uncached;
 
 pub(crate) use cache::{CachedFiles, is_removed};
 pub use os::OsFiles;
+pub use release::RemovedFile;
 pub(crate) use release::release_gradually;
 
 /// Maximum number of slices in one vectored write (`IOV_MAX` on Linux).

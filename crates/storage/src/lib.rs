@@ -64,7 +64,7 @@ pub use epoch_cache::{EpochCache, EpochEntry};
 pub use error::{
     AppendError, CleanError, DiskError, ForeignFile, LogDirError, LogError, ReadError,
 };
-pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
+pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles, RemovedFile};
 pub use journal::JournalStats;
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, OldPages, Recovery};
 pub use log_dir::{

@@ -1,21 +1,21 @@
 //! Deleted segments, whose files are kept for `file.delete.delay.ms` because fetches may still be
-//! reading them.
+//! reading them. Large ones are then freed in steps, so that syncs do not wait long for the disk.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use ottla_storage::{DeletedSegment, DiskError};
+use ottla_storage::{DeletedSegment, RemovedFile};
 use ottla_types::MonotonicMs;
 
-/// Files that are overdue by this long are removed at full speed.
+/// Files that are overdue by this long are freed at once.
 const OVERDUE_MS: u64 = 10_000;
 
 #[derive(Default)]
 pub(crate) struct Trash {
     by_due_time: Mutex<BTreeMap<MonotonicMs, Vec<DeletedSegment>>>,
-    /// Held by the one thread that removes files gradually.
-    pacing: Mutex<()>,
+    /// Locked during all disk I/O, so that `empty` returns only when the space is free.
+    shrinking: Mutex<Option<RemovedFile>>,
 }
 
 impl Trash {
@@ -26,30 +26,33 @@ impl Trash {
         }
     }
 
-    /// Removes the files that are due by `now`, so that producers hardly notice. Blocks on disk I/O.
-    pub(crate) fn empty_gradually(&self, now: MonotonicMs) {
-        match self.pacing.try_lock() {
-            Some(_pacing) => self.remove_due(now, DeletedSegment::remove_gradually),
-            None => self.empty(MonotonicMs(now.0.saturating_sub(OVERDUE_MS))),
-        };
+    /// Frees some of the files that are due by `now`, and returns whether more are left. Blocks on
+    /// disk I/O.
+    pub(crate) fn step(&self, now: MonotonicMs) -> bool {
+        let mut shrinking = self.shrinking.lock();
+        self.remove_due(MonotonicMs(now.0.saturating_sub(OVERDUE_MS)));
+        shrinking.take_if(|file| !file.shrink());
+        while shrinking.is_none()
+            && let Some(segment) = self.take_due(now)
+        {
+            *shrinking = segment.unlink().inspect_err(warn).ok().flatten();
+        }
+        shrinking.is_some()
     }
 
-    /// Removes the files that are due by `now` at full speed, and returns the number of segments.
-    pub(crate) fn empty(&self, now: MonotonicMs) -> usize {
-        self.remove_due(now, DeletedSegment::remove)
+    /// Frees all files at once, due or not, and returns whether there were any. Blocks on disk I/O.
+    pub(crate) fn empty(&self) -> bool {
+        let mut shrinking = self.shrinking.lock();
+        shrinking.take().is_some() | self.remove_due(MonotonicMs(u64::MAX))
     }
 
-    fn remove_due(
-        &self,
-        now: MonotonicMs,
-        remove: fn(DeletedSegment) -> Result<(), DiskError>,
-    ) -> usize {
-        let removed = std::iter::from_fn(|| self.take_due(now)).map(|segment| {
-            if let Err(error) = remove(segment) {
-                tracing::warn!(%error, "could not remove a deleted segment");
-            }
-        });
-        removed.fold(0, |count, ()| count + 1)
+    fn remove_due(&self, now: MonotonicMs) -> bool {
+        let mut has_removed = false;
+        while let Some(segment) = self.take_due(now) {
+            segment.remove().unwrap_or_else(|error| warn(&error));
+            has_removed = true;
+        }
+        has_removed
     }
 
     fn take_due(&self, now: MonotonicMs) -> Option<DeletedSegment> {
@@ -61,4 +64,8 @@ impl Trash {
         }
         segment
     }
+}
+
+fn warn(error: &ottla_storage::DiskError) {
+    tracing::warn!(%error, "could not remove a deleted segment");
 }

@@ -3,42 +3,64 @@
 //! On a file system mounted with `discard`, freeing 256 MiB at once was measured to block other
 //! files' syncs for 30 to 60 ms at a time.
 
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::File;
 
-/// Closes a removed file, shrinking it first if nothing else refers to it. Sleeps three quarters of
-/// the time.
+/// The last reference to a removed file. Dropping it frees the remaining blocks at once.
+#[derive(Debug)]
+pub struct RemovedFile {
+    file: fs::File,
+    size_bytes: u64,
+}
+
+impl RemovedFile {
+    /// Returns `None` if anything else refers to the file.
+    pub(crate) fn new(file: Arc<dyn File>) -> Option<RemovedFile> {
+        let descriptor = (Arc::strong_count(&file) == 1).then(|| file.descriptor().ok()?);
+        drop(file);
+        let file = Arc::into_inner(descriptor??)?;
+        // A hard link, as some backup tools make, must keep its contents.
+        let size_bytes = file.metadata().ok().filter(|it| it.nlink() == 0)?.len();
+        Some(RemovedFile { file, size_bytes })
+    }
+
+    /// Frees the file's last blocks, and returns whether more are left.
+    pub fn shrink(&mut self) -> bool {
+        // Cut between huge pages (2 MiB on x86). The kernel zeroes the rest of a page that is cut,
+        // and a socket may still be sending it.
+        let step = (rustix::param::page_size() as u64).pow(2) / 8;
+        self.size_bytes = self.size_bytes.saturating_sub(1) / step * step;
+        self.size_bytes > 0 && self.file.set_len(self.size_bytes).is_ok()
+    }
+
+    /// Returns how long to leave the disk to others after a step that took `elapsed`.
+    pub fn pause_after(elapsed: Duration) -> Duration {
+        3 * elapsed
+    }
+}
+
+/// Closes a removed file, shrinking it first if nothing else refers to it. Sleeps most of the time.
 #[allow(
     clippy::disallowed_methods,
     reason = "simulated files have no descriptor"
 )]
 pub(crate) fn release_gradually(file: Arc<dyn File>) {
-    let descriptor = (Arc::strong_count(&file) == 1).then(|| file.descriptor().ok()?);
-    drop(file);
-    let Some(file) = descriptor.flatten().and_then(Arc::into_inner) else {
+    let Some(mut file) = RemovedFile::new(file) else {
         return;
     };
-    // A hard link, as some backup tools make, must keep its contents.
-    let unlinked = file.metadata().ok().filter(|file| file.nlink() == 0);
-    // Cut between huge pages (2 MiB on x86). The kernel zeroes the rest of a page that is cut, and
-    // a socket may still be sending it.
-    let step = (rustix::param::page_size() as u64).pow(2) / 8;
-    for steps in (1..unlinked.map_or(0, |file| file.len().div_ceil(step))).rev() {
-        let begun = Instant::now();
-        if file.set_len(steps * step).is_err() {
-            return;
-        }
-        std::thread::sleep(3 * begun.elapsed());
+    while let begun = Instant::now()
+        && file.shrink()
+    {
+        std::thread::sleep(RemovedFile::pause_after(begun.elapsed()));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
     use crate::files::{Access, Files, OsFiles};
 

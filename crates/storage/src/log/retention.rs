@@ -12,9 +12,10 @@ use std::sync::{Arc, Weak};
 use ottla_types::{Offset, TimeBounds};
 
 use super::Log;
+use crate::derived::DerivedFiles;
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
-use crate::files::{Access, File, is_no_space, release_gradually};
+use crate::files::{Access, File, RemovedFile, is_no_space};
 use crate::names;
 use crate::scan::ScanError;
 use crate::segment::Segment;
@@ -31,6 +32,7 @@ pub struct DeletedSegment {
     dir: PathBuf,
     /// The handle that readers use.
     file: Weak<dyn File>,
+    derived: Weak<DerivedFiles>,
 }
 
 /// A smaller segment is freed at once.
@@ -63,25 +65,27 @@ impl DeletedSegment {
         Ok(())
     }
 
-    /// Like [`DeletedSegment::remove`], but frees the disk space in steps, so that it takes longer
-    /// but delays no sync by much.
+    /// Like [`DeletedSegment::remove`], but leaves the disk space of a large segment for the caller
+    /// to free in steps.
     ///
     /// # Errors
     /// As for [`DeletedSegment::remove`].
-    pub fn remove_gradually(self) -> Result<(), DiskError> {
+    pub fn unlink(self) -> Result<Option<RemovedFile>, DiskError> {
         let files = &self.state.files;
-        // A reader may still be sending the file.
-        let is_large = self.size_bytes > GRADUAL_BYTES_MIN && self.file.strong_count() == 0;
-        let file = is_large.then(|| files.open(&self.path(names::LOG), Access::ReadWrite));
+        // A reader may still be sending the file, and a new log may have reused the path.
+        let may_shrink = self.size_bytes > GRADUAL_BYTES_MIN
+            && self.file.strong_count() == 0
+            && self.derived.upgrade().is_some_and(|log| !log.is_retired());
+        let file = may_shrink.then(|| files.open(&self.path(names::LOG), Access::ReadWrite));
         let Some(Ok(file)) = file else {
-            return self.remove();
+            return self.remove().map(|()| None);
         };
         // A power loss must not bring the segment back shorter.
         match files.sync_dir(&self.dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             synced => self.state.check_sync("sync", &self.dir, synced)?,
         }
-        self.remove().map(|()| release_gradually(file))
+        self.remove().map(|()| RemovedFile::new(file))
     }
 
     fn path(&self, suffix: &str) -> PathBuf {
@@ -244,6 +248,7 @@ impl Log {
                 state: Arc::clone(&self.state),
                 dir: self.dir.clone(),
                 file: Arc::downgrade(&segment.file),
+                derived: Arc::downgrade(&self.derived),
             });
         }
         self.dir_changes += 1;
