@@ -107,7 +107,6 @@ impl Leadership {
     /// that succeeded.
     async fn activate(&self) -> bool {
         let steps = async {
-            self.quorum.barrier().await?;
             self.bootstrap().await?;
             let activation = Command::Activate { id: Uuid::new_v4() };
             self.quorum.propose(activation, BTreeSet::new()).await?;
@@ -129,7 +128,11 @@ impl Leadership {
 
     /// Forms the cluster if it is new.
     async fn bootstrap(&self) -> Result<(), ProposeError> {
-        if self.cluster.read(|image, _| image.cluster_id.is_some()) {
+        let is_formed = || self.cluster.read(|image, _| image.cluster_id.is_some());
+        if !is_formed() {
+            self.quorum.barrier().await?; // An entry that is not applied yet may form it.
+        }
+        if is_formed() {
             return Ok(());
         }
         let level = self.formation.founding_level().await;
