@@ -1,7 +1,7 @@
 //! Tests of whole controller quorums in one process, on loopback ports and temporary directories.
 
 mod brokers;
-mod harness;
+pub(crate) mod harness;
 mod recovery;
 mod restored;
 mod voters;
@@ -171,20 +171,37 @@ async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
 async fn a_quorum_with_slow_syncs_keeps_deciding_and_fails_over() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
-    net.active().await;
+    net.converge(&[1, 2, 3]).await;
+    let leader = net.active().await;
+    let period = net.handle(leader).active.borrow().clone().unwrap();
     for id in 1..=3 {
         net.handle(id)
             .quorum
             .delay_syncs(Duration::from_millis(500));
     }
-    // The leadership may change while the controllers measure their first slow syncs.
     net.execute(create_topic("first", 1)).await;
-    let leader = net.active().await;
-    let period = net.handle(leader).active.borrow().clone().unwrap();
     net.execute(create_topic("second", 1)).await;
     assert!(!period.ended.is_cancelled(), "the controller stepped down");
     net.kill(leader).await;
     net.execute(create_topic("third", 1)).await;
+    net.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_leader_whose_disk_hangs_is_replaced_although_it_pings() {
+    const HANG: Duration = Duration::from_secs(8);
+    let mut net = TestQuorum::new(3);
+    net.start_all().await;
+    net.converge(&[1, 2, 3]).await;
+    let leader = net.active().await;
+    let (quorum, others) = (net.handle(leader).quorum, net.followers(leader));
+    let is_replaced = || others.iter().any(|id| net.active_term(*id).is_some());
+    tokio::select! {
+        biased;
+        () = quorum.stall(HANG) => panic!("the leader was not replaced"),
+        _ = quorum.barrier() => panic!("the write did not wait for the disk"),
+        () = until(is_replaced) => {}
+    }
     net.stop_all().await;
 }
 
@@ -242,6 +259,7 @@ async fn a_handover_does_not_wait_for_the_lease() {
         config.quorum.lease = config.quorum.lease.max(Duration::from_secs(2));
         config.quorum.vote_timeout = Duration::from_secs(1);
     });
+    let _port = net.keep_port_open(1); // A refused connection would end the lease too.
     net.start_all().await;
     assert_eq!(net.active().await, 1);
     net.converge(&[1, 2, 3]).await;

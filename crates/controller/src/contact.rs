@@ -1,5 +1,8 @@
 //! The leader lease: after contact with a raft leader, this controller starts no election for a
-//! while. openraft rejects votes for the same time.
+//! while, and supports none. The lease ends early if the leader's process has exited.
+//!
+//! openraft neither sends nor acknowledges heartbeats while it waits for a sync. The leader then pings
+//! the voters instead, which keeps both sides waiting for at most [`STALL_MAX`].
 //!
 //! The lease keeps a poorly connected controller from deposing a healthy leader (P-19). Safety
 //! never depends on it, because every decision is committed through raft (C-12).
@@ -11,18 +14,25 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::replica_key::ReplicaKey;
 
+/// For how long pings can replace raft's heartbeats. A leader whose disk hangs must still be replaced.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(2);
+
 #[derive(Clone, Copy)]
 struct LastContact {
     leader: Option<ReplicaKey>,
     at: Instant,
-    /// Whether the leader's process is known to have exited.
-    gone: bool,
+    /// The time of the leader's last message or ping.
+    alive_at: Instant,
+    /// The time at which the leader's process was found to have exited.
+    gone_at: Option<Instant>,
     /// The time until which a candidate may win undisturbed. `None` once a leader is known.
     held_until: Option<Instant>,
 }
 
 pub(crate) struct Contact {
     last: Mutex<LastContact>,
+    /// On the leader, when it sent the last pings that a majority has responded to.
+    majority_pinged_at: Mutex<Option<Instant>>,
     lease: Duration,
     changed: Notify,
 }
@@ -33,11 +43,13 @@ impl Contact {
         let last = LastContact {
             leader: None,
             at: Instant::now(),
-            gone: false,
+            alive_at: Instant::now(),
+            gone_at: None,
             held_until: None,
         };
         Contact {
             last: Mutex::new(last),
+            majority_pinged_at: Mutex::default(),
             lease,
             changed: Notify::new(),
         }
@@ -48,10 +60,30 @@ impl Contact {
         let last = LastContact {
             leader: Some(leader),
             at: Instant::now(),
-            gone: false,
+            alive_at: Instant::now(),
+            gone_at: None,
             held_until: None,
         };
         *self.last.lock() = last;
+    }
+
+    /// Prolongs the lease if `sender` is the leader.
+    pub(crate) fn on_ping(&self, sender: ReplicaKey) {
+        let mut last = self.last.lock();
+        if last.leader == Some(sender) {
+            last.alive_at = Instant::now().min(last.at + STALL_MAX);
+        }
+    }
+
+    pub(crate) fn on_majority_pinged(&self, sent_at: Instant) {
+        let mut pinged_at = self.majority_pinged_at.lock();
+        *pinged_at = pinged_at.max(Some(sent_at));
+    }
+
+    /// Returns whether a majority has responded to this controller's pings within `limit`.
+    pub(crate) fn has_pinged_majority(&self, limit: Duration) -> bool {
+        let pinged_at = *self.majority_pinged_at.lock();
+        pinged_at.is_some_and(|at| at.elapsed() <= limit)
     }
 
     /// Records that the leader's address refuses connections, so its process has exited.
@@ -61,7 +93,7 @@ impl Contact {
             if last.leader != Some(leader) {
                 return;
             }
-            last.gone = true;
+            last.gone_at.get_or_insert_with(Instant::now);
         }
         self.changed.notify_one();
     }
@@ -81,8 +113,15 @@ impl Contact {
     /// Returns the earliest time to start an election, and whether the leader is known to be dead.
     pub(crate) fn ends(&self) -> (Instant, bool) {
         let last = *self.last.lock();
-        let end = last.at + self.lease;
-        (last.held_until.map_or(end, |held| held.max(end)), last.gone)
+        let end = last.gone_at.unwrap_or(last.alive_at + self.lease);
+        let end = last.held_until.map_or(end, |held| held.max(end));
+        (end, last.gone_at.is_some())
+    }
+
+    /// Returns whether a leader holds the lease.
+    pub(crate) fn has_leader(&self) -> bool {
+        let last = *self.last.lock();
+        last.leader.is_some() && last.gone_at.is_none() && last.alive_at.elapsed() < self.lease
     }
 
     /// Returns whether a leader's message was accepted within `limit`.
@@ -109,7 +148,7 @@ mod tests {
     use uuid::Uuid;
 
     #[tokio::test]
-    async fn the_lease_ends_by_time_and_a_hold_also_by_contact() {
+    async fn the_lease_ends_with_its_leader_and_a_hold_by_contact() {
         let leader = ReplicaKey {
             node_id: BrokerId(1),
             directory_id: Uuid::nil(),
@@ -117,9 +156,9 @@ mod tests {
         let contact = Contact::new(Duration::from_secs(600));
         contact.renew(leader);
         let (end, _) = contact.ends();
-        assert!(end > Instant::now());
+        assert!(end > Instant::now() && contact.has_leader());
         contact.gone(leader);
-        assert_eq!(contact.ends(), (end, true));
+        assert!(contact.ends().0 <= Instant::now() && !contact.has_leader());
         contact.renew(leader);
         assert!(contact.ends().0 >= end && !contact.ends().1);
         assert!(!contact.is_held(Duration::ZERO));

@@ -327,6 +327,7 @@ fn wire(
         quorum: quorum.clone(),
         cluster: cluster.clone(),
         formation: formation.clone(),
+        contact: contact.clone(),
         quorum_limit,
         cluster_id: config.cluster_id.clone(),
         initial_cluster_configs: config.initial_cluster_configs.clone(),

@@ -2,10 +2,11 @@
 //!
 //! openraft implements pre-vote, the vote lease and leadership transfer (P-19), but its own timer
 //! waits a full election timeout after the lease. These timers start a pre-vote after a short
-//! random delay instead, and sooner if the leader's process is known to be dead (F-3).
+//! random delay instead, and do not wait for the lease of a leader whose process is dead (F-3).
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use rand::Rng;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -17,7 +18,7 @@ use crate::{
     config::QuorumTiming,
     contact::Contact,
     peers::Peers,
-    raft::{Quorum, ReplicaKey, Role},
+    raft::{Quorum, QuorumState, ReplicaKey, Role},
 };
 
 /// The maximum random delay before an election when the leader is known to be dead.
@@ -39,17 +40,40 @@ pub(crate) struct Elections {
 }
 
 impl Elections {
-    /// Sends raft heartbeats whenever this controller is the leader.
+    /// Sends raft heartbeats whenever this controller is the leader, and pings while they stall.
     pub(crate) async fn send_heartbeats(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(self.timing.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut pings = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
+                Some(_) = pings.next() => continue,
                 _ = ticks.tick() => {}
             }
-            if self.quorum.state().role == Role::Leader {
+            let state = self.quorum.state();
+            if state.role == Role::Leader {
                 self.quorum.heartbeat().await;
+                if !state.leads_within(self.timing.heartbeat * 3 / 2) {
+                    pings.push(tokio::time::timeout(
+                        self.timing.lease,
+                        self.ping_voters(state),
+                    ));
+                }
+            }
+        }
+    }
+
+    async fn ping_voters(&self, state: Arc<QuorumState>) {
+        let (me, sent_at) = (self.quorum.me(), Instant::now());
+        let others = state.all_voters().into_iter().filter(|voter| *voter != me);
+        let ping = |voter| async move { self.peers.ping(voter).await.then_some(voter) };
+        let mut calls: FuturesUnordered<_> = others.map(ping).collect();
+        let mut responded = BTreeSet::from([me]);
+        while let Some(voter) = calls.next().await {
+            responded.extend(voter);
+            if state.is_majority(&responded) {
+                self.contact.on_majority_pinged(sent_at);
             }
         }
     }
@@ -162,6 +186,7 @@ impl Elections {
                 && self.peers.dial(&address.to_string(), DIAL_LIMIT).await == Dial::Refused
             {
                 tracing::debug!(%leader, "the leader's process is gone");
+                self.quorum.end_lease(leader).await;
                 self.contact.gone(leader);
             }
         }

@@ -25,6 +25,7 @@ use uuid::Uuid;
 
 use crate::{
     cluster::Cluster,
+    contact::{Contact, STALL_MAX},
     formation::Formation,
     raft::{ProposeError, Quorum, Role},
 };
@@ -50,6 +51,7 @@ pub(crate) struct Leadership {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) formation: Arc<Formation>,
+    pub(crate) contact: Arc<Contact>,
     /// The controller is deactivated if no majority has acknowledged it for this long. Slow syncs
     /// or commits extend the limit.
     pub(crate) quorum_limit: Duration,
@@ -72,7 +74,9 @@ impl Leadership {
         let mut period: Option<(Arc<Active>, TaskTracker)> = None;
         loop {
             let state = changes.borrow_and_update().clone();
-            let leads = state.leads_within(self.quorum_limit + self.quorum.step_down_extension());
+            let limit = self.quorum_limit + self.quorum.step_down_extension();
+            let is_pinged = self.contact.has_pinged_majority(self.quorum_limit);
+            let leads = state.leads_within(if is_pinged { limit + STALL_MAX } else { limit });
             let over = period
                 .as_ref()
                 .filter(|(active, _)| !leads || active.term != state.term);

@@ -243,6 +243,15 @@ impl Peers {
         self.responses.lock().insert(replica, Instant::now());
     }
 
+    /// Returns whether a controller responds to a call that waits for neither raft nor its disk.
+    pub(crate) async fn ping(&self, replica: ReplicaKey) -> bool {
+        let Some(mut client) = self.client(replica.node_id) else {
+            return false;
+        };
+        let request = self.envelope(replica, Vec::new());
+        client.watch(request).await.is_ok()
+    }
+
     /// Probes `address` by opening and closing a TCP connection.
     pub(crate) async fn dial(&self, address: &str, limit: Duration) -> Dial {
         let dialing = tokio::time::timeout(limit, connect(&self.lookups, address));

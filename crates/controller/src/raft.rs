@@ -31,6 +31,8 @@ mod traffic;
 mod types;
 
 #[cfg(test)]
+mod election_tests;
+#[cfg(test)]
 mod store_tests;
 
 pub(crate) use probe::Probe;

@@ -22,7 +22,7 @@ use ottla_types::{BrokerId, TopicId};
 use crate::{Controller, ControllerConfig, ControllerHandle, StartError, Voter, raft::QuorumState};
 
 /// The timeout for events that a test expects to happen.
-pub(super) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(10);
 
 struct Node {
@@ -34,13 +34,13 @@ struct Node {
 }
 
 /// A test quorum of controllers with node ids 1 to n.
-pub(super) struct TestQuorum {
+pub(crate) struct TestQuorum {
     directory: TempDir,
     nodes: BTreeMap<i32, Node>,
 }
 
 impl TestQuorum {
-    pub(super) fn new(size: i32) -> TestQuorum {
+    pub(crate) fn new(size: i32) -> TestQuorum {
         let directory = tempfile::tempdir().unwrap();
         let listeners: BTreeMap<i32, TcpListener> = (1..=size)
             .map(|id| (id, TcpListener::bind("127.0.0.1:0").unwrap()))
@@ -71,7 +71,7 @@ impl TestQuorum {
         }
     }
 
-    pub(super) fn configure(&mut self, mut change: impl FnMut(&mut ControllerConfig)) {
+    pub(crate) fn configure(&mut self, mut change: impl FnMut(&mut ControllerConfig)) {
         self.nodes
             .values_mut()
             .for_each(|node| change(&mut node.config));
@@ -113,14 +113,21 @@ impl TestQuorum {
         .await;
     }
 
-    pub(super) async fn start_all(&mut self) {
+    /// Keeps a node's port open after it has stopped, like that of a frozen process. Call it before
+    /// the node starts.
+    pub(super) fn keep_port_open(&self, id: i32) -> TcpListener {
+        let listener = self.nodes[&id].reserved.as_ref().unwrap();
+        listener.try_clone().unwrap()
+    }
+
+    pub(crate) async fn start_all(&mut self) {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         for id in ids {
             self.start(id).await;
         }
     }
 
-    pub(super) async fn start(&mut self, id: i32) {
+    pub(crate) async fn start(&mut self, id: i32) {
         self.try_start(id).await.unwrap();
     }
 
@@ -144,12 +151,12 @@ impl TestQuorum {
         controller.stop().await;
     }
 
-    pub(super) async fn kill(&mut self, id: i32) {
+    pub(crate) async fn kill(&mut self, id: i32) {
         let controller = self.nodes.get_mut(&id).unwrap().running.take().unwrap();
         controller.kill().await;
     }
 
-    pub(super) async fn stop_all(&mut self) {
+    pub(crate) async fn stop_all(&mut self) {
         let running: Vec<Controller> = self
             .nodes
             .values_mut()
@@ -196,13 +203,13 @@ impl TestQuorum {
         }
     }
 
-    pub(super) fn raft_client(&self, id: i32) -> RaftClient<Channel> {
+    pub(crate) fn raft_client(&self, id: i32) -> RaftClient<Channel> {
         let address = self.nodes[&id].address.to_string();
         let channel = ottla_rpc::Connector::default().connect_lazy(&address, |endpoint| endpoint);
         RaftClient::new(channel.unwrap())
     }
 
-    pub(super) fn handle(&self, id: i32) -> ControllerHandle {
+    pub(crate) fn handle(&self, id: i32) -> ControllerHandle {
         self.nodes[&id].running.as_ref().unwrap().handle()
     }
 
@@ -228,7 +235,7 @@ impl TestQuorum {
     }
 
     /// Waits until one of the running controllers is active and returns its id.
-    pub(super) async fn active(&self) -> i32 {
+    pub(crate) async fn active(&self) -> i32 {
         let waits = self.running().into_iter().map(|id| {
             let handle = self.handle(id);
             Box::pin(async move {
@@ -282,7 +289,7 @@ impl TestQuorum {
 
     /// Waits until the nodes have applied the same entries, and asserts that their states match
     /// (C-2).
-    pub(super) async fn converge(&self, ids: &[i32]) {
+    pub(crate) async fn converge(&self, ids: &[i32]) {
         let deadline = Instant::now() + LIMIT;
         loop {
             let hashes: BTreeSet<(u64, u64)> =

@@ -12,6 +12,7 @@ use std::{
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use openraft::raft::TransferLeaderRequest;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -279,6 +280,18 @@ impl Quorum {
             tracing::debug!(%reason, "not standing for election");
         } else if let Err(error) = self.raft.trigger().elect(true).await {
             tracing::debug!(%error, "could not stand for election");
+        }
+    }
+
+    /// Makes openraft ignore the lease of `leader` for the rest of its term. It offers that only as
+    /// part of a leadership transfer, and one from the leader to itself starts no election here.
+    pub(crate) async fn end_lease(&self, leader: ReplicaKey) {
+        if let Ok(vote) = self.raft.with_raft_state(|state| *state.vote_ref()).await
+            && vote.leader_id.node_id == leader
+        {
+            let request = TransferLeaderRequest::new(vote, leader, None);
+            // It fails only if raft has stopped.
+            let _ = self.raft.handle_transfer_leader(request).await;
         }
     }
 

@@ -238,6 +238,8 @@ impl raft_server::Raft for RaftService {
         // winner needs several syncs to get that far. A candidate may give up its own election.
         let is_held = self.contact.is_held(self.quorum.election_extension());
         response.vote_granted &= !is_held || response.vote.leader_id.node_id == from;
+        // A leader that was wrongly found dead regains only our lease, not openraft's.
+        response.vote_granted &= !self.contact.has_leader();
         self.reply(from, &(self.quorum.shared.report(), response))
     }
 
@@ -315,7 +317,7 @@ impl raft_server::Raft for RaftService {
     type WatchStream = IdleStream;
 
     async fn watch(&self, request: Request<RaftMessage>) -> Result<Response<IdleStream>, Status> {
-        self.open(request.get_ref())?;
+        self.contact.on_ping(self.open(request.get_ref())?);
         let silence = futures::stream::pending();
         let ended = self.shutdown.clone().cancelled_owned();
         Ok(Response::new(Box::pin(silence.take_until(ended))))
