@@ -46,7 +46,7 @@ const UNREACHABLE_PERIOD: Duration = Duration::from_millis(500);
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// A controller's node id, if known, and its `host:port`.
-type Target = (Option<BrokerId>, String);
+pub(crate) type Target = (Option<BrokerId>, String);
 
 pub(crate) struct Controllers {
     config: LinkConfig,
@@ -106,12 +106,16 @@ impl Controllers {
         if let Some(active) = self.active.borrow().clone() {
             return Some(active);
         }
-        let voters = known_controllers(&self.config.controllers, &self.metadata.load());
+        let voters = self.voters();
         let position = self.next_voter.load(Ordering::Relaxed);
         let start = position.checked_rem(voters.len())?;
         let mut round = voters.iter().cycle().skip(start).take(voters.len());
         let reachable = round.find(|(_, address)| !self.is_unreachable(address));
         reachable.or_else(|| voters.get(start)).cloned()
+    }
+
+    pub(crate) fn voters(&self) -> Vec<Target> {
+        known_controllers(&self.config.controllers, &self.metadata.load())
     }
 
     fn is_unreachable(&self, address: &str) -> bool {
@@ -300,6 +304,21 @@ impl Controllers {
         }
     }
 
+    /// Returns the state of the quorum if the controller at `address` is active.
+    pub(crate) async fn describe_at(
+        &self,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Option<QuorumDescription>, CallError> {
+        let request = DescribeQuorumRequest {
+            cluster_id: self.cluster_id(),
+        };
+        let reply = self.call(address, timeout, |mut client| async move {
+            client.describe_quorum(request).await
+        });
+        Ok(description(&reply.await?))
+    }
+
     pub(crate) fn describe_quorum(
         &self,
         deadline: Instant,
@@ -307,14 +326,7 @@ impl Controllers {
         Box::pin(async move {
             let mut last_error = "no controller is configured".to_owned();
             while let (Some((_, address)), Some(left)) = (self.target(), time_left(deadline)) {
-                let request = DescribeQuorumRequest {
-                    cluster_id: self.cluster_id(),
-                };
-                let timeout = left.min(ATTEMPT_TIMEOUT);
-                let reply = self.call(&address, timeout, |mut client| async move {
-                    client.describe_quorum(request).await
-                });
-                last_error = match reply.await.map(|reply| description(&reply)) {
+                last_error = match self.describe_at(&address, left.min(ATTEMPT_TIMEOUT)).await {
                     Ok(Some(description)) => return Ok(description),
                     Ok(None) => {
                         self.rotate(&address);

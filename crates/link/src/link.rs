@@ -264,6 +264,10 @@ impl Link {
         }
     }
 
+    fn heartbeat_interval(&self) -> Duration {
+        Duration::from_millis(self.inner.config.heartbeat_interval_ms.max(10))
+    }
+
     /// Handles the controller's response to an accepted heartbeat.
     pub fn on_heartbeat_accepted(&self, new: SessionState) {
         let session = &self.inner.session;

@@ -3,9 +3,13 @@
 //! A broken stream is reopened quickly, because the controller fences the broker after a short grace
 //! period (ADR 4). A stale registration is replaced under a new incarnation id, unless another
 //! running process has taken it over.
+//!
+//! While replies are overdue the broker looks for a newer active controller, which would otherwise
+//! fence it. It keeps the stream meanwhile, because its controller may only be slow.
 
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::mpsc,
     time::{Instant, MissedTickBehavior, sleep, sleep_until},
@@ -22,9 +26,16 @@ use ottla_rpc::{
 use ottla_types::BrokerEpoch;
 
 use super::Link;
-use crate::{api::SessionState, controllers::reconnect_forever};
+use crate::{
+    api::SessionState,
+    controllers::{Target, reconnect_forever},
+};
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How late a heartbeat reply may be before the broker asks the other controllers.
+const REPLY_DELAY_MAX: Duration = Duration::from_millis(100);
+/// The pause before a controller is asked again whether it has become active.
+const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 const REGISTER_BACKOFF: Duration = Duration::from_millis(250);
 /// The minimum interval between the extra heartbeats that report a new metadata index.
@@ -42,7 +53,17 @@ pub(super) async fn run(link: &Link) {
         while link.broker_epoch().is_none() {
             register(link, &mut duplicate_rejections).await;
         }
-        let accepted = send_heartbeats(link, &mut stale_since).await;
+        let Some(target) = link.inner.controllers.target() else {
+            return false;
+        };
+        let accepted = tokio::select! {
+            accepted = send_heartbeats(link, target.clone(), &mut stale_since) => accepted,
+            (id, address) = find_successor(link, &target.1) => {
+                info!(silent = target.1, active = address, "another controller has taken over");
+                link.inner.controllers.set_active(id, &address);
+                true
+            }
+        };
         link.inner
             .session
             .send_modify(|state| state.connected = false);
@@ -111,11 +132,46 @@ async fn mark_as_copy(link: &Link) {
     }
 }
 
+/// Waits until the controller at `address` is silent and another is active in a later term.
+async fn find_successor(link: &Link, address: &str) -> Target {
+    let (controllers, started) = (&link.inner.controllers, Instant::now());
+    let overdue_at = || {
+        let accepted_at = link.inner.accepted_at.lock().unwrap_or(started);
+        accepted_at.max(started) + link.heartbeat_interval() + REPLY_DELAY_MAX
+    };
+    // Each voter is polled on its own, so that one that hangs does not delay the others.
+    let poll = async |voter: Target| {
+        while overdue_at() <= Instant::now() {
+            if let Ok(Some(quorum)) = controllers.describe_at(&voter.1, OPEN_TIMEOUT).await
+                && quorum.term > link.inner.session.borrow().term
+            {
+                return Some(voter);
+            }
+            sleep(SUCCESSOR_POLL).await;
+        }
+        None
+    };
+    loop {
+        sleep_until(overdue_at().max(Instant::now() + SUCCESSOR_POLL)).await;
+        let voters = controllers.voters().into_iter();
+        let others = voters.filter(|(_, other)| other != address);
+        let mut polls: FuturesUnordered<_> = others.map(&poll).collect();
+        while let Some(found) = polls.next().await {
+            if let Some(successor) = found {
+                return successor;
+            }
+        }
+    }
+}
+
 /// Runs one heartbeat stream until it ends. Returns whether any heartbeat was accepted.
-async fn send_heartbeats(link: &Link, stale_since: &mut Option<Instant>) -> bool {
+async fn send_heartbeats(
+    link: &Link,
+    (id, address): Target,
+    stale_since: &mut Option<Instant>,
+) -> bool {
     let (controllers, config) = (&link.inner.controllers, &link.inner.config);
-    let current = link.inner.registration.current();
-    let (Some((id, address)), Some((epoch, incarnation))) = (controllers.target(), current) else {
+    let Some((epoch, incarnation)) = link.inner.registration.current() else {
         return false;
     };
     let (sender, receiver) = mpsc::channel(16);
@@ -129,7 +185,7 @@ async fn send_heartbeats(link: &Link, stale_since: &mut Option<Instant>) -> bool
         controllers.disconnect(&address);
         return false;
     };
-    let period = Duration::from_millis(config.heartbeat_interval_ms.max(10));
+    let period = link.heartbeat_interval();
     let mut interval = tokio::time::interval_at(Instant::now() + period, period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut index_moved, mut index_reported_at) = (false, Instant::now());
