@@ -17,6 +17,8 @@ use super::Link;
 use crate::controllers::{CallError, reconnect_forever};
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size of the largest update that is applied on the thread that sends the heartbeats.
+const INLINE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) async fn run(link: &Link) {
     reconnect_forever(async || {
@@ -82,7 +84,7 @@ async fn subscribe(link: &Link) -> bool {
             controllers.rotate(&address);
             return updated;
         };
-        if let Err(reason) = apply(link, &update) {
+        if let Err(reason) = apply_without_blocking(link, update).await {
             warn!(%address, %reason, "metadata update rejected");
             return updated;
         }
@@ -90,6 +92,16 @@ async fn subscribe(link: &Link) -> bool {
         link.inner.is_subscribed.store(true, Ordering::Relaxed);
         updated = true;
     }
+}
+
+async fn apply_without_blocking(link: &Link, update: MetadataUpdate) -> Result<(), String> {
+    let image_bytes = update.image.as_ref().map_or(0, bytes::Bytes::len);
+    if image_bytes + update.records.len() <= INLINE_BYTES_MAX {
+        return apply(link, &update);
+    }
+    let link = link.clone();
+    let applying = tokio::task::spawn_blocking(move || apply(&link, &update));
+    applying.await.map_err(|error| error.to_string())?
 }
 
 /// Decodes and checks one metadata update, and applies it to the image.
