@@ -49,3 +49,5 @@ def metric(address: tuple[str, int], name: str) -> float | None:
 
 
 ACTIVE_CONTROLLER = "kafka_controller_kafkacontroller_activecontrollercount"
+ACTIVATIONS = "kafka_controller_kafkacontroller_newactivecontrollers_total"
+FENCINGS = "ottla_controller_broker_fencings_total"

@@ -174,7 +174,7 @@ fn the_lines_suggested_for_a_zookeeper_configuration_load() {
 
 #[test]
 fn kafkas_default_heartbeat_interval_does_not_outlast_the_session() {
-    for (session, expected) in [("", 500), ("broker.session.timeout.ms=9000", 2000)] {
+    for (session, expected) in [("", 200), ("broker.session.timeout.ms=9000", 2000)] {
         let loaded = combined(&format!("broker.heartbeat.interval.ms=2000 {session}")).unwrap();
         assert_eq!(loaded.config.cluster.broker_heartbeat_interval_ms, expected);
         assert_eq!(loaded.warnings.len(), usize::from(session.is_empty()));

@@ -25,12 +25,21 @@ use ottla_rpc::controller::FenceCause;
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
-use crate::{clock::Clocks, cluster::Cluster, leadership::Active, peers::Peers, raft::Quorum};
+use crate::{
+    clock::Clocks,
+    cluster::Cluster,
+    leadership::Active,
+    peers::Peers,
+    raft::{Quorum, ReplicaKey},
+};
 
 /// Pause between connection attempts to one broker.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of the TCP probe that checks whether a broker's process is alive.
 const PROBE_LIMIT: Duration = Duration::from_millis(200);
+
+/// How often per session timeout the driver wakes at least, to notice its own pauses.
+const CHECKS_PER_SESSION: u32 = 8;
 
 /// The longest time that an admin response waits for all brokers to apply the change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(250);
@@ -96,27 +105,46 @@ impl SessionHub {
         *self.sessions.lock() = Some(Sessions::new(self.limits, active.since.into_std()));
         self.fenced.lock().clear();
         self.sync();
+        for voter in self.quorum.state().all_voters() {
+            if voter != self.quorum.me() {
+                self.with(|sessions| sessions.set_node_silent(voter.node_id, true));
+                let ping = self.clone().ping(voter);
+                let ping = tokio::time::timeout(self.limits.session, ping);
+                tasks.spawn(active.ended.clone().run_until_cancelled_owned(ping));
+            }
+        }
         tasks.spawn(self.clone().drive(active.clone(), tasks.clone()));
         tasks.spawn(self.clone().probe(active.clone()));
     }
 
+    /// Waits for a sign of life from a voter. Its broker then gets the full timeout to connect (C-9).
+    async fn ping(self: Arc<Self>, voter: ReplicaKey) {
+        while !self.peers.ping(voter).await {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+        self.with(|sessions| sessions.set_node_silent(voter.node_id, false));
+    }
+
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {
         let mut index = self.cluster.index_changes();
+        let mut deadline = active.since.into_std();
         loop {
             index.mark_unchanged();
             self.sync();
-            for due in self
-                .with(|sessions| sessions.due(now()))
-                .unwrap_or_default()
-            {
+            let now = now();
+            let due = self.with(|sessions| {
+                sessions.paused(now.saturating_duration_since(deadline));
+                sessions.due(now)
+            });
+            for due in due.unwrap_or_default() {
                 let hub = self.clone();
                 let ended = active.ended.clone();
                 tasks.spawn(async move { ended.run_until_cancelled(hub.propose(due)).await });
             }
-            let now = now();
-            let deadline = self
+            deadline = self
                 .with(|sessions| sessions.next_deadline(now))
-                .unwrap_or(now);
+                .unwrap_or(now)
+                .min(now + self.limits.session / CHECKS_PER_SESSION);
             tokio::select! {
                 () = active.ended.cancelled() => break,
                 () = self.wake.notified() => {}

@@ -261,6 +261,7 @@ impl Link {
             want_shutdown: status.want_shutdown,
             offline_directories: status.offline_directories,
             no_space: status.no_space || status.stalled,
+            interval: Some(self.heartbeat_interval()),
         }
     }
 

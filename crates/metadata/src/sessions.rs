@@ -4,8 +4,9 @@
 //! commands to propose.
 //!
 //! # Invariants
-//! * Missed heartbeats fence a broker only after a full session timeout under this controller
-//!   (C-9). Earlier fencing needs evidence of failure; see [`FenceReason`].
+//! * Missed heartbeats fence a broker only after its full timeout under this controller (C-9), not
+//!   counting the controller's own pauses. Earlier fencing needs evidence of failure; see
+//!   [`FenceReason`].
 //! * Only messages from the registered incarnation have an effect (C-8).
 //! * At most one proposal per broker is in flight.
 
@@ -73,6 +74,8 @@ pub struct Beat {
     pub offline_directories: Vec<Uuid>,
     /// Whether the broker's disk is full or stalled.
     pub no_space: bool,
+    /// The broker's heartbeat interval. Release 0.2.0 does not report it.
+    pub interval: Option<Duration>,
 }
 
 /// The result of a TCP connection attempt that tests whether a process is alive.
@@ -100,6 +103,8 @@ pub struct Probe {
 pub struct Limits {
     /// The maximum time without a heartbeat.
     pub session: Duration,
+    /// Whether a broker gets less than `session` if its heartbeats have been punctual (ADR 44).
+    pub is_adaptive: bool,
     /// The time that a broker has to reopen a broken heartbeat stream.
     pub grace: Duration,
     /// How long a broker with a broken stream must refuse connections to be considered dead before
@@ -115,6 +120,7 @@ impl Limits {
     pub fn new(session: Duration, grace: Duration) -> Limits {
         Limits {
             session,
+            is_adaptive: false,
             grace,
             dead: grace / 6,
             refused: grace * 2 / 5,
@@ -180,7 +186,7 @@ impl Sessions {
             session.broke = None;
             session.refused = None;
             session.vanished = None;
-            session.last_heartbeat = now;
+            session.heard(now);
         }
     }
 
@@ -196,9 +202,25 @@ impl Sessions {
     }
 
     pub fn beat(&mut self, id: BrokerId, epoch: BrokerEpoch, beat: Beat, now: Instant) {
+        let limits = self.limits;
         if let Some(session) = self.current(id, epoch) {
-            session.last_heartbeat = now;
+            session.record_gap(&limits, now);
+            session.heard(now);
             session.beat = Some(beat);
+        }
+    }
+
+    /// Records that this controller did not run for `time`, so heartbeats may be waiting unread.
+    pub fn paused(&mut self, time: Duration) {
+        for session in self.brokers.values_mut() {
+            session.excused += time;
+        }
+    }
+
+    /// Records whether the controller in the broker's process has yet to respond to this one.
+    pub fn set_node_silent(&mut self, id: BrokerId, is_silent: bool) {
+        if let Some(session) = self.brokers.get_mut(&id) {
+            session.is_node_silent = is_silent;
         }
     }
 
@@ -262,12 +284,13 @@ impl Sessions {
         live.map(|(id, _)| *id).collect()
     }
 
-    /// Returns whether the broker is in [`Sessions::live`] only on the strength of heartbeats from
-    /// before `since`. Its process may have died, for example with its machine (C-8).
+    /// Returns whether the broker has recent heartbeats, but only from before `since`. Its process
+    /// may have died, for example with its machine (C-8). An adaptive timeout does not shorten this
+    /// state, which protects a running broker from being replaced.
     pub fn is_in_doubt(&self, id: BrokerId, since: Instant, now: Instant) -> bool {
         self.brokers.get(&id).is_some_and(|session| {
             session.streams > 0
-                && !session.is_quiet(&self.limits, now)
+                && session.has_recent_heartbeat(self.limits.session, now)
                 && session.last_heartbeat <= since
         })
     }

@@ -15,6 +15,8 @@ from harness.waiting import until
 
 #: Connections to a paused process stay open, so the client only fails over after its own timeout.
 _SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
+#: A node that resumes within the session timeout counts as slow, and gets a longer timeout for the next round.
+_OUTAGE_S = 2.2
 
 
 def broker_killed(bench: Bench) -> Iterator[Sample]:
@@ -23,12 +25,15 @@ def broker_killed(bench: Bench) -> Iterator[Sample]:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         for victim in itertools.islice(_victims(cluster), bench.repeat):
             partitions = topics.wait_in_sync(cluster, TOPIC)
+            is_controller = victim == cluster.active_controller()
             with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
                 warm_up(load, PARTITIONS)
                 first_record = len(load.acks)
                 waits = _first_acks_ms(load, cluster.kill(victim), first_record)
             _check_no_errors(load)
             yield Sample(max(waits.values()), "all partitions")
+            if is_controller:
+                yield Sample(max(waits.values()), "active controller")
             led = {number for number, partition in partitions.items() if partition.leader == victim}
             for name, numbers in (("leader killed (F-1)", led), ("follower killed (F-2)", waits.keys() - led)):
                 if numbers:
@@ -39,16 +44,19 @@ def broker_killed(bench: Bench) -> Iterator[Sample]:
 def broker_paused(bench: Bench) -> Iterator[Sample]:
     with OttlaProcesses(bench.binary) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        for victim in itertools.islice(itertools.cycle(cluster.broker_ids), bench.repeat):
+        for victim in itertools.islice(_victims(cluster), bench.repeat):
             topics.wait_in_sync(cluster, TOPIC)
+            is_controller = victim == until("an active controller", 60, cluster.active_controller)
             with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
                 warm_up(load, PARTITIONS)
                 first_record = len(load.acks)
                 try:
-                    waits = _first_acks_ms(load, cluster.process(victim).signal(signal.SIGSTOP), first_record)
+                    paused_at = cluster.process(victim).signal(signal.SIGSTOP)
+                    waits = _first_acks_ms(load, paused_at, first_record)
+                    run_for(load, paused_at + _OUTAGE_S - time.monotonic())
                 finally:
                     cluster.process(victim).signal(signal.SIGCONT)
-            yield Sample(max(waits.values()))
+            yield Sample(max(waits.values()), "active controller" if is_controller else "another node")
 
 
 def controller_killed(bench: Bench) -> Iterator[Sample]:
@@ -103,7 +111,7 @@ def _check_no_errors(load: SteadyLoad) -> None:
 
 FIGURES = (
     Figure("F-1, F-2", "SIGKILL to the next acknowledgement", "ms", 500, 10_000, broker_killed),
-    Figure("F-1, F-2", "SIGSTOP to the next acknowledgement", "ms", 4_000, 10_000, broker_paused),
+    Figure("F-1, F-2", "SIGSTOP to the next acknowledgement", "ms", 2_000, 10_000, broker_paused),
     Figure("F-3", "controller kill to a successful topic creation", "ms", 2_000, 6_000, controller_killed),
     Figure("P-16", "produce stall when a dedicated controller is killed", "ms", 500, 500, dedicated_controller_killed),
 )

@@ -23,8 +23,8 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "pause", 12, 600.0
 _PAUSE_S = 5.0
-#: Failover target for an unresponsive node, which is detected only by the 2 s session timeout (F-1).
-_SILENCE_TARGET_S = 4.0
+#: Failover target for an unresponsive node, which is detected only by its missing heartbeats (F-1).
+_SILENCE_TARGET_S = 2.0
 _GROUP = "paused-group"
 #: Connections to a paused process stay open, so the client needs short timeouts to fail over.
 _SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
@@ -78,6 +78,28 @@ def test_pause_controller(world: World) -> None:
             create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
             flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
         verify(world, cluster, TOPIC, load)
+        world.verdict()
+
+
+def test_brokers_follow_the_successor_of_a_paused_controller(world: World) -> None:
+    """The controllers' session timeout is shorter than the time after which a broker gives up on its controller."""
+    only = dict.fromkeys((101, 102, 103), {"broker.session.timeout.ms": "1200"})
+    with world.cluster(controllers=3, only=only) as cluster:
+        victim = until("an active controller", 30, cluster.active_controller)
+        with _paused(world, cluster, victim):
+            active = until("another active controller", 20, partial(_active_besides, cluster, victim))
+        fencings = http.metric(cluster.nodes[active].http, http.FENCINGS)
+        world.check(fencings == 0, "C-9", f"{fencings} healthy brokers were fenced")
+        world.verdict()
+
+
+def test_a_controller_does_not_blame_brokers_for_its_own_pause(world: World) -> None:
+    with world.cluster(controllers=1) as cluster:
+        with _paused(world, cluster, 101):
+            pass
+        create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
+        fencings = http.metric(cluster.nodes[101].http, http.FENCINGS)
+        world.check(fencings == 0, "C-9", f"{fencings} healthy brokers were fenced")
         world.verdict()
 
 

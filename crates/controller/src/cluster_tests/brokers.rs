@@ -21,6 +21,7 @@ use super::harness::{LIMIT, TestQuorum, create_topic};
 
 mod changes;
 mod other_cluster;
+mod silent_node;
 
 /// A fake broker that only talks to the controller.
 struct Broker {

@@ -1,12 +1,22 @@
 //! The heartbeat session of one broker, and the state change that it calls for.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use ottla_types::BrokerEpoch;
 use uuid::Uuid;
 
 use super::{Action, Beat, FenceReason, Limits, SETTLE_LIMIT};
 use crate::BrokerRecord;
+
+/// The shortest adaptive timeout. It outlasts two consecutive TCP retransmissions.
+const TIMEOUT_MIN: Duration = Duration::from_millis(800);
+/// The adaptive timeout, as a multiple of the longest recent gap between heartbeats.
+const GAPS_PER_TIMEOUT: u32 = 4;
+/// A gap between heartbeats is forgotten after this multiple of its length.
+const GAP_MEMORY: u32 = 64;
 
 #[derive(Debug)]
 pub(super) struct Session {
@@ -18,6 +28,12 @@ pub(super) struct Session {
     /// The metadata index at which the broker registered or was last fenced.
     pub(super) fenced_at: u64,
     pub(super) last_heartbeat: Instant,
+    /// The longest recent gap between heartbeats, which decays with time.
+    longest_gap: Duration,
+    /// For how long the controller itself has been paused since the last heartbeat.
+    pub(super) excused: Duration,
+    /// Whether the broker's process has a controller, which has not responded to this one.
+    pub(super) is_node_silent: bool,
     pub(super) streams: u32,
     pub(super) broke: Option<Instant>,
     pub(super) refused: Option<Instant>,
@@ -46,6 +62,9 @@ impl Session {
             stopping: record.in_controlled_shutdown,
             fenced_at: u64::try_from(record.epoch.get()).unwrap_or(0),
             last_heartbeat: now,
+            longest_gap: Duration::ZERO,
+            excused: Duration::ZERO,
+            is_node_silent: false,
             streams: 0,
             broke: None,
             refused: None,
@@ -72,6 +91,36 @@ impl Session {
             .filter(|directory| !record.offline_directories.contains(directory))
             .copied()
             .collect();
+    }
+
+    pub(super) fn heard(&mut self, now: Instant) {
+        self.last_heartbeat = now;
+        self.excused = Duration::ZERO;
+    }
+
+    /// Records the gap before a heartbeat. One that no timeout would cover was an outage, and says
+    /// nothing about the usual delay.
+    pub(super) fn record_gap(&mut self, limits: &Limits, now: Instant) {
+        let gap = now.saturating_duration_since(self.last_heartbeat);
+        if gap < limits.session {
+            self.longest_gap = gap.max(self.longest_gap.saturating_sub(gap / GAP_MEMORY));
+        }
+    }
+
+    /// Returns the time without a heartbeat after which the broker is fenced.
+    fn timeout(&self, limits: &Limits) -> Duration {
+        let adaptive = match &self.beat {
+            Some(beat) => beat.interval.map(|interval| {
+                (interval.max(self.longest_gap) * GAPS_PER_TIMEOUT).max(TIMEOUT_MIN)
+            }),
+            None => self.is_node_silent.then_some(SETTLE_LIMIT),
+        };
+        let adaptive = adaptive.filter(|_| limits.is_adaptive);
+        adaptive.map_or(limits.session, |timeout| timeout.min(limits.session))
+    }
+
+    fn expires_at(&self, limits: &Limits, started: Instant) -> Instant {
+        self.last_heartbeat.max(started) + self.timeout(limits) + self.excused
     }
 
     pub(super) fn wants_shutdown(&self) -> bool {
@@ -131,7 +180,11 @@ impl Session {
 
     /// Returns whether the broker has missed several heartbeats, which excludes it from elections.
     pub(super) fn is_quiet(&self, limits: &Limits, now: Instant) -> bool {
-        now >= self.last_heartbeat + limits.session * 5 / 8
+        !self.has_recent_heartbeat(self.timeout(limits), now)
+    }
+
+    pub(super) fn has_recent_heartbeat(&self, timeout: Duration, now: Instant) -> bool {
+        now < self.last_heartbeat + timeout * 5 / 8
     }
 
     pub(super) fn gone(
@@ -144,21 +197,23 @@ impl Session {
         if self.streams == 0 && past(self.broke, limits.grace) {
             Some(FenceReason::StreamBroke)
         } else if self.streams == 0
-            && (past(self.refused, limits.refused) || self.is_dead(limits, now))
+            && (past(self.refused, limits.refused)
+                || self.dead_at(limits).is_some_and(|at| now >= at))
         {
             Some(FenceReason::Refused)
         } else if self.streams == 0 && past(self.vanished, limits.grace) {
             Some(FenceReason::Vanished)
-        } else if now >= self.last_heartbeat.max(started) + limits.session {
+        } else if now >= self.expires_at(limits, started) {
             Some(FenceReason::SessionExpired)
         } else {
             None
         }
     }
 
-    /// Returns whether the broker's stream broke and its address keeps refusing connections.
-    pub(super) fn is_dead(&self, limits: &Limits, now: Instant) -> bool {
-        self.broke.is_some() && self.refused.is_some_and(|at| now >= at + limits.dead)
+    /// Returns when the broker counts as dead, if a connection to its process broke and its address
+    /// keeps refusing connections.
+    fn dead_at(&self, limits: &Limits) -> Option<Instant> {
+        Some(self.broke.or(self.vanished).and(self.refused)? + limits.dead)
     }
 
     pub(super) fn deadlines(
@@ -166,10 +221,10 @@ impl Session {
         limits: &Limits,
         started: Instant,
     ) -> impl Iterator<Item = Instant> {
-        let silence = (!self.fenced).then(|| self.last_heartbeat.max(started) + limits.session);
+        let silence = (!self.fenced).then(|| self.expires_at(limits, started));
         let broke = self.broke.map(|at| at + limits.grace);
         let refused = self.refused.map(|at| at + limits.refused);
-        let dead = self.broke.and(self.refused).map(|at| at + limits.dead);
+        let dead = self.dead_at(limits);
         let vanished = self.vanished.map(|at| at + limits.grace);
         let settle = Some(started + SETTLE_LIMIT);
         let retry = Some(self.not_before);

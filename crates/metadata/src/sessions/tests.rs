@@ -1,5 +1,7 @@
 //! Tests of when brokers are fenced, unfenced and allowed to shut down.
 
+mod timeouts;
+
 use std::sync::Arc;
 
 use super::*;
@@ -7,6 +9,7 @@ use crate::BrokerRecord;
 
 const LIMITS: Limits = Limits {
     session: Duration::from_millis(2_000),
+    is_adaptive: true,
     grace: Duration::from_millis(250),
     dead: Duration::from_millis(40),
     refused: Duration::from_millis(250),
@@ -85,6 +88,7 @@ fn beat(metadata_index: u64, ready: bool, want_shutdown: bool) -> Beat {
         want_shutdown,
         offline_directories: Vec::new(),
         no_space: false,
+        interval: None,
     }
 }
 
