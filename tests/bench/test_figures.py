@@ -24,3 +24,10 @@ def test_killing_a_dedicated_controller_stalls_no_produce(run_program: Callable[
 @pytest.mark.root
 def test_every_figure_is_within_its_hard_limit(run_program: Callable[..., None]) -> None:
     run_program("bench.figures", "--repeat=1")
+
+
+@pytest.mark.full
+@pytest.mark.alone
+@pytest.mark.timeout(480)
+def test_saturated_cpus_and_slow_syncs_cause_no_failover(run_program: Callable[..., None]) -> None:
+    run_program("bench.soak", "--seconds=30")
