@@ -25,6 +25,8 @@ use crate::{
 const JITTER_LEADER_GONE: Duration = Duration::from_millis(40);
 /// Pause before the stream to the leader is opened again.
 const WATCH_RETRY: Duration = Duration::from_millis(50);
+/// The same after the stream broke: a dying process may close it just before its port.
+const WATCH_RETRY_BROKEN: Duration = Duration::from_millis(5);
 /// The timeout of the TCP probe that checks whether the leader's process is alive.
 const DIAL_LIMIT: Duration = Duration::from_millis(200);
 
@@ -174,6 +176,7 @@ impl Elections {
 
     /// Waits until the stream to the leader ends, probes the leader's address, and backs off.
     async fn watch(&self, leader: ReplicaKey) {
+        let mut pause = WATCH_RETRY;
         if let Some(mut client) = self.peers.client(leader.node_id) {
             let request = Request::new(self.peers.envelope(leader, Vec::new()));
             if let Ok(stream) = client.watch(request).await {
@@ -181,6 +184,7 @@ impl Elections {
                 let mut stream = stream.into_inner();
                 while let Ok(Some(_)) = stream.message().await {}
                 self.peers.broke(leader.node_id);
+                pause = WATCH_RETRY_BROKEN;
             }
             if let Some(address) = self.peers.address(leader.node_id)
                 && self.peers.dial(&address.to_string(), DIAL_LIMIT).await == Dial::Refused
@@ -190,7 +194,7 @@ impl Elections {
                 self.contact.gone(leader);
             }
         }
-        tokio::time::sleep(WATCH_RETRY).await;
+        tokio::time::sleep(pause).await;
     }
 
     /// Transfers the raft leadership to the live voter with the longest log, if this controller

@@ -67,7 +67,9 @@ pub(super) async fn run(link: &Link) {
         link.inner
             .session
             .send_modify(|state| state.connected = false);
-        accepted
+        // Follow a hint without backing off: a new controller's elections wait for this broker.
+        let active = link.inner.controllers.active().borrow().clone();
+        accepted || active.is_some_and(|(_, address)| address != target.1)
     })
     .await;
 }
