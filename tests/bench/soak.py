@@ -1,4 +1,4 @@
-"""Produces under saturated CPUs and slow syncs, and fails on any fencing or change of the active controller (ADR 44)."""
+"""Produces under saturated CPUs and slow syncs, and fails on any fencing or change of controller (ADR 44)."""
 
 import argparse
 import os
@@ -49,13 +49,13 @@ def main() -> int:
                     run_for(load, _ROUND_S)
                     rounds += 1
                     if (found := _failovers(cluster)) != before:
-                        raise AssertionError(f"a false failover: fencings and activations went from {before} to {found}")
+                        raise AssertionError(f"fencings and controller activations went from {before} to {found}")
             delayed = [shim.hits("__cluster_metadata") for shim in shims.values()]
             for shim in shims.values():
                 shim.clear()
         assert all(delayed), f"the controllers' syncs were not delayed: {delayed}"
         assert not load.acks.errors, load.acks.errors[:3]
-        console.step(f"no failover in {time.monotonic() - began:.0f} s; the longest stall was {slowest(load, began):.1f} s")
+        console.step(f"no failover in {arguments.seconds:.0f} s; the longest stall was {slowest(load, began):.1f} s")
     shutil.rmtree(workspace)
     return 0
 

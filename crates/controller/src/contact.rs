@@ -1,8 +1,8 @@
 //! The leader lease: after contact with a raft leader, this controller starts no election for a
 //! while, and supports none. The lease ends early if the leader's process has exited.
 //!
-//! openraft neither sends nor acknowledges heartbeats while it waits for a sync. The leader then pings
-//! the voters instead, which keeps both sides waiting for at most [`STALL_MAX`].
+//! openraft neither sends nor acknowledges heartbeats while it waits for a sync. The leader then
+//! pings the voters instead, which keeps both sides waiting for at most [`STALL_MAX`].
 //!
 //! The lease keeps a poorly connected controller from deposing a healthy leader (P-19). Safety
 //! never depends on it, because every decision is committed through raft (C-12).
@@ -14,7 +14,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::replica_key::ReplicaKey;
 
-/// For how long pings can replace raft's heartbeats. A leader whose disk hangs must still be replaced.
+/// For how long pings can replace raft's heartbeats. A leader whose disk hangs must be replaced.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]

@@ -117,7 +117,7 @@ impl SessionHub {
         tasks.spawn(self.clone().probe(active.clone()));
     }
 
-    /// Waits for a sign of life from a voter. Its broker then gets the full timeout to connect (C-9).
+    /// Waits for a sign of life from a voter. Its broker then gets the full timeout (C-9).
     async fn ping(self: Arc<Self>, voter: ReplicaKey) {
         while !self.peers.ping(voter).await {
             tokio::time::sleep(PROBE_INTERVAL).await;
