@@ -31,7 +31,7 @@ struct LastContact {
 
 pub(crate) struct Contact {
     last: Mutex<LastContact>,
-    /// On the leader, when it sent the last pings that a majority has responded to.
+    /// On the leader, when it sent the last pings that a majority has acknowledged.
     majority_pinged_at: Mutex<Option<Instant>>,
     lease: Duration,
     changed: Notify,
@@ -67,12 +67,13 @@ impl Contact {
         *self.last.lock() = last;
     }
 
-    /// Prolongs the lease if `sender` is the leader.
-    pub(crate) fn on_ping(&self, sender: ReplicaKey) {
+    /// Prolongs the lease if `sender` is the leader, and returns whether it is.
+    pub(crate) fn on_ping(&self, sender: ReplicaKey) -> bool {
         let mut last = self.last.lock();
         if last.leader == Some(sender) {
             last.alive_at = Instant::now().min(last.at + STALL_MAX);
         }
+        last.leader == Some(sender)
     }
 
     pub(crate) fn on_majority_pinged(&self, sent_at: Instant) {
@@ -80,7 +81,7 @@ impl Contact {
         *pinged_at = pinged_at.max(Some(sent_at));
     }
 
-    /// Returns whether a majority has responded to this controller's pings within `limit`.
+    /// Returns whether a majority has acknowledged this controller's pings within `limit`.
     pub(crate) fn has_pinged_majority(&self, limit: Duration) -> bool {
         let pinged_at = *self.majority_pinged_at.lock();
         pinged_at.is_some_and(|at| at.elapsed() <= limit)
@@ -161,6 +162,11 @@ mod tests {
         assert!(contact.ends().0 <= Instant::now() && !contact.has_leader());
         contact.renew(leader);
         assert!(contact.ends().0 >= end && !contact.ends().1);
+        let other = ReplicaKey {
+            node_id: BrokerId(2),
+            ..leader
+        };
+        assert!(contact.on_ping(leader) && !contact.on_ping(other));
         assert!(!contact.is_held(Duration::ZERO));
         contact.hold();
         assert!(contact.is_held(Duration::ZERO));

@@ -69,7 +69,7 @@ impl Elections {
     async fn ping_voters(&self, state: Arc<QuorumState>) {
         let (me, sent_at) = (self.quorum.me(), Instant::now());
         let others = state.all_voters().into_iter().filter(|voter| *voter != me);
-        let ping = |voter| async move { self.peers.ping(voter).await.then_some(voter) };
+        let ping = |voter| async move { self.peers.ping(voter).await?.then_some(voter) };
         let mut calls: FuturesUnordered<_> = others.map(ping).collect();
         let mut responded = BTreeSet::from([me]);
         while let Some(voter) = calls.next().await {

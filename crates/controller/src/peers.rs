@@ -25,6 +25,8 @@ use ottla_types::{BrokerId, Levels};
 
 use crate::{config::Voter, level::OwnLevel, relation::Relation, replica_key::ReplicaKey};
 
+/// The response header with which a controller acknowledges the ping of its leader.
+pub(crate) const LEASE_HEADER: &str = "ottla-lease";
 /// Largest raft message: one append of about 1 MiB, or one entry however large it is.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
@@ -243,13 +245,13 @@ impl Peers {
         self.responses.lock().insert(replica, Instant::now());
     }
 
-    /// Returns whether a controller responds to a call that waits for neither raft nor its disk.
-    pub(crate) async fn ping(&self, replica: ReplicaKey) -> bool {
-        let Some(mut client) = self.client(replica.node_id) else {
-            return false;
-        };
+    /// Makes a call that waits for neither raft nor a disk. If the controller responds, returns
+    /// whether it has prolonged this one's lease, which release 0.2.0 never does.
+    pub(crate) async fn ping(&self, replica: ReplicaKey) -> Option<bool> {
+        let mut client = self.client(replica.node_id)?;
         let request = self.envelope(replica, Vec::new());
-        client.watch(request).await.is_ok()
+        let response = client.watch(request).await.ok()?;
+        Some(response.metadata().contains_key(LEASE_HEADER))
     }
 
     /// Probes `address` by opening and closing a TCP connection.

@@ -119,7 +119,7 @@ impl SessionHub {
 
     /// Waits for a sign of life from a voter. Its broker then gets the full timeout (C-9).
     async fn ping(self: Arc<Self>, voter: ReplicaKey) {
-        while !self.peers.ping(voter).await {
+        while self.peers.ping(voter).await.is_none() {
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
         self.with(|sessions| sessions.set_node_silent(voter.node_id, false));

@@ -317,10 +317,14 @@ impl raft_server::Raft for RaftService {
     type WatchStream = IdleStream;
 
     async fn watch(&self, request: Request<RaftMessage>) -> Result<Response<IdleStream>, Status> {
-        self.contact.on_ping(self.open(request.get_ref())?);
+        let is_leader = self.contact.on_ping(self.open(request.get_ref())?);
         let silence = futures::stream::pending();
         let ended = self.shutdown.clone().cancelled_owned();
-        Ok(Response::new(Box::pin(silence.take_until(ended))))
+        let mut response = Response::<IdleStream>::new(Box::pin(silence.take_until(ended)));
+        if is_leader {
+            (response.metadata_mut()).insert(crate::peers::LEASE_HEADER, 1.into());
+        }
+        Ok(response)
     }
 
     async fn transfer_leader(
