@@ -152,11 +152,14 @@ impl Elections {
     /// connections, the leader's process is dead.
     pub(crate) async fn watch_leader(self: Arc<Self>) {
         let mut changes = self.quorum.changes();
+        let mut refused = None;
         loop {
             let leader = changes.borrow_and_update().leader;
             let watching = async {
                 match leader {
-                    Some(leader) if leader != self.quorum.me() => self.watch(leader).await,
+                    Some(leader) if leader != self.quorum.me() => {
+                        self.watch(leader, &mut refused).await
+                    }
                     Some(_) | None => std::future::pending().await,
                 }
             };
@@ -175,20 +178,25 @@ impl Elections {
     }
 
     /// Waits until the stream to the leader ends, probes the leader's address, and backs off.
-    async fn watch(&self, leader: ReplicaKey) {
+    /// `refused` is the leader whose address has refused connections since a stream was last open.
+    async fn watch(&self, leader: ReplicaKey, refused: &mut Option<ReplicaKey>) {
         let mut pause = WATCH_RETRY;
         if let Some(mut client) = self.peers.client(leader.node_id) {
             let request = Request::new(self.peers.envelope(leader, Vec::new()));
             if let Ok(stream) = client.watch(request).await {
+                *refused = None;
                 self.peers.record_response(leader);
                 let mut stream = stream.into_inner();
                 while let Ok(Some(_)) = stream.message().await {}
                 self.peers.broke(leader.node_id);
                 pause = WATCH_RETRY_BROKEN;
             }
-            if let Some(address) = self.peers.address(leader.node_id)
+            // A leader that is heard again after a refusal is alive, behind a broken proxy perhaps.
+            if *refused != Some(leader)
+                && let Some(address) = self.peers.address(leader.node_id)
                 && self.peers.dial(&address.to_string(), DIAL_LIMIT).await == Dial::Refused
             {
+                *refused = Some(leader);
                 tracing::debug!(%leader, "the leader's process is gone");
                 self.quorum.end_lease(leader).await;
                 self.contact.gone(leader);
