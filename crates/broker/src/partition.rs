@@ -23,7 +23,7 @@ mod stale_leader;
 
 pub(crate) use lead::SubscribeOutcome;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -31,8 +31,8 @@ use ottla_link::Report;
 use ottla_metadata::Image;
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{
-    Assignment, Effect, IsrProposal, IsrResponse, LogMarks, Registered, Replica, Settings,
-    lineage::EpochStart,
+    Assignment, BrokerMap, Effect, IsrProposal, IsrResponse, LogMarks, Registered, Replica,
+    Settings, lineage::EpochStart,
 };
 use ottla_storage::Log;
 use ottla_types::{BrokerId, FlushMode, LeaderEpoch, MonotonicMs, PartitionId, WallClockMs};
@@ -91,7 +91,7 @@ pub(crate) struct Partition {
     produces: Produces,
     transactions: Transactions,
     /// Follower subscriptions, while this replica is the leader.
-    sessions: BTreeMap<BrokerId, Session>,
+    sessions: BrokerMap<Session>,
     confirmations: Confirmations,
     follower: FollowerState,
     changes: Changes,
@@ -180,7 +180,7 @@ impl Partition {
             effects: Vec::new(),
             produces: Produces::default(),
             transactions: Transactions::default(),
-            sessions: BTreeMap::new(),
+            sessions: BrokerMap::default(),
             confirmations: Confirmations::default(),
             follower: FollowerState::default(),
             changes: Changes {

@@ -7,12 +7,12 @@
 //! * A retried proposal keeps the broker epochs at which its members were in sync, because a
 //!   restarted broker may have lost its log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionEpoch};
 
-use crate::Registered;
+use crate::{BrokerMap, Registered};
 
 /// Delay before an ISR proposal with an unknown outcome is resent.
 const RETRY_MS: u64 = 100;
@@ -108,7 +108,7 @@ impl Isr {
     pub(crate) fn propose(
         &mut self,
         proposed: BTreeSet<BrokerId>,
-        registered: &BTreeMap<BrokerId, Registered>,
+        registered: &BrokerMap<Registered>,
     ) -> Members {
         let members = as_registered(&proposed, registered);
         self.pending = Some(Pending {
@@ -161,11 +161,7 @@ impl Isr {
         delta
     }
 
-    pub(crate) fn on_rejected(
-        &mut self,
-        now: MonotonicMs,
-        registered: &BTreeMap<BrokerId, Registered>,
-    ) {
+    pub(crate) fn on_rejected(&mut self, now: MonotonicMs, registered: &BrokerMap<Registered>) {
         let Some(pending) = self.pending.as_mut() else {
             return;
         };
@@ -199,10 +195,7 @@ impl Isr {
     }
 }
 
-fn as_registered(
-    members: &BTreeSet<BrokerId>,
-    registered: &BTreeMap<BrokerId, Registered>,
-) -> Members {
+fn as_registered(members: &BTreeSet<BrokerId>, registered: &BrokerMap<Registered>) -> Members {
     let epoch_of = |member| registered.get(member).map(|registered| registered.epoch);
     members.iter().map(|id| (*id, epoch_of(id))).collect()
 }

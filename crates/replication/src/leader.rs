@@ -7,7 +7,7 @@
 //! * The high watermark does not advance while the ISR is below `min.insync.replicas` (P-5).
 //! * A replica cannot join the ISR until it has applied every acknowledged DeleteRecords.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::{
@@ -15,8 +15,8 @@ use ottla_types::{
 };
 
 use crate::{
-    Assignment, Effect, FollowerReport, IsrResponse, LogMarks, Registered, ReportRejected,
-    Settings,
+    Assignment, BrokerMap, Effect, FollowerReport, IsrResponse, LogMarks, Registered,
+    ReportRejected, Settings,
     age::AppendTimes,
     isr::{Isr, IsrDelta},
 };
@@ -59,9 +59,9 @@ pub struct Leader {
     /// up to the high watermark.
     flush_mode: FlushMode,
     replicas: Vec<BrokerId>,
-    registered: BTreeMap<BrokerId, Registered>,
+    registered: BrokerMap<Registered>,
     isr: Isr,
-    followers: BTreeMap<BrokerId, Follower>,
+    followers: BrokerMap<Follower>,
     marks: LogMarks,
     high_watermark: Offset,
     append_times: AppendTimes,
@@ -91,9 +91,9 @@ impl Leader {
             settings,
             flush_mode: settings.flush_mode,
             replicas: Vec::new(),
-            registered: BTreeMap::new(),
+            registered: BrokerMap::default(),
             isr: Isr::new(&assignment.isr, assignment.partition_epoch),
-            followers: BTreeMap::new(),
+            followers: BrokerMap::default(),
             marks,
             high_watermark,
             append_times: AppendTimes::new(now),
@@ -184,7 +184,11 @@ impl Leader {
 
     fn set_replicas(&mut self, assignment: &Assignment) {
         self.replicas.clone_from(&assignment.replicas);
-        self.registered.clone_from(&assignment.registered);
+        self.registered
+            .retain(|broker, _| assignment.registered.contains_key(broker));
+        for (broker, registered) in &assignment.registered {
+            self.registered.insert(*broker, *registered);
+        }
         let replicas = &self.replicas;
         self.followers.retain(|broker, _| replicas.contains(broker));
     }
@@ -217,7 +221,7 @@ impl Leader {
         if report.log_end_offset > self.marks.log_end_offset {
             return Err(ReportRejected::BeyondLogEnd);
         }
-        let follower = self.followers.entry(report.broker_id).or_default();
+        let follower = self.followers.get_or_default(report.broker_id);
         match follower.incarnation {
             Some(known) if report.incarnation < known => {
                 return Err(ReportRejected::StaleIncarnation);
@@ -348,7 +352,7 @@ impl Leader {
                 None => return,
             }
         }
-        for (broker, follower) in &self.followers {
+        for (broker, follower) in self.followers.iter() {
             if self.is_joining(now, *broker, follower) {
                 reached = reached.min(self.stored_in(*broker, mode).unwrap_or(reached));
             }

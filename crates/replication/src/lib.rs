@@ -7,6 +7,7 @@
 //! follower ([`FollowerReport`]) reports it.
 
 mod age;
+mod broker_map;
 mod effect;
 mod follower;
 mod input;
@@ -15,6 +16,7 @@ mod leader;
 pub mod lineage;
 mod replica;
 
+pub use broker_map::BrokerMap;
 pub use effect::{Effect, IsrProposal};
 pub use follower::{Follower, FrameAction};
 pub use input::{

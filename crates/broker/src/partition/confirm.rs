@@ -9,10 +9,9 @@
 //! * A round starts after all of its requests have arrived.
 //! * If a replica outside the maximal ISR is electable (KIP-966), only the controller can confirm.
 
-use std::collections::BTreeMap;
-
 use tokio::sync::oneshot;
 
+use ottla_replication::BrokerMap;
 use ottla_types::{BrokerId, LeaderEpoch};
 
 use crate::{env::Env, mailbox::Confirmation};
@@ -30,7 +29,7 @@ pub(super) struct Confirmations {
     /// Requests that arrived after the current confirmation round began, and wait for the next.
     next: Vec<Reply>,
     /// The latest confirmation round that each follower has echoed in this leader epoch.
-    echoed: BTreeMap<BrokerId, u64>,
+    echoed: BrokerMap<u64>,
 }
 
 impl Confirmations {
@@ -40,7 +39,7 @@ impl Confirmations {
     }
 
     pub(super) fn record_echo(&mut self, follower: BrokerId, round: u64) {
-        let echoed = self.echoed.entry(follower).or_default();
+        let echoed = self.echoed.get_or_default(follower);
         *echoed = round.max(*echoed);
     }
 

@@ -19,7 +19,7 @@ impl Leader {
             .filter(|member| !self.must_leave(now, *member))
             .collect();
         self.remove_stalled(&mut proposed);
-        for (broker, follower) in &self.followers {
+        for (broker, follower) in self.followers.iter() {
             // To join the ISR, a follower must have reached the high watermark and the start of
             // this epoch. It must also be well within the lag limit. Otherwise a follower
             // removed for lagging could rejoin before the high watermark has moved.
