@@ -125,6 +125,26 @@ impl Settings {
         self.configured.keys().map(String::as_str)
     }
 
+    /// Returns the topics whose configs differ from those in `before`, or `None` if something has
+    /// changed that any topic may depend on.
+    pub(crate) fn changed_topics<'a>(&'a self, before: &'a Settings) -> Option<Vec<&'a str>> {
+        let (a, b) = (&before.image, &self.image);
+        if a.internal_topics != b.internal_topics || !a.broker_files().eq(b.broker_files()) {
+            return None;
+        }
+        let added = b.configs.keys().filter(|it| !a.configs.contains_key(it));
+        let resources = a.configs.keys().chain(added);
+        let mut topics = Vec::new();
+        for resource in resources.filter(|it| a.configs_of(it) != b.configs_of(it)) {
+            match resource {
+                ConfigResource::Topic(name) => topics.push(name.as_str()),
+                ConfigResource::Group(_) => {}
+                _ => return None,
+            }
+        }
+        Some(topics)
+    }
+
     /// Returns the settings of the next image. Keeps those whose inputs have not changed.
     ///
     /// Sets `changed.configs` if any setting may differ, which other records than configs can cause.
@@ -341,6 +361,12 @@ mod tests {
                     changed.configs || resolved == cached(&before),
                     "the shards are not told: {path:?}"
                 );
+                if let Some(topics) = next.changed_topics(&before) {
+                    for ((name, new), old) in ["a", "b"].iter().zip(&resolved).zip(cached(&before))
+                    {
+                        assert!(topics.contains(name) || *new == old, "{name}: {path:?}");
+                    }
+                }
                 if path.len() < 3 {
                     pending.push((next, path));
                 }
@@ -359,6 +385,7 @@ mod tests {
         assert!(Arc::ptr_eq(first.of("a"), second.of("a")));
         assert!(Arc::ptr_eq(first.of("c"), second.of("d")));
         assert_eq!(second.of("b").flush_mode, FlushMode::Page);
+        assert_eq!(second.changed_topics(&first), Some(vec!["b"]));
 
         let default = set(ConfigResource::ClusterDefault, "log.retention.ms", "7");
         let third = after(&second, default);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_metadata::{Changed, Image};
-use ottla_types::PartitionId;
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use super::Shard;
 use crate::{
@@ -15,31 +15,33 @@ use crate::{
 impl Shard {
     pub(super) fn on_image(&mut self, now: Now, settings: Arc<Settings>, changed: &Changed) {
         let image = Arc::clone(&settings.image);
-        (self.image, self.settings) = (Arc::clone(&image), settings);
+        self.image = Arc::clone(&image);
+        let before = std::mem::replace(&mut self.settings, Arc::clone(&settings));
         let throttle = &self.env.peers.throttle;
         throttle.configure(&self.settings, self.env.config.broker_id);
-        let mut ids: BTreeSet<PartitionId> = BTreeSet::new();
         if changed.all || changed.configs {
             self.env.cleaner.configure(self.settings.cleaner);
-            let assigned = image
-                .partitions()
-                .filter(|(_, record)| record.replicas.contains(&self.env.config.broker_id));
+        }
+        let reconfigured = match (changed.all, changed.configs) {
+            (true, _) => None,
+            (false, true) => settings.changed_topics(&before),
+            (false, false) => Some(Vec::new()),
+        };
+        let mut ids: BTreeSet<PartitionId> = BTreeSet::new();
+        if let Some(topics) = reconfigured {
+            let changed_ids = changed.partitions.iter().copied();
+            ids.extend(changed_ids.filter(|id| self.owns(*id)));
+            let topics = topics.iter().filter_map(|name| image.topic_ids.get(*name));
+            for topic_id in topics.chain(&changed.removed_topics) {
+                ids.extend(self.hosted_of(*topic_id));
+            }
+            if changed.brokers {
+                ids.extend(self.partitions.keys());
+            }
+        } else {
+            let assigned = image.partitions_of(self.env.config.broker_id);
             ids.extend(assigned.map(|(id, _)| id).filter(|id| self.owns(*id)));
             ids.extend(self.partitions.keys());
-        } else {
-            ids.extend(
-                changed
-                    .partitions
-                    .iter()
-                    .copied()
-                    .filter(|id| self.owns(*id)),
-            );
-            if changed.brokers || !changed.removed_topics.is_empty() {
-                let is_affected = |id: &&PartitionId| {
-                    changed.brokers || changed.removed_topics.contains(&id.topic_id)
-                };
-                ids.extend(self.partitions.keys().filter(is_affected));
-            }
         }
         // Process deleted partitions first, because a re-created topic reuses their directory names
         //
@@ -105,6 +107,15 @@ impl Shard {
         image
             .partition(id)
             .is_some_and(|record| record.replicas.contains(&self.env.config.broker_id))
+    }
+
+    fn hosted_of(&self, topic_id: TopicId) -> impl Iterator<Item = PartitionId> {
+        let id = |index| PartitionId {
+            topic_id,
+            partition: PartitionIndex(index),
+        };
+        let hosted = self.partitions.range(id(0)..=id(i32::MAX));
+        hosted.map(|(id, _)| *id)
     }
 
     fn owns(&self, id: PartitionId) -> bool {
