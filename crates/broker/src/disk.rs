@@ -36,6 +36,8 @@ pub(crate) struct Disk {
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) trash: Arc<Trash>,
     pub(crate) log_starts: Arc<LogStarts>,
+    /// Set after a log has published a view, and cleared before the views are checkpointed.
+    pub(crate) has_new_views: AtomicBool,
     /// Notified when the journal's maintenance has work.
     pub(crate) journal_work: Notify,
     /// Notified when the log directory fails (S-6).
@@ -62,6 +64,7 @@ impl Disk {
             space: Space::default(),
             flushes: Arc::new(Flushes::new(flush_threads.max(1))),
             trash: Arc::default(),
+            has_new_views: AtomicBool::new(false),
             journal_work: Notify::new(),
             failed: Notify::new(),
         }

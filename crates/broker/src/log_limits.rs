@@ -45,22 +45,25 @@ impl<'a> LogLimits<'a> {
         image: &'a Image,
         config: &BrokerConfig,
     ) -> LogLimits<'a> {
-        let limits = |count: Count, capacity| {
-            let all = registry.all();
-            let total = all.values().map(|it| count(it).load(Ordering::Relaxed));
-            match total.sum::<usize>() <= capacity {
-                true => BTreeMap::new(),
-                false => limits_by_owner(counts_by_owner(registry, image, count), capacity),
-            }
+        let totals = registry.log_totals.get();
+        let limits = |count: Count, total, capacity| match total <= capacity {
+            true => BTreeMap::new(),
+            false => limits_by_owner(counts_by_owner(registry, image, count), capacity),
         };
         LogLimits {
             producers: limits(
                 PRODUCERS,
+                totals.producers,
                 config.server.storage.state_bytes_max / PRODUCER_BYTES,
             ),
-            segments: limits(SEGMENTS, SEGMENTS_MAX),
+            segments: limits(SEGMENTS, totals.segments, SEGMENTS_MAX),
             image,
         }
+    }
+
+    /// Returns whether no log is limited.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.producers.is_empty() && self.segments.is_empty()
     }
 
     pub(crate) fn of(&self, id: PartitionId) -> LogLimit {

@@ -86,6 +86,9 @@ pub(crate) async fn report_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
 
 /// Writes the offset checkpoints if they changed. A late or lost checkpoint is harmless (S-4).
 async fn checkpoint(shared: &Shared, disk: &Disk, written: &mut Vec<PartitionMarks>) {
+    if !disk.has_new_views.swap(false, Ordering::SeqCst) {
+        return;
+    }
     let marks = published_marks(&shared.registry, disk.number);
     if marks == *written {
         return;
@@ -93,10 +96,14 @@ async fn checkpoint(shared: &Shared, disk: &Disk, written: &mut Vec<PartitionMar
     let log_dir = Arc::clone(&disk.log_dir);
     let write = move || log_dir.write_checkpoints(&marks).map(|()| marks);
     match disk.io_pool.run(write).await {
-        Some(Ok(marks)) => *written = marks,
+        Some(Ok(marks)) => {
+            *written = marks;
+            return;
+        }
         Some(Err(error)) => warn!(%error, "write checkpoints"),
         None => {}
     }
+    disk.has_new_views.store(true, Ordering::SeqCst);
 }
 
 /// Refreshes the stray partition gauge, in case an operator has removed such directories manually.

@@ -10,6 +10,7 @@ mod confirm;
 mod damage;
 mod flush;
 mod follow;
+mod idle;
 mod lead;
 mod log_start;
 mod produce;
@@ -96,6 +97,8 @@ pub(crate) struct Partition {
     follower: FollowerState,
     changes: Changes,
     idle: bool,
+    /// Whether the shard has the partition among those that get timer ticks.
+    pub(crate) is_awake: bool,
 }
 
 /// Partition metadata that the replication state machine does not track.
@@ -188,6 +191,7 @@ impl Partition {
                 ..Changes::default()
             },
             idle: false,
+            is_awake: false,
         };
         partition.refresh_transactions();
         partition.publish();
@@ -427,26 +431,6 @@ impl Partition {
             }
             Effect::Acknowledge => self.follower.ack_due = true,
         }
-    }
-
-    /// Returns whether the partition had no pending work after its last round, and so needs fewer
-    /// ticks.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.idle
-    }
-
-    /// Returns whether the partition has no pending request, retry or unreplicated record.
-    fn has_no_work(&self, deadline: Option<MonotonicMs>) -> bool {
-        let marks = self.replica.marks();
-        let is_leader = self.replica.leader().is_some();
-        let is_behind = is_leader && self.replica.high_watermark() < marks.log_end_offset;
-        let has_retries = self.follower.no_space
-            || self.flush.failed
-            || self.flush.unflushed_since.is_some()
-            || self.throttled_followers().next().is_some();
-        let has_requests =
-            !self.produces.is_idle() || !self.confirmations.is_idle() || !self.log_start.is_idle();
-        deadline.is_none() && self.damage.is_none() && !(is_behind || has_retries || has_requests)
     }
 
     /// Finishes a shard round: starts a flush, notifies peers, publishes the view, sends responses

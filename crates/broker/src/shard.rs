@@ -11,6 +11,7 @@ mod end;
 mod journals;
 mod opening;
 mod threads;
+mod ticks;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +26,6 @@ use crate::{
     api::{NotServed, ProduceError},
     disk::{Disk, Disks},
     env::Env,
-    log_limits::LogLimits,
     mailbox::{Batch, FrameInput, Input, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
@@ -38,8 +38,6 @@ use end::reject_all;
 
 /// Interval between timer ticks for active partitions.
 const TICK_MS: u64 = 200;
-/// An idle partition is processed only once in this many ticks.
-const IDLE_TICKS: u64 = 5;
 /// How long a subscription waits for the leader's metadata to catch up with the follower's.
 const PARK_MS: u64 = 1_000;
 /// Maximum number of subscriptions waiting for metadata. Further ones are rejected.
@@ -89,8 +87,7 @@ pub(crate) struct Shard {
     added: Vec<Arc<PartitionHandle>>,
     removed: Vec<PartitionId>,
     next_tick: MonotonicMs,
-    /// Number of timer ticks so far.
-    ticks: u64,
+    ticks: ticks::Ticks,
     next_maintenance: MonotonicMs,
     cleaning: cleaning::Cleaning,
 }
@@ -112,7 +109,7 @@ impl Shard {
             registry,
             first_subscription,
             next_tick: now,
-            ticks: 0,
+            ticks: ticks::Ticks::default(),
             next_maintenance: now
                 .plus_ms(env.config.server.storage.log_retention_check_interval_ms),
             env,
@@ -352,26 +349,7 @@ impl Shard {
 
     fn tick(&mut self, now: Now) {
         self.next_tick = now.at.plus_ms(TICK_MS);
-        self.ticks += 1;
-        let all = self.ticks.is_multiple_of(IDLE_TICKS);
-        let limits = all.then(|| {
-            let limits = LogLimits::new(&self.registry, &self.image, &self.env.config);
-            (self.env.link.time(), limits)
-        });
-        // Finish each partition's round in this loop, to avoid a second map lookup per partition.
-        for (id, partition) in &mut self.partitions {
-            if partition.is_idle() && !all {
-                continue;
-            }
-            if let Some((time, limits)) = &limits {
-                partition.apply_limit(&self.env, now, *time, limits.of(*id));
-            }
-            partition.on_tick(&self.env, now);
-            if let Some(deadline) = partition.finish_round(&self.env, now) {
-                self.next_tick = self.next_tick.min(deadline);
-            }
-            self.journals.enqueue(*id, partition);
-        }
+        self.tick_partitions(now);
         if now.at >= self.next_maintenance {
             self.next_maintenance = now.at.plus_ms(
                 self.env
@@ -414,6 +392,7 @@ impl Shard {
                 self.next_tick = self.next_tick.min(deadline);
             }
             self.journals.enqueue(id, partition);
+            self.ticks.wake(id, partition);
         }
     }
 }

@@ -232,6 +232,13 @@ impl PartitionHandle {
         }
     }
 
+    pub(crate) fn counts(&self) -> LogCounts {
+        LogCounts {
+            producers: self.producer_count.load(Ordering::Relaxed),
+            segments: self.segment_count.load(Ordering::Relaxed),
+        }
+    }
+
     /// Registers `waiter` to be woken when the readable range changes. `slot` is this partition's
     /// index in the fetch request.
     pub(crate) fn register(&self, waiter: &Arc<Waiter>, slot: usize) {
@@ -264,8 +271,35 @@ impl PartitionHandle {
     }
 }
 
+/// What the limits on all logs count.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct LogCounts {
+    pub(crate) producers: usize,
+    pub(crate) segments: usize,
+}
+
+/// The sum of [`PartitionHandle::counts`] over all local replicas.
+#[derive(Default)]
+pub(crate) struct LogTotals(Mutex<LogCounts>);
+
+impl LogTotals {
+    pub(crate) fn get(&self) -> LogCounts {
+        *self.0.lock()
+    }
+
+    /// Records that the counts of one log have changed.
+    pub(crate) fn replace(&self, before: LogCounts, after: LogCounts) {
+        if before != after {
+            let mut sum = self.0.lock();
+            sum.producers = sum.producers + after.producers - before.producers;
+            sum.segments = sum.segments + after.segments - before.segments;
+        }
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct PartitionRegistry {
+    pub(crate) log_totals: LogTotals,
     partitions: ArcSwap<HashMap<PartitionId, Arc<PartitionHandle>>>,
     /// A topic's counters live as long as any of its local replicas.
     topics: Mutex<BTreeMap<Arc<str>, Weak<TopicMetrics>>>,

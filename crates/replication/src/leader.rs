@@ -153,6 +153,13 @@ impl Leader {
         self.isr.committed().len() >= self.min_isr()
     }
 
+    /// Returns whether every ISR member has the whole log, so that none can time out as lagging.
+    pub fn is_isr_caught_up(&self) -> bool {
+        let stored = |member| self.stored(member).unwrap_or(Offset::ZERO);
+        let mut followers = self.isr.maximal().filter(|member| *member != self.local);
+        followers.all(|member| stored(member) >= self.marks.log_end_offset)
+    }
+
     pub fn registered(&self, broker: BrokerId) -> Option<Registered> {
         self.registered.get(&broker).copied()
     }

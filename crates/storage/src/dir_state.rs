@@ -78,6 +78,8 @@ pub(crate) struct DirState {
     pub(crate) files: Arc<dyn Files>,
     pub(crate) path: PathBuf,
     failed: AtomicBool,
+    /// Incremented after a reader has recorded damage on a log.
+    pub(crate) damage_reports: AtomicU64,
     temporary: AtomicU64,
     generations: AtomicU64,
     checkpoints_begun: AtomicU64,
@@ -93,6 +95,7 @@ impl DirState {
             files: Arc::new(CachedFiles::new(files)),
             path,
             failed: AtomicBool::new(false),
+            damage_reports: AtomicU64::new(0),
             temporary: AtomicU64::new(0),
             generations: AtomicU64::new(0),
             checkpoints_begun: AtomicU64::new(0),

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI16};
+use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -162,6 +162,11 @@ impl LogDir {
     /// Returns whether an I/O error has taken the directory offline (S-6).
     pub fn failed(&self) -> bool {
         self.state.failed()
+    }
+
+    /// Returns how often readers have found damage, so that owners need not poll every log for it.
+    pub fn damage_reports(&self) -> u64 {
+        self.state.damage_reports.load(Ordering::SeqCst)
     }
 
     /// Returns the free and total space of the directory's file system.

@@ -166,6 +166,13 @@ impl Partition {
         self.expire_by_uptime(env, now, time);
     }
 
+    /// Returns when [`Partition::apply_limit`] must next look for idle producers, if there are any.
+    pub(crate) fn next_producer_check(&self, env: &Env) -> Option<MonotonicMs> {
+        let log = self.log.as_ref().filter(|log| log.producer_count() > 0)?;
+        let interval_ms = producer_check_interval_ms(env, log);
+        Some(self.log_start.producers_checked_at.plus_ms(interval_ms))
+    }
+
     /// Expires idle producers at `time` if a check is due, and keeps the log within `limit`.
     pub(crate) fn apply_limit(
         &mut self,
@@ -175,8 +182,7 @@ impl Partition {
         limit: crate::log_limits::LogLimit,
     ) {
         let Some(log) = self.log.as_mut() else { return };
-        let interval_ms = (log.config().producer_id_expiration_ms / 10)
-            .min(env.config.server.storage.log_retention_check_interval_ms);
+        let interval_ms = producer_check_interval_ms(env, log);
         let mut has_snapshot = false;
         // The settings are unknown until the first metadata arrives.
         if self.replica.leader_epoch().is_some()
@@ -359,4 +365,9 @@ impl Partition {
     pub(crate) fn producers(&self) -> Option<Vec<ActiveProducer>> {
         self.log.as_ref().map(Log::producers)
     }
+}
+
+fn producer_check_interval_ms(env: &Env, log: &Log) -> u64 {
+    (log.config().producer_id_expiration_ms / 10)
+        .min(env.config.server.storage.log_retention_check_interval_ms)
 }

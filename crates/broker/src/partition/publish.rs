@@ -1,6 +1,6 @@
 //! Exports a partition's state: its published view, checkpoint offsets and leader epoch history.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::SeqCst};
 
 use ottla_link::Report;
 use ottla_metadata::{Image, LogReport, PartitionRecord, ReportedLog};
@@ -55,6 +55,9 @@ impl Partition {
         };
         view.check();
         self.handle.view.store(Arc::new(view));
+        if !self.disk.has_new_views.load(SeqCst) {
+            self.disk.has_new_views.store(true, SeqCst);
+        }
     }
 
     pub(crate) fn marks(&self) -> Option<PartitionMarks> {

@@ -94,6 +94,7 @@ impl Shard {
         );
         partition.claim_rejected(self.now(), &mut self.unclaimed);
         self.added.push(Arc::clone(partition.handle()));
+        self.ticks.wake(id, &mut partition);
         self.partitions.insert(id, Box::new(partition));
     }
 

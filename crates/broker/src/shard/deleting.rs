@@ -12,7 +12,7 @@ use ottla_types::PartitionId;
 use tracing::{info, warn};
 
 use super::{Location, Shard};
-use crate::{api::ProduceError, disk::Disk, partition::Now};
+use crate::{api::ProduceError, disk::Disk, partition::Now, view::LogCounts};
 
 impl Shard {
     /// Removes a partition whose topic was deleted or whose replica was reassigned.
@@ -34,6 +34,10 @@ impl Shard {
         let Location { topic, disk } = &location;
         self.touched.remove(&id);
         self.removed.push(id);
+        let counts = partition.handle().counts();
+        self.registry
+            .log_totals
+            .replace(counts, LogCounts::default());
         // If the partition returns, its subscription ids must not match late frames for the old
         // replica.
         self.first_subscription = self.first_subscription.max(partition.last_subscription());

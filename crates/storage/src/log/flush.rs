@@ -184,6 +184,11 @@ impl Log {
             || self.floor_is_obsolete()
     }
 
+    /// Returns whether a `recovery-floor` file exists, which a flush removes once it is obsolete.
+    pub fn has_recovery_floor(&self) -> bool {
+        self.floor.is_some()
+    }
+
     /// Returns whether a newer checkpoint has superseded the `recovery-floor` file. While the file
     /// exists, recovery treats corruption above its offset as a torn write.
     fn floor_is_obsolete(&self) -> bool {

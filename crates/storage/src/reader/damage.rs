@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ottla_types::Offset;
 
@@ -127,5 +128,9 @@ impl LogReader {
             segment,
             generation: snapshot.generation,
         })));
+        self.shared
+            .state
+            .damage_reports
+            .fetch_add(1, Ordering::SeqCst);
     }
 }

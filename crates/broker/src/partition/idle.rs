@@ -1,0 +1,43 @@
+//! Decides how often a partition needs timer ticks: always, once a second, or never (ADR 43).
+
+use ottla_types::MonotonicMs;
+
+use super::Partition;
+
+impl Partition {
+    /// Returns whether the partition had no pending work after its last round, and so needs fewer
+    /// ticks.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.idle
+    }
+
+    /// Returns whether the partition needs no tick until its next input.
+    pub(crate) fn may_sleep(&self) -> bool {
+        let is_settled = self
+            .replica
+            .leader()
+            .is_none_or(|leader| leader.is_isr_caught_up() && self.transactions.missed.is_empty());
+        let has_floor = self
+            .log
+            .as_ref()
+            .is_some_and(|log| log.has_recovery_floor());
+        self.idle && is_settled && !has_floor
+    }
+
+    /// Returns whether the partition has no pending request, retry or unreplicated record.
+    pub(super) fn has_no_work(&self, deadline: Option<MonotonicMs>) -> bool {
+        let marks = self.replica.marks();
+        let is_leader = self.replica.leader().is_some();
+        let is_behind = is_leader && self.replica.high_watermark() < marks.log_end_offset;
+        // Kafka's default for `flush.ms` is `i64::MAX`, which means never.
+        let has_flush_timer = self.flush.unflushed_since.is_some()
+            && self.settings.log.flush_ms < i64::MAX.unsigned_abs();
+        let has_retries = self.follower.no_space
+            || self.flush.failed
+            || has_flush_timer
+            || self.throttled_followers().next().is_some();
+        let has_requests =
+            !self.produces.is_idle() || !self.confirmations.is_idle() || !self.log_start.is_idle();
+        deadline.is_none() && self.damage.is_none() && !(is_behind || has_retries || has_requests)
+    }
+}

@@ -1,0 +1,94 @@
+//! Timer ticks, which visit only the partitions that may have time-based work (ADR 43).
+//!
+//! # Invariants
+//! * Any input wakes a partition, and it gets a full tick before it sleeps again.
+//! * A partition sleeps only if no tick would change it. What can change that without input wakes
+//!   it: damage found by a reader, a limit on all logs, and the expiration of its producers.
+
+use std::collections::BTreeSet;
+
+use ottla_types::{MonotonicMs, PartitionId};
+
+use super::Shard;
+use crate::{
+    log_limits::LogLimits,
+    partition::{Now, Partition},
+};
+
+/// An idle partition is processed only once in this many ticks, which is a full tick.
+const IDLE_TICKS: u64 = 5;
+
+#[derive(Default)]
+pub(super) struct Ticks {
+    /// Number of timer ticks so far.
+    count: u64,
+    awake: BTreeSet<PartitionId>,
+    /// When sleeping partitions must check their producers. Outdated entries cause a spare tick.
+    alarms: BTreeSet<(MonotonicMs, PartitionId)>,
+    /// The number of times that readers had found damage, as of the last full tick.
+    damage_reports: u64,
+}
+
+impl Ticks {
+    pub(super) fn wake(&mut self, id: PartitionId, partition: &mut Partition) {
+        if !std::mem::replace(&mut partition.is_awake, true) {
+            self.awake.insert(id);
+        }
+    }
+}
+
+impl Shard {
+    pub(super) fn tick_partitions(&mut self, now: Now) {
+        self.ticks.count += 1;
+        let image = std::sync::Arc::clone(&self.image);
+        let full = self.ticks.count.is_multiple_of(IDLE_TICKS).then(|| {
+            let limits = LogLimits::new(&self.registry, &image, &self.env.config);
+            self.wake_due(now, &limits);
+            (self.env.link.time(), limits)
+        });
+        let Ticks { awake, alarms, .. } = &mut self.ticks;
+        awake.retain(|id| {
+            let Some(partition) = self.partitions.get_mut(id) else {
+                return false;
+            };
+            if let Some((time, limits)) = &full {
+                let before = partition.handle().counts();
+                partition.apply_limit(&self.env, now, *time, limits.of(*id));
+                let after = partition.handle().counts();
+                self.registry.log_totals.replace(before, after);
+            } else if partition.is_idle() {
+                return true;
+            }
+            partition.on_tick(&self.env, now);
+            if let Some(deadline) = partition.finish_round(&self.env, now) {
+                self.next_tick = self.next_tick.min(deadline);
+            }
+            self.journals.enqueue(*id, partition);
+            let is_unlimited = full.as_ref().is_some_and(|(_, limits)| limits.is_empty());
+            if is_unlimited && partition.may_sleep() {
+                partition.is_awake = false;
+                alarms.extend(partition.next_producer_check(&self.env).map(|at| (at, *id)));
+            }
+            partition.is_awake
+        });
+    }
+
+    fn wake_due(&mut self, now: Now, limits: &LogLimits<'_>) {
+        let ticks = &mut self.ticks;
+        let reports = self.disks.iter().map(|disk| disk.log_dir.damage_reports());
+        let reports = reports.sum();
+        if std::mem::replace(&mut ticks.damage_reports, reports) != reports || !limits.is_empty() {
+            for (id, partition) in &mut self.partitions {
+                ticks.wake(*id, partition);
+            }
+        }
+        while let Some(&(at, id)) = ticks.alarms.first()
+            && at <= now.at
+        {
+            ticks.alarms.pop_first();
+            if let Some(partition) = self.partitions.get_mut(&id) {
+                ticks.wake(id, partition);
+            }
+        }
+    }
+}
