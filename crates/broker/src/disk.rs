@@ -12,7 +12,7 @@ use std::sync::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use ottla_storage::{DiskSpace, LogDir, OpenedDir};
+use ottla_storage::{DiskSpace, LogDir, LogReader, OpenedDir};
 
 use crate::{mailbox::Router, metrics::MetricsSnapshot, worker_pool::WorkerPool};
 pub(crate) use {flushes::Flushes, log_starts::LogStarts, trash::Trash};
@@ -28,6 +28,8 @@ pub(crate) struct Disk {
     pub(crate) number: usize,
     pub(crate) log_dir: Arc<LogDir>,
     pub(crate) opened: OpenedDir,
+    /// The reader of every unwritten log.
+    pub(crate) empty_reader: LogReader,
     /// Thread pool for fsync, and for creating and closing logs.
     pub(crate) flush_pool: Arc<WorkerPool>,
     /// The broker's thread pool for reads, file deletions and checkpoints.
@@ -56,6 +58,7 @@ impl Disk {
         let log_dir = Arc::new(log_dir);
         Disk {
             log_starts: Arc::new(LogStarts::new(&log_dir, Arc::clone(&io_pool), router)),
+            empty_reader: log_dir.empty_reader(),
             number,
             log_dir,
             opened,

@@ -198,7 +198,7 @@ fn published_marks(registry: &PartitionRegistry, disk: usize) -> Vec<PartitionMa
         .filter(|handle| handle.disk == disk)
         .filter_map(|handle| {
             let view = handle.view.load();
-            view.reader.as_ref()?;
+            view.reader.as_ref().filter(|_| !view.is_unwritten)?;
             Some(PartitionMarks {
                 topic: handle.topic.to_string(),
                 id: handle.id,

@@ -18,6 +18,7 @@ mod publish;
 mod teardown;
 mod throttling;
 mod transactions;
+mod unwritten;
 
 mod session;
 mod stale_leader;
@@ -76,8 +77,10 @@ pub(crate) struct Partition {
     disk: Arc<Disk>,
     settings: Arc<TopicSettings>,
     metadata: Metadata,
-    /// The replica's log, or `None` after it has failed or was closed.
-    log: Option<Log>,
+    /// The replica's log, or `None` while it is unwritten and after it has failed or was closed.
+    log: Option<Box<Log>>,
+    /// Whether the log has never had a record, and is not open yet.
+    is_unwritten: bool,
     /// Copy of the log's leader epoch cache, shared with the published views.
     epochs: Arc<[EpochStart]>,
     flush: FlushState,
@@ -113,6 +116,8 @@ struct Metadata {
     elr: Vec<BrokerId>,
     /// The leader epoch of the most recent unclean election.
     last_unclean_epoch: Option<LeaderEpoch>,
+    /// The last leader epoch of the imported records, if the partition was imported.
+    imported_epoch: Option<LeaderEpoch>,
     /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
     is_electable: bool,
     /// Whether the topic is internal, and so replicates on a nearly full disk (G-11).
@@ -147,7 +152,7 @@ impl Partition {
             damaged,
         } = recovered;
         env.metrics.damaged_replicas_found.add(u64::from(damaged));
-        let marks = log_marks(&log);
+        let marks = log.as_deref().map(log_marks).unwrap_or_default();
         let replication = Settings {
             flush_mode: settings.flush_mode,
             min_insync_replicas: 1,
@@ -160,7 +165,7 @@ impl Partition {
             high_watermark,
             first_subscription,
         );
-        let epochs = epoch_starts(&log);
+        let epochs = log.as_deref().map(epoch_starts).unwrap_or_default();
         let mut partition = Partition {
             id,
             topic_id: ottla_rpc::convert::uuid_bytes(id.topic_id.uuid()),
@@ -168,8 +173,9 @@ impl Partition {
             disk,
             settings,
             metadata: Metadata::default(),
-            log_start: LogStart::new(&log),
-            log: Some(log),
+            log_start: LogStart::new(log.as_deref()),
+            is_unwritten: log.is_none(),
+            log,
             epochs,
             flush: FlushState::default(),
             health: if damaged {
@@ -259,6 +265,7 @@ impl Partition {
             let unset = leader.default_flush_mode;
             image.flush_mode(&self.handle.topic, leader.broker_id, unset) == FlushMode::Ack
         });
+        self.metadata.imported_epoch = record.imported_epoch;
         if let Some(log) = &mut self.log {
             log.set_imported_epoch(record.imported_epoch);
         }

@@ -23,7 +23,7 @@ use ottla_types::PartitionId;
 use crate::{
     clock::Clock,
     config::BrokerConfig,
-    mailbox::{Input, RecoveredLog, Router},
+    mailbox::{Input, OpenedLog, RecoveredLog, Router},
     settings::TopicSettings,
     used_counters::UsedCounters,
 };
@@ -69,7 +69,11 @@ pub(crate) fn recover(
     let open_remaining = || {
         while let Some((topic, id)) = found.get(next.fetch_add(1, Ordering::Relaxed)) {
             let open = || log_dir.open_log(topic, *id, defaults.log.clone(), clock.wall());
-            let result = open_with_retries(open, topic, *id, stop);
+            let result = match log_dir.is_unwritten(topic, id.partition) {
+                true => Ok(None),
+                false => open_with_retries(open, topic, *id, stop)
+                    .map(|(log, recovery)| Some((Box::new(log), recovery))),
+            };
             opened.lock().push((Arc::from(topic.as_str()), *id, result));
         }
     };
@@ -87,7 +91,7 @@ pub(crate) fn recover(
     let opened = opened.into_inner();
     let logs = opened
         .iter()
-        .filter_map(|(_, _, result)| result.as_ref().ok());
+        .filter_map(|(_, _, result)| result.as_ref().ok()?.as_ref());
     let truncated = logs
         .filter(|(_, recovery)| recovery.truncated_bytes > 0)
         .count();
@@ -98,11 +102,11 @@ pub(crate) fn recover(
     Ok(())
 }
 
-type OpenedLog = (Arc<str>, PartitionId, Result<(Log, Recovery), LogError>);
+type FoundLog = (Arc<str>, PartitionId, Result<OpenedLog, LogError>);
 
 /// Corrects the checkpoints of the opened logs and posts each log to its shard.
 fn hand_to_shards(
-    opened: Vec<OpenedLog>,
+    opened: Vec<FoundLog>,
     (disk, log_dir): (usize, &LogDir),
     router: &Router,
     recovered: &mut Recovered,
@@ -113,7 +117,11 @@ fn hand_to_shards(
     for (topic, id, result) in opened {
         recovered.found.insert(id);
         let (log, recovery) = match result {
-            Ok(opened) => opened,
+            Ok(Some(opened)) => opened,
+            Ok(None) => {
+                by_shard[router.shard_of(id)].push(RecoveredLog::new(id, topic, None));
+                continue;
+            }
             // The replica stays offline. Its shard retries or removes the log once metadata arrives.
             Err(error) => {
                 recovered.damaged.push(id);
@@ -141,13 +149,7 @@ fn hand_to_shards(
             });
         }
         recovered.counters.add(&log);
-        by_shard[router.shard_of(id)].push(RecoveredLog {
-            id,
-            topic,
-            log,
-            high_watermark,
-            damaged,
-        });
+        by_shard[router.shard_of(id)].push(RecoveredLog::new(id, topic, Some((log, recovery))));
     }
     // Lower checkpoints that exceed the log end before any new append. Otherwise the next startup
     // would treat the new records as flushed or committed.

@@ -101,7 +101,7 @@ async fn pass(shared: &Shared, requested: bool) {
 
 async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &Pace) -> io::Result<()> {
     let view = log.view.load();
-    let Some(reader) = view.reader.as_ref() else {
+    let Some(reader) = view.reader.as_ref().filter(|_| !view.is_unwritten) else {
         return Ok(());
     };
     let mut scrub = reader.scrub(view.flushed_offset);

@@ -32,6 +32,8 @@ pub(crate) struct View {
     pub(crate) role: ReplicaRole,
     /// Whether the replica's log has failed or was closed.
     pub(crate) failed: bool,
+    /// Whether the log has no files yet, so that there is nothing to checkpoint or scrub.
+    pub(crate) is_unwritten: bool,
     pub(crate) leader: LeaderHint,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) epoch_start_offset: Option<Offset>,
@@ -319,13 +321,15 @@ impl PartitionRegistry {
         self.partitions.load_full()
     }
 
-    /// Returns the counters that the local replicas of `topic` share.
-    pub(crate) fn topic_metrics(&self, topic: &Arc<str>) -> Arc<TopicMetrics> {
+    /// Returns the name and the counters that the local replicas of `topic` share.
+    pub(crate) fn topic(&self, topic: Arc<str>) -> (Arc<str>, Arc<TopicMetrics>) {
         let mut topics = self.topics.lock();
-        let entry = topics.entry(Arc::clone(topic)).or_default();
+        let entry = topics.entry(topic);
+        let name = Arc::clone(entry.key());
+        let entry = entry.or_default();
         let metrics = entry.upgrade().unwrap_or_default();
         *entry = Arc::downgrade(&metrics);
-        metrics
+        (name, metrics)
     }
 
     pub(crate) fn topic_counters(&self) -> BTreeMap<Arc<str>, TopicCounters> {

@@ -54,6 +54,9 @@ pub struct DiskSpace {
     pub total_bytes: u64,
 }
 
+/// See [`Files::file_system_sync`].
+pub(crate) type FileSystemSync = Box<dyn Fn() -> io::Result<()>>;
+
 /// A guard that holds a file lock until it is dropped.
 pub trait Lock: Send + Sync + fmt::Debug {}
 
@@ -82,6 +85,13 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Fsyncs a directory, making its entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
+    /// Returns a call that makes every write to the file system of `path` durable, like `syncfs`, if
+    /// the file system supports that. It reports the write errors from now on.
+    fn file_system_sync(&self, path: &Path) -> Option<FileSystemSync> {
+        let _ = path;
+        None
+    }
+
     /// Returns the free and total space of the file system that contains `path`.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
     /// Takes the exclusive lock of a file, created if missing; does not wait for it.

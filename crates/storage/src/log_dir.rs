@@ -32,6 +32,7 @@ mod removals;
 mod reservations;
 mod retained;
 mod strays;
+mod unwritten;
 
 pub use checkpoints::PartitionMarks;
 pub use journaling::Synced;

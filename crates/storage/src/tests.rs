@@ -19,3 +19,4 @@ mod recovery;
 mod retention;
 mod strays;
 mod truncate;
+mod unwritten;

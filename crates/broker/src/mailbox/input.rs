@@ -10,7 +10,7 @@ use ottla_records::BatchHeader;
 use ottla_replication::{FollowerReport, FrameHeader, IsrProposal, IsrResponse};
 use ottla_storage::{
     ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, FlushDone, Log, PartitionMarks,
-    ReadError,
+    ReadError, Recovery,
 };
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
@@ -75,11 +75,30 @@ pub(crate) struct FrameInput {
 pub(crate) struct RecoveredLog {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
-    pub(crate) log: Log,
+    /// `None` if the log is unwritten.
+    pub(crate) log: Option<Box<Log>>,
     pub(crate) high_watermark: Offset,
     /// Whether recovery found corruption in records that had been flushed.
     pub(crate) damaged: bool,
 }
+
+impl RecoveredLog {
+    /// Wraps an opened log, or `None` for an unwritten one.
+    pub(crate) fn new(id: PartitionId, topic: Arc<str>, opened: OpenedLog) -> RecoveredLog {
+        let (log, recovery) = opened.unzip();
+        let recovery = recovery.unwrap_or_default();
+        RecoveredLog {
+            id,
+            topic,
+            log,
+            high_watermark: recovery.high_watermark,
+            damaged: recovery.damaged_below_durable,
+        }
+    }
+}
+
+/// A log with the result of its recovery, or `None` if it is unwritten and was left closed.
+pub(crate) type OpenedLog = Option<(Box<Log>, Recovery)>;
 
 /// The result of a disk read for a follower that is catching up.
 pub(crate) struct ChunkRead {

@@ -41,7 +41,7 @@ pub(super) struct DamageState {
 
 impl Partition {
     fn found_damage(&self) -> Option<Damage> {
-        self.log.as_ref().and_then(Log::damage)
+        self.log.as_deref().and_then(Log::damage)
     }
 
     /// Checks whether a read or a scrub has found corruption, and reports it to the controller.

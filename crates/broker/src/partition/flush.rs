@@ -58,7 +58,7 @@ impl Partition {
 
     /// Starts a flush of the log's own files, unless the shard's next journal sync will do.
     pub(crate) fn start_flush(&mut self, env: &Env) {
-        self.flush.awaits_journal = self.log.as_ref().is_some_and(Log::can_journal);
+        self.flush.awaits_journal = self.log.as_deref().is_some_and(Log::can_journal);
         if !self.flush.awaits_journal
             && let Some(job) = self.begin_flush()
         {

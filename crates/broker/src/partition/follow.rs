@@ -140,6 +140,9 @@ impl Partition {
             self.on_no_space(env, now);
             return;
         }
+        if let Err(error) = self.open_log(env) {
+            return self.on_append_failed(env, now, &error);
+        }
         if let Err(error) = self.persist_start_inside_batch(header) {
             self.on_log_error(env, &error);
             self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
@@ -256,6 +259,10 @@ impl Partition {
     }
 
     fn restart_at(&mut self, env: &Env, now: Now, offset: Offset) {
+        if let Err(error) = self.open_log(env) {
+            warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "could not open log");
+            return self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
+        }
         self.record_truncation(env, offset);
         let Some(log) = self.log.as_mut() else { return };
         let outcome = log.truncate_fully_and_start_at(offset);
@@ -284,7 +291,7 @@ impl Partition {
             // learn the new offsets.
             let known = self.replica.marks().log_end_offset;
             let is_truncated = |log: &Log| log.log_end_offset() < known;
-            if !self.log.as_ref().is_some_and(is_truncated) {
+            if !self.log.as_deref().is_some_and(is_truncated) {
                 self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
                 return;
             }

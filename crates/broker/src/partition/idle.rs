@@ -13,10 +13,9 @@ impl Partition {
 
     /// Returns whether the partition needs no tick until its next input.
     pub(crate) fn may_sleep(&self) -> bool {
-        let is_settled = self
-            .replica
-            .leader()
-            .is_none_or(|leader| leader.is_isr_caught_up() && self.transactions.missed.is_empty());
+        let is_settled = self.replica.leader().is_none_or(|leader| {
+            leader.is_isr_caught_up() && (self.is_unwritten || self.transactions.missed.is_empty())
+        });
         let has_floor = self
             .log
             .as_ref()

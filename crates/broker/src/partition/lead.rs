@@ -43,6 +43,8 @@ impl Partition {
             // After an error the log rejects writes, and each produce request retries the rebuild.
             let _ = log.ensure_producer_state();
             log.assign_epoch(leader_epoch, start);
+        } else if self.is_unwritten {
+            self.epochs = Arc::new([(leader_epoch, start)]);
         }
         self.refresh_epochs();
         self.changes.readable = true;

@@ -45,7 +45,7 @@ pub(super) struct LogStart {
     failed: bool,
     /// The log generation at the last log reset. Checkpoint completions for other generations are
     /// ignored.
-    generation: u64,
+    pub(super) generation: u64,
     deletions: Vec<Deletion>,
     /// Set while the cluster does not confirm this node's time.
     held: Option<Held>,
@@ -54,12 +54,12 @@ pub(super) struct LogStart {
 
 impl LogStart {
     /// Creates the state for a recovered log, whose start offset is already durable.
-    pub(super) fn new(log: &Log) -> LogStart {
+    pub(super) fn new(log: Option<&Log>) -> LogStart {
         LogStart {
-            persisted: log.log_start_offset(),
+            persisted: log.map_or(Offset::ZERO, Log::log_start_offset),
             in_flight: None,
             failed: false,
-            generation: log.generation(),
+            generation: log.map_or(0, Log::generation),
             deletions: Vec::new(),
             held: None,
             producers_checked_at: MonotonicMs(0),
@@ -117,8 +117,8 @@ impl Partition {
     }
 
     fn not_leader_error(&self) -> DeleteRecordsError {
-        match (&self.log, self.metadata.leader) {
-            (None, None) => DeleteRecordsError::Storage,
+        match (self.is_offline(), self.metadata.leader) {
+            (true, None) => DeleteRecordsError::Storage,
             (_, leader) => NotServed::NotLeader(leader).into(),
         }
     }
@@ -288,7 +288,7 @@ impl Partition {
     /// Retries a failed checkpoint of a lowered log start offset. The follower must not subscribe
     /// until this succeeds.
     pub(super) fn persist_lowered_log_start(&mut self) -> Result<(), LogError> {
-        match self.log.as_ref().map(Log::log_start_offset) {
+        match self.log.as_deref().map(Log::log_start_offset) {
             Some(start) if start < self.log_start.persisted => self.persist_reset_log_start(start),
             Some(_) | None => Ok(()),
         }
@@ -363,7 +363,8 @@ impl Partition {
 
     /// Returns the log's active producers, or `None` if the log has failed.
     pub(crate) fn producers(&self) -> Option<Vec<ActiveProducer>> {
-        self.log.as_ref().map(Log::producers)
+        let producers = self.log.as_deref().map(Log::producers);
+        producers.or(self.is_unwritten.then(Vec::new))
     }
 }
 

@@ -152,7 +152,7 @@ impl Partition {
     }
 
     fn check_may_append(&mut self, env: &Env, queued: &ProduceInput) -> Result<(), ProduceError> {
-        if self.log.is_none() {
+        if self.is_offline() {
             // The log has failed. Redirect the client if the controller has already elected another
             // leader.
             let elsewhere = self
@@ -193,7 +193,7 @@ impl Partition {
         if size_bytes > self.settings.log.segment_bytes {
             return Err(ProduceError::BatchTooLargeForSegment);
         }
-        Ok(())
+        self.open_log(env).map_err(|error| produce_error(&error))
     }
 
     /// Checks the batch's condition and producer sequence. Returns `None` for a new batch. For a

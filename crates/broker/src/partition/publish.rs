@@ -31,11 +31,12 @@ impl Partition {
                 }
             }
             None if previous.isr.is_empty() => Arc::clone(&previous.isr),
-            None => Arc::from([]),
+            None => Arc::default(),
         };
         let view = View {
             role,
-            failed: self.log.is_none(),
+            failed: self.is_offline(),
+            is_unwritten: self.is_unwritten,
             leader: self.metadata.leader,
             leader_epoch: self.replica.leader_epoch().unwrap_or_default(),
             epoch_start_offset: leader.map(|leader| leader.epoch_start_offset()),
@@ -43,19 +44,20 @@ impl Partition {
             high_watermark: self.replica.high_watermark(),
             log_end_offset: marks.log_end_offset,
             flushed_offset: marks.flushed_offset,
-            size_bytes: self.log.as_ref().map_or(0, Log::size_bytes),
+            size_bytes: self.log.as_deref().map_or(0, Log::size_bytes),
             epochs: Arc::clone(&self.epochs),
             isr,
             partition_epoch: leader
                 .map_or_else(Default::default, |leader| leader.partition_epoch()),
             min_isr: leader.map_or(1, |leader| leader.min_isr()),
-            reader: self.log.as_ref().map(Log::reader),
+            reader: (self.log.as_deref().map(Log::reader))
+                .or_else(|| self.is_unwritten.then(|| self.disk.empty_reader.clone())),
             has_lost_records: self.damage.is_some_and(|damage| damage.is_last_copy),
             transactions: self.transactions.view.clone(),
         };
         view.check();
         self.handle.view.store(Arc::new(view));
-        if !self.disk.has_new_views.load(SeqCst) {
+        if !self.is_unwritten && !self.disk.has_new_views.load(SeqCst) {
             self.disk.has_new_views.store(true, SeqCst);
         }
     }
@@ -80,7 +82,7 @@ impl Partition {
             return;
         };
         let broker_id = env.config.broker_id;
-        if self.log.is_none() || !image.asks_for_log(&self.handle.topic, record, broker_id) {
+        if self.is_offline() || !image.asks_for_log(&self.handle.topic, record, broker_id) {
             return;
         }
         let marks = self.replica.marks();
@@ -109,6 +111,9 @@ impl Partition {
     }
 
     pub(super) fn drop_empty_epochs(&mut self, env: &Env) {
+        if self.is_unwritten {
+            self.epochs = Arc::default();
+        }
         let Some(log) = self.log.as_mut() else { return };
         let end = log.log_end_offset();
         let empty = log

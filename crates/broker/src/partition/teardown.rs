@@ -23,7 +23,7 @@ impl Partition {
     /// Takes the replica offline after its log or the whole log directory failed (S-6), and reports
     /// the failure.
     pub(crate) fn fail(&mut self, env: &Env, error: &dyn std::error::Error) {
-        if self.log.is_none() {
+        if self.is_offline() {
             return;
         }
         error!(topic = %self.handle.topic, partition = %self.id.partition, %error, "log failed");
@@ -37,7 +37,7 @@ impl Partition {
 
     /// Takes the replica offline and returns its log for closing or deletion. Pending produces fail
     /// with `error`.
-    pub(crate) fn end(&mut self, env: &Env, error: &ProduceError) -> Option<Log> {
+    pub(crate) fn end(&mut self, env: &Env, error: &ProduceError) -> Option<Box<Log>> {
         let log = self.take_offline(env, error);
         self.metadata.leader = None;
         self.publish();
@@ -45,12 +45,13 @@ impl Partition {
         log
     }
 
-    fn take_offline(&mut self, env: &Env, error: &ProduceError) -> Option<Log> {
+    fn take_offline(&mut self, env: &Env, error: &ProduceError) -> Option<Box<Log>> {
         self.abort_requests(error);
         self.follow(env, None);
         self.replica.on_log_failed(&mut self.effects);
         self.effects.clear();
         self.changes.view = true;
+        self.is_unwritten = false;
         self.log.take()
     }
 

@@ -89,7 +89,8 @@ impl Partition {
         }
         let epoch = self.leader_epoch();
         let Some(log) = self.log.as_mut() else {
-            return false;
+            // An unwritten log has no open transaction.
+            return self.is_unwritten;
         };
         if log.ensure_producer_state().is_err() {
             return false;

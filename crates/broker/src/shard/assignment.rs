@@ -80,10 +80,11 @@ impl Shard {
         self.purge_deleted();
     }
 
-    pub(super) fn adopt(&mut self, disk: usize, recovered: RecoveredLog) {
+    pub(super) fn adopt(&mut self, disk: usize, mut recovered: RecoveredLog) {
         let id = recovered.id;
         let settings = Arc::clone(self.settings.of(&recovered.topic));
-        let metrics = self.registry.topic_metrics(&recovered.topic);
+        let metrics;
+        (recovered.topic, metrics) = self.registry.topic(recovered.topic);
         let mut partition = Partition::new(
             &self.env,
             Arc::clone(&self.disks[disk]),

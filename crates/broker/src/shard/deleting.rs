@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use ottla_storage::{Disposal, FinalState, LogDirError};
-use ottla_types::PartitionId;
+use ottla_types::{Offset, PartitionId};
 use tracing::{info, warn};
 
 use super::{Location, Shard};
@@ -52,6 +52,13 @@ impl Shard {
         let mut outlived_deletion = !partition.has_metadata()
             && self.image.deleted_topics.contains(&id.topic_id)
             && disk.log_dir.was_undeleted(topic, id.partition);
+        if is_retained && partition.is_unwritten() {
+            let state = FinalState {
+                high_watermark: Offset::ZERO,
+                keep_ms_max: u64::MAX,
+            };
+            self.final_states.insert(id, state);
+        }
         let marks = partition.marks().filter(|_| is_retained);
         if let Some(mut log) = partition.end(&self.env, &error) {
             let last_state = self.image.retained_partition(id);
@@ -69,7 +76,7 @@ impl Shard {
             });
             self.final_states
                 .extend(final_state.map(|state| (id, state)));
-            disk.log_dir.release_log(log);
+            disk.log_dir.release_log(*log);
         }
         if disk.log_dir.failed() {
             return;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::Image;
-use ottla_storage::{Log, LogConfig, LogDir, LogError, Recovery};
+use ottla_storage::{LogConfig, LogDir, LogError};
 use ottla_types::{BrokerId, PartitionId};
 use parking_lot::Mutex;
 use tracing::warn;
@@ -11,7 +11,7 @@ use tracing::warn;
 use super::{Location, Shard};
 use crate::{
     disk::Disk,
-    mailbox::{RecoveredLog, shard_of},
+    mailbox::{OpenedLog, RecoveredLog, shard_of},
     partition::Now,
     settings::TopicSettings,
 };
@@ -19,7 +19,7 @@ use crate::{
 /// Delay before retrying a log that failed to open with a persistent disk error.
 const REOPEN_MS: u64 = 30_000;
 
-type Opened = Result<(Log, Recovery), LogError>;
+type MissingLog = (PartitionId, String, Arc<TopicSettings>);
 
 impl Shard {
     /// Creates the partitions in `ids` that are assigned to this broker and not hosted yet.
@@ -72,8 +72,9 @@ impl Shard {
         disk: &Arc<Disk>,
         now: Now,
         image: &Arc<Image>,
-        missing: Vec<(PartitionId, String, Arc<TopicSettings>)>,
+        missing: Vec<MissingLog>,
     ) {
+        let missing = self.create_together(disk, image, missing);
         let missing = Arc::new(missing);
         let all = Arc::new(Mutex::new(BTreeMap::new()));
         let open_one = {
@@ -94,9 +95,9 @@ impl Shard {
                             return Ok(None);
                         }
                         let opened = open(&log_dir, topic, *id, &settings.log, now, relied_on)?;
-                        Ok(Some(opened).filter(|(_, found)| {
-                            !(must_be_complete && found.damaged_below_durable)
-                        }))
+                        let is_damaged =
+                            opened.as_ref().is_some_and(|it| it.1.damaged_below_durable);
+                        Ok((!(must_be_complete && is_damaged)).then_some(opened))
                     });
                 if let (Ok(Some(_)), Some(removal)) = (&opened, image.last_removal(*id, broker_id))
                 {
@@ -116,27 +117,43 @@ impl Shard {
             };
             match all.remove(id) {
                 Some(Ok(None)) => self.on_incomplete(location, *id),
-                Some(Ok(Some((log, recovery)))) => {
-                    self.incomplete.remove(id);
-                    self.missing.remove(id);
-                    self.retry_open_at.remove(id);
-                    // The replica was assigned again before its old log was deleted, and reuses that log.
-                    self.pending_deletions.remove(id);
-                    self.adopt(
-                        disk.number,
-                        RecoveredLog {
-                            id: *id,
-                            topic: location.topic,
-                            log,
-                            high_watermark: recovery.high_watermark,
-                            damaged: recovery.damaged_below_durable,
-                        },
-                    );
+                Some(Ok(Some(opened))) => {
+                    self.on_opened(disk, RecoveredLog::new(*id, location.topic, opened));
                 }
                 Some(Err(error)) => self.on_open_failed(now, location, *id, &error),
                 None => {}
             }
         }
+    }
+
+    /// Creates the logs without a history in one batch, if there are many. Returns the others.
+    fn create_together(
+        &mut self,
+        disk: &Disk,
+        image: &Image,
+        mut missing: Vec<MissingLog>,
+    ) -> Vec<MissingLog> {
+        let is_new = |id: &PartitionId| {
+            image.partition(*id).is_some_and(|record| {
+                record.imported_from.is_none() && !record.undeleted && record.removals.is_empty()
+            }) && !disk.log_dir.with_retained(|logs| logs.contains_key(id))
+        };
+        let new = missing.iter().filter(|(id, ..)| is_new(id));
+        let new: Vec<_> = new.map(|(id, topic, _)| (topic.as_str(), *id)).collect();
+        let created = disk.log_dir.create_logs_together(&new);
+        for (id, topic, _) in missing.extract_if(.., |(id, ..)| created.contains(id)) {
+            self.on_opened(disk, RecoveredLog::new(id, topic.into(), None));
+        }
+        missing
+    }
+
+    fn on_opened(&mut self, disk: &Disk, log: RecoveredLog) {
+        self.incomplete.remove(&log.id);
+        self.missing.remove(&log.id);
+        self.retry_open_at.remove(&log.id);
+        // The replica was assigned again before its old log was deleted, and reuses that log.
+        self.pending_deletions.remove(&log.id);
+        self.adopt(disk.number, log);
     }
 
     /// Reports an undeleted replica that lacks records, so that it leaves the ISR before it serves.
@@ -178,15 +195,22 @@ fn open(
     config: &LogConfig,
     now: Now,
     relied_on: bool,
-) -> Opened {
-    let opened = log_dir.open_log(topic, id, config.clone(), now.wall);
+) -> Result<OpenedLog, LogError> {
+    let attempt = || {
+        if log_dir.create_log(topic, id)? {
+            return Ok(None);
+        }
+        let (log, recovery) = log_dir.open_log(topic, id, config.clone(), now.wall)?;
+        Ok(Some((Box::new(log), recovery)))
+    };
+    let opened = attempt();
     if relied_on || !matches!(opened, Err(LogError::TopicIdMismatch { found: None, .. })) {
         return opened;
     }
     if let Err(error) = log_dir.mark_as_stray(topic, id) {
         warn!(%topic, partition = %id.partition, %error, "could not quarantine a directory without a topic id");
     }
-    log_dir.open_log(topic, id, config.clone(), now.wall)
+    attempt()
 }
 
 /// Returns whether an undeleted partition counts on this replica's old log (P-39). After an unclean

@@ -36,6 +36,9 @@ struct Segment {
 
 #[derive(Default, Serialize)]
 struct Report {
+    /// Whether a partition was found. One that has never had a record has no segment.
+    #[serde(skip)]
+    has_partitions: bool,
     segments: usize,
     bytes: u64,
     batches: u64,
@@ -66,7 +69,7 @@ pub(super) fn scrub(directory: &Path, format: Format) -> Outcome {
     check_level(directory)?;
     let mut report = Report::default();
     let segments = find(directory, &mut report)?;
-    if segments.is_empty() && report.set_aside.is_empty() {
+    if segments.is_empty() && report.set_aside.is_empty() && !report.has_partitions {
         let message = format!("{} holds no logs", directory.display());
         return Err(Failure::not_found(message).hint("pass the directory configured in `log.dirs`"));
     }
@@ -131,6 +134,7 @@ fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
         for entry in fs::read_dir(&partition)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
+            report.has_partitions |= name == "partition.metadata";
             if name.ends_with(".log.damaged") || name.ends_with(".log.lost") {
                 report.set_aside.push(entry.path());
             }

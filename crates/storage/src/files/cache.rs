@@ -152,6 +152,10 @@ impl Files for CachedFiles {
         self.0.files.sync_dir(path)
     }
 
+    fn file_system_sync(&self, path: &Path) -> Option<super::FileSystemSync> {
+        self.0.files.file_system_sync(path)
+    }
+
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.0.files.space(path)
     }

@@ -97,6 +97,16 @@ impl Files for OsFiles {
         fs::File::open(path)?.sync_all()
     }
 
+    fn file_system_sync(&self, path: &Path) -> Option<super::FileSystemSync> {
+        /// ext4, XFS and Btrfs. Others, such as FUSE, may ignore `syncfs`.
+        const TRUSTED: [i128; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
+        let dir = fs::File::open(path).ok()?;
+        if !TRUSTED.contains(&rustix::fs::fstatfs(&dir).ok()?.f_type.into()) {
+            return None;
+        }
+        Some(Box::new(move || Ok(rustix::fs::syncfs(&dir)?)))
+    }
+
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let stat = rustix::fs::statvfs(path)?;
         Ok(DiskSpace {

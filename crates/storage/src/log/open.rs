@@ -88,6 +88,8 @@ pub(crate) struct OpenLog {
     /// Whether the log was shut down cleanly, so that recovery can be skipped.
     pub(crate) clean: bool,
     pub(crate) created: bool,
+    /// Whether the directory existed with only its topic id. The first flush then syncs it.
+    pub(crate) was_unwritten: bool,
     /// Whether all earlier writes survived, synced or not: after a clean shutdown, or without a
     /// reboot.
     pub(crate) same_boot: bool,
@@ -361,7 +363,11 @@ impl OpenLog {
         log.restore_derived(self.clean)?;
         recovery.replayed_bytes = log.unsnapshotted_bytes;
         let changed = recovered.changed || log.recorded_start != listing.log_start;
-        if !self.clean || !later.is_empty() || changed {
+        if self.was_unwritten {
+            log.dir_changes += 1;
+            // Without the file, the log start offset is zero too.
+            log.mark.set_start_file_unsynced(false);
+        } else if !self.clean || !later.is_empty() || changed {
             log.state.sync_dir(&log.dir)?;
             log.mark.set_start_file_unsynced(false);
         }

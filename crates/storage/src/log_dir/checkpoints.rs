@@ -118,6 +118,16 @@ impl Checkpoints {
         Ok(())
     }
 
+    /// Returns whether any checkpoint has an offset above zero for the log.
+    pub(super) fn has_offsets(&self, key: &Key) -> bool {
+        let marks = [
+            &self.recovery_points,
+            &self.log_starts,
+            &self.high_watermarks,
+        ];
+        marks.iter().any(|it| it.get(key) > Some(&Offset::ZERO))
+    }
+
     fn written_logs(&self) -> BTreeSet<PartitionId> {
         let marks = [&self.recovery_points, &self.high_watermarks];
         let is_written = |key| marks.iter().any(|it| it.get(key) > Some(&Offset::ZERO));
@@ -219,6 +229,15 @@ impl LogDir {
         let path = self.path().join(LOG_STARTS);
         self.state.replace_file(&path, &text)?;
         self.state.sync_dir(self.path())
+    }
+
+    /// Rewrites the checkpoint files if they may list a deleted partition of this name.
+    pub(super) fn drop_stale_checkpoints(&self, key: &Key) -> Result<(), DiskError> {
+        let mut checkpoints = self.checkpoints.lock();
+        if checkpoints.stale_on_disk.contains(key) {
+            self.replace_checkpoints(&mut checkpoints)?;
+        }
+        Ok(())
     }
 
     pub(super) fn replace_checkpoints(

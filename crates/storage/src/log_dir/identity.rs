@@ -64,15 +64,17 @@ impl LogDir {
         Ok(self.state.sync_dir(self.path())?)
     }
 
-    /// Checks that every log is clean: either this process closed it, or it was clean at startup
-    /// and never opened.
+    /// Checks that every log is clean: either this process closed it, or it was never opened and is
+    /// unwritten or was clean at startup.
     fn ensure_all_logs_closed(&self) -> Result<(), LogDirError> {
         let found = self.find_partitions()?;
         let keys = found.partitions.into_iter();
         let keys = keys.map(|(topic, id)| (topic, id.partition));
         for key in keys.chain(found.unreadable) {
             let untouched = || self.clean && !self.checkpoints.lock().opened.contains(&key);
-            if !self.state.is_closed(&key.0, key.1) && !untouched() {
+            let is_unwritten =
+                || !self.state.is_registered(&key.0, key.1) && self.is_unwritten(&key.0, key.1);
+            if !self.state.is_closed(&key.0, key.1) && !untouched() && !is_unwritten() {
                 let (topic, partition) = key;
                 return Err(LogDirError::NotClosed { topic, partition });
             }

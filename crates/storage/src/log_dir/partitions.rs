@@ -136,22 +136,32 @@ impl LogDir {
         config: LogConfig,
         now: WallClockMs,
     ) -> Result<(Log, Recovery), LogError> {
+        let (key, reservation) = self.reserve(topic, id)?;
+        let dir = self.partition_path(topic, id.partition);
+        let opened = self.open_reserved(topic, id, dir, key.clone(), config, now);
+        if opened.is_err() && reservation == Reservation::Acquired {
+            self.reservations.free(&key);
+        }
+        opened
+    }
+
+    /// Validates the topic name and reserves the partition's directory name.
+    pub(super) fn reserve(
+        &self,
+        topic: &str,
+        id: PartitionId,
+    ) -> Result<(Key, Reservation), LogError> {
         if !names::is_topic_name(topic) {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
         }
         self.state.ensure_online()?;
-        let dir = self.path().join(names::partition_dir(topic, id.partition));
         let key = (topic.to_owned(), id.partition);
         let reservation = self.reservations.take(&key, id.topic_id);
         let reservation = reservation.map_err(|holder| LogError::TopicIdMismatch {
             expected: id.topic_id,
             found: Some(holder),
         })?;
-        let opened = self.open_reserved(topic, id, dir, key.clone(), config, now);
-        if opened.is_err() && reservation == Reservation::Acquired {
-            self.reservations.free(&key);
-        }
-        opened
+        Ok((key, reservation))
     }
 
     fn open_reserved(
@@ -163,17 +173,8 @@ impl LogDir {
         config: LogConfig,
         now: WallClockMs,
     ) -> Result<(Log, Recovery), LogError> {
-        {
-            let mut checkpoints = self.checkpoints.lock();
-            if checkpoints.stale_on_disk.contains(&key) {
-                self.replace_checkpoints(&mut checkpoints)?;
-            }
-        }
-        let created = self.claim_directory(&dir, id)?;
-        if created {
-            // Drop the checkpoint entries of an earlier partition with the same name.
-            self.forget(&key);
-        }
+        let created = self.claim(&dir, &key, id)?;
+        let was_unwritten = !created && self.is_unwritten(topic, id.partition);
         let (marks, first_time) = {
             let mut checkpoints = self.checkpoints.lock();
             let marks = Marks {
@@ -195,8 +196,9 @@ impl LogDir {
             dir,
             config,
             marks,
-            clean: (self.clean && first_time) || created,
+            clean: (self.clean && first_time) || created || was_unwritten,
             created,
+            was_unwritten,
             same_boot: self.same_boot,
             check_all: false,
             now,
@@ -205,7 +207,8 @@ impl LogDir {
     }
 
     /// Creates the partition directory or verifies its topic id. Returns whether it was created.
-    fn claim_directory(&self, dir: &Path, id: PartitionId) -> Result<bool, LogError> {
+    pub(super) fn claim(&self, dir: &Path, key: &Key, id: PartitionId) -> Result<bool, LogError> {
+        self.drop_stale_checkpoints(key)?;
         let (state, expected) = (&self.state, id.topic_id);
         let path = dir.join(names::PARTITION_METADATA);
         if let Some(bytes) = self.read_partition_file(&path)? {
@@ -224,9 +227,11 @@ impl LogDir {
                 found: None,
             });
         }
-        // The new directory itself is fsynced after its first segment is created.
+        // The caller syncs the new directory itself.
         state.replace_file(&path, &meta::encode_partition_metadata(expected))?;
         state.sync_dir(self.path())?;
+        // Drop the checkpoint entries of an earlier partition with the same name.
+        self.forget(key);
         Ok(true)
     }
 

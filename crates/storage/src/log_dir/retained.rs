@@ -174,6 +174,16 @@ impl LogDir {
                 state.remove_file(&from.join(entry.name))?;
             }
         }
+        if final_state.is_some_and(|it| it.high_watermark == Offset::ZERO)
+            && self.is_unwritten(topic, id.partition)
+        {
+            // Without a segment it would not count as intact, which a full disk may also cause.
+            let path = from.join(names::segment_file(Offset::ZERO, names::LOG));
+            match state.check_read("create", &path, state.files.open(&path, Access::Create)) {
+                Ok(_) | Err(DiskError::NoSpace) => {}
+                Err(error) => return Err(error),
+            }
+        }
         let mut marks = self.marks_of(topic, id.partition);
         marks.retained = final_state.zip(self.segment_bytes(&from)?);
         let log = RetainedLog::new(topic, marks.retained);

@@ -161,6 +161,26 @@ impl Files for MemFiles {
         Ok(())
     }
 
+    fn file_system_sync(&self, _path: &Path) -> Option<crate::files::FileSystemSync> {
+        let inner = Arc::clone(&self.inner);
+        Some(Box::new(move || {
+            let mut inner = inner.lock();
+            inner.begin()?;
+            inner.syncs += 1;
+            if inner.faults.fail_syncs {
+                return Err(io::Error::from_raw_os_error(EIO));
+            }
+            inner.pending.clear();
+            inner.durable = inner.live.clone();
+            for node in inner.live.values() {
+                if let Node::File(bytes) = node {
+                    bytes.lock().sync();
+                }
+            }
+            Ok(())
+        }))
+    }
+
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
         let usable_bytes = self.inner.lock().faults.space_left.unwrap_or(1 << 40);
         Ok(DiskSpace {

@@ -1,0 +1,163 @@
+//! Logs that have never had a record. Their directory holds only `partition.metadata`, and they are
+//! opened with their first append (ADR 43).
+//!
+//! # Invariants
+//! * A log counts as unwritten only if opening it would yield an empty, undamaged log at offset 0. A
+//!   log that lost files is thus detected exactly as if every log were opened (S-24).
+//! * The directory and its topic id are durable before the replica exists.
+
+use std::collections::BTreeSet;
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use ottla_types::{Offset, PartitionId, PartitionIndex};
+
+use super::LogDir;
+use super::reservations::Reservation;
+use crate::error::{DiskError, LogError};
+use crate::files::{Access, File, write_bytes_at};
+use crate::index::{Indexes, MemoryIndexes};
+use crate::reader::{LogReader, Shared, Snapshot};
+use crate::segment::{Segment, SegmentEnd};
+use crate::{meta, names};
+
+/// Fewer directories are synced one by one, because a sync of the file system also waits for
+/// unrelated data.
+const CREATED_TOGETHER_MIN: usize = 128;
+
+impl LogDir {
+    /// Creates a partition's directory, or verifies its topic id. Returns whether the log is
+    /// unwritten, and so need not be opened yet.
+    ///
+    /// # Errors
+    /// As for [`LogDir::open_log`].
+    pub fn create_log(&self, topic: &str, id: PartitionId) -> Result<bool, LogError> {
+        let (key, reservation) = self.reserve(topic, id)?;
+        let dir = self.partition_path(topic, id.partition);
+        let is_unwritten = self.claim(&dir, &key, id).and_then(|created| {
+            let is_unwritten = self.is_unwritten(topic, id.partition);
+            if created || is_unwritten {
+                self.state.sync_dir(&dir)?;
+            }
+            if !created && is_unwritten {
+                // An earlier attempt may have failed before this sync.
+                self.state.sync_dir(self.path())?;
+            }
+            Ok(is_unwritten)
+        });
+        if reservation == Reservation::Acquired {
+            self.reservations.free(&key);
+        }
+        is_unwritten
+    }
+
+    /// Creates many unwritten logs with two syncs of the file system in all, and returns their ids.
+    /// Pass the others to [`LogDir::create_log`], which also reports any error.
+    pub fn create_logs_together(&self, logs: &[(&str, PartitionId)]) -> BTreeSet<PartitionId> {
+        let is_worthwhile = logs.len() >= CREATED_TOGETHER_MIN;
+        let sync = is_worthwhile.then(|| self.state.files.file_system_sync(self.path()));
+        let Some(sync) = sync.flatten() else {
+            return BTreeSet::new();
+        };
+        let temporary = format!("{}{}", names::PARTITION_METADATA, names::TEMPORARY);
+        let (mut reserved, mut created) = (Vec::new(), Vec::new());
+        for &(topic, id) in logs {
+            let Ok((key, Reservation::Acquired)) = self.reserve(topic, id) else {
+                continue;
+            };
+            let dir = self.partition_path(topic, id.partition);
+            let listed = self.state.files.list(&dir);
+            if listed.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+                && self.drop_stale_checkpoints(&key).is_ok()
+                && self.write_topic_id(&dir, &temporary, id).is_ok()
+            {
+                self.forget(&key);
+                created.push((id, dir));
+            }
+            reserved.push(key);
+        }
+        // An error may be another file's, so it does not take the directory offline.
+        let is_synced = !created.is_empty() && sync().is_ok();
+        created.retain(|(_, dir)| {
+            let (from, to) = (dir.join(&temporary), dir.join(names::PARTITION_METADATA));
+            is_synced && self.state.files.rename(&from, &to).is_ok()
+        });
+        if is_synced && sync().is_err() {
+            created.clear();
+        }
+        reserved.iter().for_each(|key| self.reservations.free(key));
+        created.into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// Creates a directory with the topic id in the file `name`, without a sync.
+    fn write_topic_id(&self, dir: &Path, name: &str, id: PartitionId) -> Result<(), DiskError> {
+        let (state, path) = (&self.state, dir.join(name));
+        state.check_read("create", dir, state.files.create_dir(dir))?;
+        let file = state.check_read("create", &path, state.files.open(&path, Access::Replace))?;
+        let bytes = meta::encode_partition_metadata(id.topic_id);
+        state.check_write("write", &path, write_bytes_at(&*file, &bytes, 0))
+    }
+
+    /// Returns whether the partition's directory holds nothing but its topic id, and no checkpoint
+    /// shows that it had records. A read error counts as no.
+    pub fn is_unwritten(&self, topic: &str, partition: PartitionIndex) -> bool {
+        let listed = self
+            .state
+            .files
+            .list(&self.partition_path(topic, partition));
+        let is_bare =
+            matches!(listed.as_deref(), Ok([only]) if only.name == names::PARTITION_METADATA);
+        is_bare && !(self.checkpoints.lock()).has_offsets(&(topic.to_owned(), partition))
+    }
+
+    /// Returns a reader without records, which all unwritten logs of this directory can share.
+    pub fn empty_reader(&self) -> LogReader {
+        let (position, offset) = (0, Offset::ZERO);
+        let indexes = Indexes::in_memory(Arc::new(MemoryIndexes::new()));
+        let end = SegmentEnd { position, offset };
+        let segment = Arc::new(Segment::new(offset, Arc::new(NoFile), indexes, end));
+        LogReader::new(Arc::new(Shared {
+            snapshot: ArcSwap::from_pointee(Snapshot::new(0, Box::new([segment]), offset)),
+            log_start_offset: AtomicI64::new(0),
+            state: Arc::clone(&self.state),
+            dir: self.path().to_owned(),
+            damage: ArcSwapOption::empty(),
+            marks_lost_below: offset,
+            cleaner: ArcSwap::default(),
+            aborted: Default::default(),
+        }))
+    }
+}
+
+/// The empty, read-only segment of an unwritten log.
+#[derive(Debug)]
+struct NoFile;
+
+impl File for NoFile {
+    fn read_at(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
+        Ok(0)
+    }
+
+    fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(0)
+    }
+
+    fn set_size(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn modified_ms(&self) -> io::Result<i64> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}

@@ -1,0 +1,148 @@
+//! Tests of logs that are created without segments, and opened with their first record.
+
+use std::sync::Arc;
+
+use ottla_types::{BrokerId, PartitionId, PartitionIndex};
+
+use super::support::{TOPIC, TestLog, config, id, offset, root};
+use crate::testing::{Faults, MemFiles};
+use crate::{LogDir, names};
+
+fn open_dir(files: &MemFiles) -> LogDir {
+    LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
+        .unwrap()
+        .0
+}
+
+fn many() -> Vec<(&'static str, PartitionId)> {
+    let log = |index| {
+        (
+            TOPIC,
+            PartitionId {
+                partition: PartitionIndex(index),
+                ..id()
+            },
+        )
+    };
+    (0..128).map(log).collect()
+}
+
+#[test]
+fn an_unwritten_log_survives_a_power_loss_and_allows_a_clean_shutdown() {
+    let files = MemFiles::new();
+    assert!(open_dir(&files).create_log(TOPIC, id()).unwrap());
+    for seed in 0..8 {
+        let dir = open_dir(&files.after_power_cut(seed));
+        assert_eq!(dir.list_partitions().unwrap(), [(TOPIC.to_owned(), id())]);
+        assert!(dir.is_unwritten(TOPIC, id().partition));
+        dir.mark_clean_shutdown(None).unwrap();
+    }
+}
+
+#[test]
+fn s8_the_first_flush_makes_the_files_of_an_unwritten_log_durable() {
+    for seed in 0..16 {
+        let files = MemFiles::new();
+        open_dir(&files).create_log(TOPIC, id()).unwrap();
+        let mut rig = TestLog::open(
+            files,
+            crate::LogConfig {
+                flush_messages: 10,
+                ..config()
+            },
+        );
+        let batch = rig.append("first", 1).bytes;
+        rig.flush();
+        assert_eq!(rig.power_cut(seed).contents(), [batch]);
+    }
+}
+
+#[test]
+fn s24_a_log_that_lost_its_files_is_not_unwritten() {
+    for is_checkpointed in [false, true] {
+        let mut rig = TestLog::new(config());
+        rig.append("lost", 1);
+        rig.flush();
+        if is_checkpointed {
+            rig.checkpoint();
+        }
+        for path in rig.files.paths(&rig.partition_dir()) {
+            let is_segment = path.extension().is_some_and(|it| it == "log");
+            if is_segment || (is_checkpointed && !path.ends_with(names::PARTITION_METADATA)) {
+                rig.files.lose(&path);
+            }
+        }
+        let dir = open_dir(&rig.files.after_kill());
+        assert!(!dir.is_unwritten(TOPIC, id().partition));
+        assert!(!dir.create_log(TOPIC, id()).unwrap());
+        assert!(rig.kill().recovery.damaged_below_durable);
+    }
+}
+
+#[test]
+fn logs_created_together_share_two_syncs_and_leave_existing_ones_alone() {
+    let mut rig = TestLog::new(config());
+    let batch = rig.append("kept", 1).bytes;
+    rig.flush();
+    let files = rig.files.after_kill();
+    let (dir, syncs) = (open_dir(&files), files.syncs());
+    let created = dir.create_logs_together(&many());
+    assert_eq!((created.len(), files.syncs() - syncs), (127, 2));
+    let rig = TestLog::open(files.after_power_cut(0), config());
+    assert_eq!(rig.contents(), [batch]);
+    assert!(
+        created
+            .iter()
+            .all(|id| rig.dir.is_unwritten(TOPIC, id.partition))
+    );
+}
+
+#[test]
+fn a_power_loss_while_logs_are_created_together_leaves_no_torn_topic_id() {
+    for calls in (0..=520).step_by(40) {
+        let files = MemFiles::new();
+        let dir = open_dir(&files);
+        files.set_faults(Faults {
+            calls_left: Some(calls),
+            ..Faults::default()
+        });
+        let created = dir.create_logs_together(&many());
+        let dir = open_dir(&files.after_power_cut(calls));
+        dir.delete_half_created().unwrap();
+        assert!(
+            created
+                .iter()
+                .all(|id| dir.is_unwritten(TOPIC, id.partition))
+        );
+        assert!(
+            many()
+                .iter()
+                .all(|(topic, id)| dir.create_log(topic, *id).unwrap())
+        );
+    }
+}
+
+#[test]
+fn the_empty_reader_reads_like_an_empty_log() {
+    let reader = open_dir(&MemFiles::new()).empty_reader();
+    let zero = offset(0);
+    assert!(reader.locate(zero, zero, 100, true).unwrap().is_empty());
+    assert!(reader.read(offset(1), zero, 100, true).is_err());
+    assert_eq!(reader.offset_for_timestamp(0, zero).unwrap(), None);
+    assert_eq!(reader.damage(), None);
+}
+
+#[test]
+fn p39_an_unwritten_log_of_a_deleted_topic_is_intact() {
+    let dir = open_dir(&MemFiles::new());
+    dir.create_log(TOPIC, id()).unwrap();
+    let state = crate::FinalState {
+        high_watermark: offset(0),
+        keep_ms_max: u64::MAX,
+    };
+    assert!(
+        dir.dispose(TOPIC, id(), crate::Disposal::Retain(Some(state)))
+            .unwrap()
+    );
+    assert!(dir.is_retained_intact(id()));
+}
