@@ -196,7 +196,7 @@ mod tests {
     }
 
     fn image(id: TopicId, partitions: i32) -> Image {
-        let partition = |index| (PartitionIndex(index), PartitionRecord::default());
+        let partition = |index| (PartitionIndex(index), Arc::<PartitionRecord>::default());
         let topic = TopicImage {
             topic_id: id,
             name: "t".to_owned(),

@@ -160,7 +160,7 @@ pub(crate) fn update_partitions_with_id(
                 topic_id: topic.topic_id,
                 partition,
             };
-            let mut next = record.clone();
+            let mut next = PartitionRecord::clone(record);
             change(topic, id, &rules, &mut next);
             if let Some(next) = bump_epochs(record, next) {
                 changed.push((id, next));

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use ottla_access::{Acls, Quotas};
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, ScramUsers, TopicId};
@@ -18,9 +18,31 @@ use crate::{
 pub struct TopicImage {
     pub topic_id: TopicId,
     pub name: String,
-    pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
+    /// Nearby partitions in the same state share one record.
+    #[serde(deserialize_with = "deserialize_partitions")]
+    pub partitions: Partitions,
     /// See [`crate::CreateTopic::owner`].
     pub owner: String,
+}
+
+type Partitions = BTreeMap<PartitionIndex, Arc<PartitionRecord>>;
+
+/// How many preceding partitions are searched for an equal record. Placement repeats itself after
+/// a few rounds over the brokers, and elections treat equal partitions alike.
+const SHARING_DISTANCE: usize = 64;
+
+fn insert_shared(partitions: &mut Partitions, index: PartitionIndex, state: &PartitionRecord) {
+    let mut nearby = partitions.range(..index).rev().take(SHARING_DISTANCE);
+    let equal = nearby.find_map(|(_, other)| (**other == *state).then(|| Arc::clone(other)));
+    partitions.insert(index, equal.unwrap_or_else(|| Arc::new(state.clone())));
+}
+
+fn deserialize_partitions<'de, D: Deserializer<'de>>(input: D) -> Result<Partitions, D::Error> {
+    let mut shared = Partitions::new();
+    for (index, state) in &Partitions::deserialize(input)? {
+        insert_shared(&mut shared, *index, state);
+    }
+    Ok(shared)
 }
 
 /// The cluster metadata as of [`Image::index`].
@@ -126,9 +148,8 @@ impl Image {
             }
             Record::Partition { id, state } => {
                 if let Some(topic) = self.topics.get_mut(&id.topic_id) {
-                    Arc::make_mut(topic)
-                        .partitions
-                        .insert(id.partition, state.clone());
+                    let partitions = &mut Arc::make_mut(topic).partitions;
+                    insert_shared(partitions, id.partition, state);
                 }
             }
             Record::Acl(acl) => self.acls.insert(acl.clone()),
@@ -208,7 +229,12 @@ impl Image {
 
     #[inline]
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
-        self.topics.get(&id.topic_id)?.partitions.get(&id.partition)
+        Some(
+            self.topics
+                .get(&id.topic_id)?
+                .partitions
+                .get(&id.partition)?,
+        )
     }
 
     /// Returns the dynamic configs of a resource, or `None` if it has none.
@@ -219,5 +245,42 @@ impl Image {
     /// Returns the unfenced brokers, which are the ones advertised to clients.
     pub fn live_brokers(&self) -> impl Iterator<Item = &Arc<BrokerRecord>> {
         self.brokers.values().filter(|broker| !broker.fenced)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_partitions_share_a_record_also_after_decoding() {
+        let topic_id = TopicId::new(Uuid::from_u128(9)).unwrap();
+        let mut image = Image::default();
+        let (name, owner) = ("t".to_owned(), String::new());
+        image.apply(&Record::Topic {
+            topic_id,
+            name,
+            owner,
+        });
+        let id = |index| PartitionId {
+            topic_id,
+            partition: PartitionIndex(index),
+        };
+        for index in 0..3 {
+            let leader = Some(BrokerId(index % 2));
+            let state = PartitionRecord {
+                leader,
+                ..PartitionRecord::default()
+            };
+            image.apply(&Record::Partition {
+                id: id(index),
+                state,
+            });
+        }
+        for image in [Image::decode(&image.encode()).unwrap(), image] {
+            let record = |index| image.partition(id(index)).unwrap();
+            assert!(std::ptr::eq(record(0), record(2)));
+            assert_eq!(record(1).leader, Some(BrokerId(1)));
+        }
     }
 }

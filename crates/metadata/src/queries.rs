@@ -151,7 +151,7 @@ impl Image {
                         topic_id: topic.topic_id,
                         partition,
                     },
-                    record,
+                    &**record,
                 )
             })
         })

@@ -182,7 +182,7 @@ mod tests {
         for (number, name) in [(1, "a"), (2, "b")] {
             let topic_id = TopicId::new(Uuid::from_u128(number)).unwrap();
             let partitions: BTreeMap<_, _> = (0..3)
-                .map(|index| (PartitionIndex(index), state.clone()))
+                .map(|index| (PartitionIndex(index), Arc::new(state.clone())))
                 .collect();
             let topic = TopicImage {
                 topic_id,

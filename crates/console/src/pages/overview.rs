@@ -187,7 +187,7 @@ impl<'a> MapTopic<'a> {
         let mut partitions: Vec<_> = topic
             .partitions
             .iter()
-            .map(|(index, state)| (index.get(), state))
+            .map(|(index, state)| (index.get(), &**state))
             .collect();
         partitions.sort_by_cached_key(|(_, state)| replicas::status(cx, &topic.name, state));
         partitions.truncate(MAP_PARTITIONS_MAX);

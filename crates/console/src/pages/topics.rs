@@ -66,7 +66,7 @@ impl<'a> TopicRow<'a> {
                 .partitions
                 .values()
                 .next()
-                .map(PartitionRecord::replication_factor),
+                .map(|state| state.replication_factor()),
             records: stats.map(|stats| stats.records),
             size_bytes: stats.map(|stats| stats.size_bytes),
             bytes_in: stats.map(|stats| stats.rates.bytes_in),

@@ -377,7 +377,7 @@ mod tests {
             let topic = TopicImage {
                 topic_id: TopicId::new(Uuid::from_u128(number)).unwrap(),
                 name: format!("t{number}"),
-                partitions: [(PartitionIndex(0), state(leader))].into(),
+                partitions: [(PartitionIndex(0), state(leader).into())].into(),
                 owner: String::new(),
             };
             image.topic_ids.insert(topic.name.clone(), topic.topic_id);

@@ -51,7 +51,7 @@ impl Draft<'_> {
         self.check_members(proposal, before, live)?;
 
         let rules = self.image.topic_rules(&topic.name);
-        let mut after = before.clone();
+        let mut after = PartitionRecord::clone(before);
         if proposal.recovered {
             after.recovering = false;
         }
@@ -67,7 +67,7 @@ impl Draft<'_> {
             // Bump the partition epoch even if the ISR is unchanged. This fences an earlier
             // proposal whose outcome the leader does not know.
             partition_epoch: before.partition_epoch.next(),
-            ..before.clone()
+            ..PartitionRecord::clone(before)
         });
         self.emit(Record::Partition {
             id: proposal.id,

@@ -119,7 +119,7 @@ impl Draft<'_> {
                     && !record.replicas_pinned
                     && !record.is_reassigning()
             };
-            if !topic.partitions.values().any(may_grow) {
+            if !topic.partitions.values().any(|it| may_grow(it)) {
                 continue;
             }
             let (electable, rules) = (electable(image, live), image.topic_rules(name));
@@ -133,7 +133,7 @@ impl Draft<'_> {
                 if !may_grow(before) || would_block {
                     continue;
                 }
-                let mut after = before.clone();
+                let mut after = PartitionRecord::clone(before);
                 begin(&mut after, &target, &electable, &rules);
                 let topic_id = topic.topic_id;
                 let id = PartitionId {

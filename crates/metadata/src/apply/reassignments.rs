@@ -50,7 +50,7 @@ impl Draft<'_> {
             partition: request.partition,
         };
         let rules = self.image.topic_rules(&request.topic);
-        let mut after = before.clone();
+        let mut after = PartitionRecord::clone(before);
         match &request.replicas {
             None => cancel(&mut after, electable, &rules).map_err(cancel_error)?,
             Some(target) => {

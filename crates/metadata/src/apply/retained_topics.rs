@@ -42,7 +42,9 @@ impl Draft<'_> {
             name: topic.name.clone(),
             delay,
             configs: configs.cloned().unwrap_or_default(),
-            partitions: topic.partitions.clone(),
+            partitions: (topic.partitions.iter())
+                .map(|(index, state)| (*index, PartitionRecord::clone(state)))
+                .collect(),
             owner: topic.owner.clone(),
         }));
         while let Some(Deletion { topic_id, .. }) = self.deletion_over_limit(&name) {
