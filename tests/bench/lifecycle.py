@@ -1,6 +1,7 @@
 """Measures startup time, idle resource use, partition creation and failover on Ottla and Apache Kafka.
 
-The systems run one after the other, each with three nodes and replication factor 3.
+The systems run one after the other, each with three nodes and replication factor 3. With `--baseline`,
+another Ottla binary replaces Kafka: `--baseline OLD --partitions 100000 --rounds 1`.
 """
 
 import argparse
@@ -13,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from confluent_kafka import KafkaError, Message, Producer
+from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from bench import page
@@ -34,8 +35,6 @@ _MIB = 2**20
 #: Kafka's default flush behaviour, with the minimum ISR size of a durable topic.
 _CONFIG = {"min.insync.replicas": "2", "flush.messages": MODES["page"]}
 
-_HEADER = ("what", "unit", "Kafka", "Ottla", "ratio")
-
 #: A measurement's name, unit and value.
 NamedResult = tuple[str, str, float]
 
@@ -43,7 +42,8 @@ NamedResult = tuple[str, str, float]
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.lifecycle", description=__doc__)
     target.add_binary_argument(parser, target.BENCHMARKS)
-    parser.add_argument("--systems", default="Kafka,Ottla", help="default: %(default)s")
+    parser.add_argument("--baseline", type=Path, help="compare with this binary of Ottla, not with Kafka")
+    parser.add_argument("--systems", help="default: Kafka,Ottla or baseline,Ottla")
     parser.add_argument(
         "--partitions", default="1000,10000",
         help="partition counts to grow to; empty measures only startup and idle usage (default: %(default)s)",
@@ -54,12 +54,15 @@ def main() -> int:
     arguments = parser.parse_args()
     target.require_binary(arguments.binary)
     home = kafka_home()
-    systems = arguments.systems.split(",")
+    other = "baseline" if arguments.baseline else "Kafka"
+    systems = arguments.systems.split(",") if arguments.systems else [other, "Ottla"]
+    header = ("what", "unit", other, "Ottla", "ratio")
     if home is None and "Kafka" in systems:
         print("!! SKIPPED: bench.lifecycle compares with the Apache Kafka of KAFKA_HOME, which is not set", flush=True)
         return 0
     make: dict[str, Callable[[], LocalCluster]] = {
         "Kafka": partial(KafkaNodes, home, heap="1g"), "Ottla": partial(OttlaProcesses, arguments.binary),
+        "baseline": partial(OttlaProcesses, arguments.baseline),
     }
     console = Console()
     found: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
@@ -75,19 +78,19 @@ def main() -> int:
                 for what, unit, value in _measure(nodes, steps, arguments.rest):
                     console.step(f"  {what}: {value:,.2f} {unit}")
                     found[what, unit][system].append(value)
-            rows = [(what, unit, *_compared(runs)) for (what, unit), runs in found.items()]
-            console.table(_HEADER, rows)
+            rows = [(what, unit, *_compared(runs, other)) for (what, unit), runs in found.items()]
+            console.table(header, rows)
             if arguments.page:
-                page.replace(arguments.page, "life", f"median of {number} rounds", "bench.lifecycle", _HEADER, rows)
+                page.replace(arguments.page, "life", f"median of {number} rounds", "bench.lifecycle", header, rows)
     finally:
         remove_behind(*directories)
     return 0
 
 
-def _compared(runs: dict[str, list[float]]) -> tuple[str, str, str]:
-    kafka, ottla = (median(runs[system]) if runs[system] else None for system in ("Kafka", "Ottla"))
-    ratio = f"{ottla / kafka:.3f}" if kafka and ottla is not None else "–"
-    return *("–" if value is None else f"{value:,.2f}" for value in (kafka, ottla)), ratio
+def _compared(runs: dict[str, list[float]], other: str) -> tuple[str, str, str]:
+    theirs, ottla = (median(runs[system]) if runs[system] else None for system in (other, "Ottla"))
+    ratio = f"{ottla / theirs:.3f}" if theirs and ottla is not None else "–"
+    return *("–" if value is None else f"{value:,.2f}" for value in (theirs, ottla)), ratio
 
 
 def _measure(cluster: LocalCluster, steps: list[int], rest_s: float) -> Iterator[NamedResult]:
@@ -159,11 +162,16 @@ def _measure_failover(
 
 
 def _wait_in_sync(client: AdminClient, names: list[str]) -> None:
-    def in_sync() -> bool:
-        found = topics.describe_all(client) or {}
-        return all(name in found and all(len(p.isr) == 3 for p in found[name].values()) for name in names)
+    def in_sync(name: str) -> bool:
+        try:
+            found = client.list_topics(name, timeout=10).topics[name].partitions
+        except KafkaException:
+            return False
+        return bool(found) and all(len(p.isrs) == 3 for p in found.values())
 
-    until("every replica in sync", _LIMIT_S, in_sync, poll_s=0.1)
+    # One topic at a time, because polling all of them would take a core from the nodes.
+    for name in names:
+        until(f"every replica of {name} in sync", _LIMIT_S, partial(in_sync, name), poll_s=0.1)
 
 
 if __name__ == "__main__":
