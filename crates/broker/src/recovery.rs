@@ -173,8 +173,8 @@ fn list_with_retries(
         let found = log_dir
             .load_retained()
             .map_err(LogDirError::from)
-            .and_then(|()| log_dir.delete_half_created())
-            .and_then(|_| log_dir.list_partitions());
+            .and_then(|()| log_dir.list_partitions())
+            .and_then(|found| log_dir.delete_half_created(&found).map(|_| found));
         match found {
             Err(error) if error.is_transient() && !stop.is_cancelled() => {
                 warn!(%error, "list logs, retrying");

@@ -5,6 +5,7 @@
 //!   topic at a time (`reservations.rs`).
 //! * Topic names are validated before they are used in a path.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -84,8 +85,15 @@ impl LogDir {
 
     /// Marks half-created partition directories for [`LogDir::purge_deleted`] and returns their
     /// number. They hold no data, because the topic id is written before the first segment. Call it
-    /// at startup, before opening any log.
-    pub fn delete_half_created(&self) -> Result<usize, LogDirError> {
+    /// at startup, before opening any log. The partitions in `listed` are known to be complete.
+    pub fn delete_half_created(
+        &self,
+        listed: &[(String, PartitionId)],
+    ) -> Result<usize, LogDirError> {
+        let listed = listed
+            .iter()
+            .map(|(topic, id)| (topic.as_str(), id.partition));
+        let listed: BTreeSet<_> = listed.collect();
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
         let mut found = 0;
@@ -96,6 +104,9 @@ impl LogDir {
             let Some((topic, partition)) = names::parse_partition_dir(&entry.name) else {
                 continue;
             };
+            if listed.contains(&(topic, partition)) {
+                continue;
+            }
             let dir = self.path().join(&entry.name);
             let inside = match check_partition_read("list", &dir, state.files.list(&dir)) {
                 // Opening this partition will hit the same error and take only that replica

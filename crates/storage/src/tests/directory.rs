@@ -241,7 +241,7 @@ fn p11_a_partition_that_cannot_be_read_leaves_the_others_in_service() {
     rig.append("a", 1);
     let unreadable = root().join("x-0").join("partition.metadata");
     rig.files.create_dir(&unreadable).unwrap();
-    assert_eq!(rig.dir.delete_half_created().unwrap(), 0);
+    assert_eq!(rig.dir.delete_half_created(&[]).unwrap(), 0);
     let listed = rig.dir.list_partitions().unwrap();
     assert_eq!(listed, [(TOPIC.to_owned(), id())]);
     // An unreadable topic id is reported like a missing one, and the directory can become a stray
@@ -271,7 +271,7 @@ fn half_created_partitions_are_deleted_at_startup() {
     }
     file("z-8/partition.metadata.3.tmp");
     file("backup-2024/notes");
-    assert_eq!(rig.dir.delete_half_created().unwrap(), 2);
+    assert_eq!(rig.dir.delete_half_created(&[]).unwrap(), 2);
     let exists = |name: &str| rig.files.list(&root().join(name)).is_ok();
     let kept = ["z-7", "z-8", "backup-2024", "plain", "orders-0"].map(exists);
     assert_eq!(kept, [false, false, true, true, true]);

@@ -108,7 +108,7 @@ fn a_power_loss_while_logs_are_created_together_leaves_no_torn_topic_id() {
         });
         let created = dir.create_logs_together(&many());
         let dir = open_dir(&files.after_power_cut(calls));
-        dir.delete_half_created().unwrap();
+        dir.delete_half_created(&[]).unwrap();
         assert!(
             created
                 .iter()
