@@ -11,6 +11,9 @@ use bytes::Bytes;
 
 const ENTRIES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
+/// An entry is evicted once this much has followed it. A single entry may be larger, such as the
+/// fencing of a broker with many partitions.
+const LATER_BYTES_MAX: usize = 8 << 20;
 
 /// A bounded buffer of the most recently committed metadata records.
 #[derive(Debug, Default)]
@@ -33,13 +36,20 @@ impl Changes {
     pub(crate) fn push(&mut self, index: u64, records: Bytes) {
         self.bytes += records.len();
         self.entries.push_back((index, records));
-        while self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX {
+        while self.must_evict() {
             let Some((index, records)) = self.entries.pop_front() else {
                 break;
             };
             self.start = index;
             self.bytes -= records.len();
         }
+    }
+
+    fn must_evict(&self) -> bool {
+        let oldest = self.entries.front().map_or(0, |(_, records)| records.len());
+        self.entries.len() > ENTRIES_MAX
+            || self.bytes > BYTES_MAX
+            || self.bytes - oldest > LATER_BYTES_MAX
     }
 
     /// Returns the entries after `index`, or `None` if some of them have been evicted.
@@ -78,5 +88,16 @@ mod tests {
         }
         assert!(changes.bytes <= BYTES_MAX);
         assert_eq!(changes.after(99).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_large_entry_stays_until_enough_has_followed_it() {
+        let mut changes = Changes::default();
+        let large = Bytes::from(vec![0; LATER_BYTES_MAX]);
+        changes.push(1, Bytes::from(vec![0; 2 * LATER_BYTES_MAX]));
+        changes.push(2, large);
+        assert!(changes.after(0).is_some());
+        changes.push(3, Bytes::from_static(b"x"));
+        assert!(changes.after(0).is_none() && changes.after(1).is_some());
     }
 }
