@@ -43,6 +43,7 @@ mod memory_index;
 mod meta;
 mod names;
 mod nonblocking;
+mod parallel;
 mod producer_snapshot;
 mod producers;
 mod reader;

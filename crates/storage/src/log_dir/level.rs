@@ -13,8 +13,8 @@ use ottla_types::{Level, Levels};
 
 use super::LogDir;
 use crate::error::{DiskError, ForeignFile};
-use crate::files::{Access, Files, read_full_at};
-use crate::names;
+use crate::files::{Access, Entry, Files, read_full_at};
+use crate::{names, parallel};
 
 /// How the private files of builds before 0.2.0 began, in name and in content.
 const UNRELEASED: &str = "ottla-";
@@ -62,7 +62,7 @@ fn check_files(
     supported: Levels,
     depth: u8,
 ) -> Result<(), ForeignFile> {
-    for entry in files.list(dir).unwrap_or_default() {
+    let check = |entry: &Entry| {
         let path = dir.join(&entry.name);
         if entry.is_directory && depth > 0 {
             check_files(files, &path, supported, depth - 1)?;
@@ -85,8 +85,10 @@ fn check_files(
                 return Err(ForeignFile::Level(path, error));
             }
         }
-    }
-    Ok(())
+        Ok(())
+    };
+    let entries = files.list(dir).unwrap_or_default();
+    parallel::map(&entries, check).into_iter().collect()
 }
 
 /// Excludes Kafka's files, of which there are many, and whose first bytes a client may choose.

@@ -21,6 +21,7 @@ use crate::files::{Access, Entry, read_small_file};
 use crate::log::{Log, Marks, OpenLog, Recovery};
 use crate::meta;
 use crate::names;
+use crate::parallel;
 
 #[derive(Debug, Default)]
 pub(super) struct PartitionDirs {
@@ -43,7 +44,7 @@ impl LogDir {
         let entries =
             self.state
                 .check_read("list", self.path(), self.state.files.list(self.path()))?;
-        let mut found = PartitionDirs::default();
+        let mut dirs = Vec::new();
         for entry in entries.iter().filter(|entry| entry.is_directory) {
             if names::is_inactive_dir(&entry.name) {
                 continue;
@@ -52,12 +53,19 @@ impl LogDir {
                 tracing::debug!(name = %entry.name, "not a partition directory, left alone");
                 continue;
             };
+            dirs.push((entry, topic, partition));
+        }
+        let contents = parallel::map(&dirs, |(entry, ..)| {
             let path = self
                 .path()
                 .join(&entry.name)
                 .join(names::PARTITION_METADATA);
             let bytes = read_small_file(&*self.state.files, &path, SMALL_BYTES_MAX);
-            let bytes = match check_partition_read("read", &path, bytes) {
+            check_partition_read("read", &path, bytes)
+        });
+        let mut found = PartitionDirs::default();
+        for ((entry, topic, partition), bytes) in dirs.into_iter().zip(contents) {
+            let bytes = match bytes {
                 // One unreadable partition must not keep the others offline (P-11).
                 Err(error) if !error.is_transient() => {
                     tracing::warn!(name = %entry.name, %error, "unreadable directory, left alone");

@@ -1,0 +1,34 @@
+//! Spreads small reads of many partition directories over threads, because each waits for the disk.
+
+use std::panic::resume_unwind;
+
+/// The fewest items that are worth a thread. The simulator has fewer, and so stays deterministic.
+const ITEMS_PER_THREAD_MIN: usize = 512;
+const THREADS_MAX: usize = 8;
+
+/// Returns the results of `read` in the order of `items`.
+pub(crate) fn map<T: Sync, R: Send>(items: &[T], read: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let size = items.len().div_ceil(THREADS_MAX).max(ITEMS_PER_THREAD_MIN);
+    let read_all = |chunk: &[T]| Vec::from_iter(chunk.iter().map(&read));
+    let mut chunks = items.chunks(size);
+    let first = chunks.next().unwrap_or_default();
+    std::thread::scope(|scope| {
+        let others = Vec::from_iter(chunks.map(|chunk| scope.spawn(|| read_all(chunk))));
+        let mut results = read_all(first);
+        for thread in others {
+            results.extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        }
+        results
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_item_is_read_once_and_in_order() {
+        for count in [0, 1, 512, 513, 10_001] {
+            let items = Vec::from_iter(0..count);
+            assert_eq!(super::map(&items, |item| *item), items);
+        }
+    }
+}
