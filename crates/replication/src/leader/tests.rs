@@ -1,5 +1,7 @@
 //! Unit tests for individual leader rules. `tests/model.rs` tests them together under faults.
 
+mod idle;
+
 use super::*;
 
 const ME: BrokerId = BrokerId(1);
@@ -495,23 +497,4 @@ fn a_replica_that_reports_no_log_start_can_join() {
         proposed(&f.report(starts_at(B3, None))),
         Some(vec![ME, B2, B3])
     );
-}
-
-#[test]
-fn a_leader_needs_ticks_only_while_an_isr_member_can_time_out() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
-    assert!(f.leader.is_isr_caught_up());
-    assert_eq!(f.tick(5_000), []);
-
-    // Everything is committed, but one member never reports to the new leader.
-    let (now, all) = (MonotonicMs(f.now), assignment(1, &[ME, B2, B3]));
-    f.leader = Leader::new(now, ME, &all, settings(FlushMode::Ack), marks(9, 9), o(9));
-    f.report(report(B2, 9, 9));
-    assert!(!f.leader.is_isr_caught_up());
-    assert_eq!(proposed(&f.tick(1_001)), Some(vec![ME, B2]));
-    f.response(&IsrResponse::Committed {
-        partition_epoch: PartitionEpoch::saturating(2),
-        isr: vec![ME, B2],
-    });
-    assert!(f.leader.is_isr_caught_up());
 }
