@@ -16,6 +16,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use super::LogDir;
+use super::removals::READDED;
 use super::reservations::Reservation;
 use crate::error::{DiskError, LogError};
 use crate::files::{Access, File, write_bytes_at};
@@ -108,8 +109,10 @@ impl LogDir {
             .state
             .files
             .list(&self.partition_path(topic, partition));
-        let is_bare =
-            matches!(listed.as_deref(), Ok([only]) if only.name == names::PARTITION_METADATA);
+        // A reassignment away and back leaves a marker. An undeleted log must have a segment.
+        let is_marker = |name: &str| name == READDED && !self.was_undeleted(topic, partition);
+        let names = listed.iter().flatten().map(|entry| entry.name.as_str());
+        let is_bare = (names.filter(|name| !is_marker(name))).eq([names::PARTITION_METADATA]);
         is_bare && !(self.checkpoints.lock()).has_offsets(&(topic.to_owned(), partition))
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_types::{BrokerId, PartitionId, PartitionIndex};
 
-use super::support::{TOPIC, TestLog, config, id, offset, root};
+use super::support::{TOPIC, TestLog, config, epoch, id, offset, root};
 use crate::testing::{Faults, MemFiles};
 use crate::{LogDir, names};
 
@@ -37,6 +37,15 @@ fn an_unwritten_log_survives_a_power_loss_and_allows_a_clean_shutdown() {
         assert!(dir.is_unwritten(TOPIC, id().partition));
         dir.mark_clean_shutdown(None).unwrap();
     }
+}
+
+#[test]
+fn a_log_stays_unwritten_when_it_is_reassigned_away_and_back() {
+    let dir = open_dir(&MemFiles::new());
+    dir.create_log(TOPIC, id()).unwrap();
+    dir.record_readded(TOPIC, id().partition, epoch(3)).unwrap();
+    assert!(dir.is_unwritten(TOPIC, id().partition));
+    dir.mark_clean_shutdown(None).unwrap();
 }
 
 #[test]
