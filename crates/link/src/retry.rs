@@ -350,7 +350,7 @@ mod tests {
             };
             Arc::make_mut(topic)
                 .partitions
-                .insert(PartitionIndex(0), record);
+                .insert(PartitionIndex(0), Arc::new(record));
             image
         };
         let interpret = |before: &Image, now: &Image| {
