@@ -84,7 +84,7 @@ impl Elections {
     pub(crate) async fn run_elections(self: Arc<Self>) {
         let mut changes = self.quorum.changes();
         let mut not_before = Instant::now();
-        let mut role = Role::Follower;
+        let mut role = changes.borrow().role;
         let mut campaign_term = 0;
         loop {
             let state = changes.borrow_and_update().clone();
