@@ -45,27 +45,10 @@ docs:
 ci *ARGUMENTS:
     .ci/run {{ ARGUMENTS }}
 
-# Benchmarks Ottla against the Apache Kafka in KAFKA_HOME and updates docs/reference/benchmarks.md.
-bench:
+# Compares Ottla with the Apache Kafka in KAFKA_HOME, and with `--baseline BINARY` if given (docs/reference/benchmarks.md).
+bench *ARGUMENTS:
     {{ cargo }} build --release --package ottla
-    tests/python.sh -m bench --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.defaults --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.defaults --slow-disk --warm-up 0 --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.lifecycle --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.curves --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.security --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.compaction --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.transactions --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.groups --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.share --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.scrape --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.console --page docs/reference/benchmarks.md
-    tests/python.sh -m bench.registry --page docs/reference/benchmarks.md
-
-# Benchmarks this build against another Ottla BINARY.
-bench-against BINARY *ARGUMENTS:
-    {{ cargo }} build --release --package ottla
-    tests/python.sh -m bench --baseline {{ BINARY }} {{ ARGUMENTS }}
+    tests/python.sh -m bench {{ ARGUMENTS }}
 
 # Compares hot-path instruction counts with docs/internals/costs.tsv; --write updates that file.
 costs *ARGUMENTS:

@@ -41,7 +41,4 @@ def replay(program: Path, bootstrap: str, topic: str, records: int, values: list
 
 def _measure(command: list[str], stdin: bytes) -> ClientResult:
     report = json.loads(subprocess.run(command, check=True, capture_output=True, input=stdin, timeout=_LIMIT_S).stdout)
-    return ClientResult(
-        report["records"], report["records"] / report["seconds"], report["p50_ms"], report["p99_ms"],
-        report["client_cpu_s"],
-    )
+    return ClientResult(report["records"], report["records"] / report["seconds"], report["p50_ms"], report["p99_ms"])

@@ -1,7 +1,6 @@
 """Measures startup time, idle resource use, partition creation and failover on Ottla and Apache Kafka.
 
-The systems run one after the other, each with three nodes and replication factor 3. With `--baseline`,
-another Ottla binary replaces Kafka: `--baseline OLD --partitions 100000 --rounds 1`.
+The systems run one after the other, each with three nodes and replication factor 3.
 """
 
 import argparse
@@ -9,7 +8,7 @@ import itertools
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -17,14 +16,13 @@ from statistics import median
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from bench import page
+from bench import page, systems
 from bench.prober import Prober
 from bench.workloads import MODES
-from harness import target, topics
+from harness import topics
 from harness.console import Console
-from harness.kafka import KafkaNodes, kafka_home
+from harness.kafka import KafkaNodes
 from harness.local import LocalCluster, remove_behind
-from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 #: Partitions per topic, limited so that one CreateTopics request finishes within the client's timeout.
@@ -41,9 +39,7 @@ NamedResult = tuple[str, str, float]
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench.lifecycle", description=__doc__)
-    target.add_binary_argument(parser, target.BENCHMARKS)
-    parser.add_argument("--baseline", type=Path, help="compare with this binary of Ottla, not with Kafka")
-    parser.add_argument("--systems", help="default: Kafka,Ottla or baseline,Ottla")
+    systems.add_arguments(parser)
     parser.add_argument(
         "--partitions", default="1000,10000",
         help="partition counts to grow to; empty measures only startup and idle usage (default: %(default)s)",
@@ -52,18 +48,8 @@ def main() -> int:
     parser.add_argument("--rest", type=float, default=20, help="idle seconds to measure (default: %(default)s)")
     parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
     arguments = parser.parse_args()
-    target.require_binary(arguments.binary)
-    home = kafka_home()
-    other = "baseline" if arguments.baseline else "Kafka"
-    systems = arguments.systems.split(",") if arguments.systems else [other, "Ottla"]
-    header = ("what", "unit", other, "Ottla", "ratio")
-    if home is None and "Kafka" in systems:
-        print("!! SKIPPED: bench.lifecycle compares with the Apache Kafka of KAFKA_HOME, which is not set", flush=True)
-        return 0
-    make: dict[str, Callable[[], LocalCluster]] = {
-        "Kafka": partial(KafkaNodes, home, heap="1g"), "Ottla": partial(OttlaProcesses, arguments.binary),
-        "baseline": partial(OttlaProcesses, arguments.baseline),
-    }
+    names = systems.selected(arguments)
+    header = ("what", "unit", *page.columns(names))
     console = Console()
     found: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     steps = [int(number) for number in arguments.partitions.split(",") if number]
@@ -71,26 +57,24 @@ def main() -> int:
     directories: list[Path] = []
     try:
         for number in range(1, arguments.rounds + 1):
-            for system in systems:
+            for system in names:
                 console.step(f"round {number} of {arguments.rounds}: {system}")
-                nodes = make[system]()
+                nodes = systems.create(system, arguments, {})
                 nodes.remove = directories.append
                 for what, unit, value in _measure(nodes, steps, arguments.rest):
                     console.step(f"  {what}: {value:,.2f} {unit}")
                     found[what, unit][system].append(value)
-            rows = [(what, unit, *_compared(runs, other)) for (what, unit), runs in found.items()]
+            rows = [
+                (*row, *page.compared({system: median(values) for system, values in runs.items()}, names))
+                for row, runs in found.items()
+            ]
             console.table(header, rows)
             if arguments.page:
-                page.replace(arguments.page, "life", f"median of {number} rounds", "bench.lifecycle", header, rows)
+                name, how = f"life {max(steps, default=0)}", f"median of {number} rounds"
+                page.replace(arguments.page, name, how, "bench.lifecycle", header, rows)
     finally:
         remove_behind(*directories)
     return 0
-
-
-def _compared(runs: dict[str, list[float]], other: str) -> tuple[str, str, str]:
-    theirs, ottla = (median(runs[system]) if runs[system] else None for system in (other, "Ottla"))
-    ratio = f"{ottla / theirs:.3f}" if theirs and ottla is not None else "–"
-    return *("–" if value is None else f"{value:,.2f}" for value in (theirs, ottla)), ratio
 
 
 def _measure(cluster: LocalCluster, steps: list[int], rest_s: float) -> Iterator[NamedResult]:

@@ -13,13 +13,12 @@ _TOUCHED = 3 * _GIB // 2
 
 @dataclass(frozen=True)
 class ClientResult:
-    """The results that a load generator reports. Not all of them report their CPU time."""
+    """The results that a load generator reports."""
 
     records: int
     records_per_s: float
     p50_ms: float
     p99_ms: float
-    client_cpu_s: float | None = None
     #: Approximate number of additional records sent during the warm-up.
     uncounted: float = 0
 
@@ -35,9 +34,6 @@ class Measured:
     cpu_s_per_gib: float
     #: CPU time of all nodes for each record, or each request of a replay.
     cpu_us_each: float
-    client_cpu_s_per_gib: float | None
-    #: Bytes that the nodes wrote for each byte of values.
-    written: float
     #: Resident memory of the largest node at the end of the run.
     rss_mib: float
 
@@ -45,16 +41,12 @@ class Measured:
 def measure(cluster: LocalCluster, size: int, run: Callable[[], ClientResult]) -> Measured:
     """Calls `run` and measures the cluster's resource use. `size` is the size of each record value in bytes."""
     _touch_memory()
-    nodes = [cluster.process(node) for node in cluster.node_ids]
-    cpu, written = cluster.cpu_seconds(), sum(node.written_bytes() for node in nodes)
+    before = cluster.cpu_seconds()
     result = run()
-    cpu, written = cluster.cpu_seconds() - cpu, sum(node.written_bytes() for node in nodes) - written
-    values = (result.records + result.uncounted) * size
-    client = result.client_cpu_s
+    cpu, records = cluster.cpu_seconds() - before, result.records + result.uncounted
     return Measured(
-        result.records_per_s, result.p50_ms, result.p99_ms, cpu * _GIB / values, cpu * 1e6 * size / values,
-        None if client is None else client * _GIB / values,
-        written / values, max(node.rss_bytes() for node in nodes) / 2**20,
+        result.records_per_s, result.p50_ms, result.p99_ms, cpu * _GIB / (records * size), cpu * 1e6 / records,
+        max(map(cluster.rss_bytes, cluster.node_ids)) / 2**20,
     )
 
 

@@ -11,7 +11,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/resource.h>
 #include <time.h>
 
 /* The latency histogram has 32 buckets per power of two, a resolution of 3 %. */
@@ -30,12 +29,6 @@ static double seconds_now(void) {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
     return now.tv_sec + now.tv_nsec / 1e9;
-}
-
-static double cpu_seconds(void) {
-    struct rusage used;
-    getrusage(RUSAGE_SELF, &used);
-    return used.ru_utime.tv_sec + used.ru_stime.tv_sec + (used.ru_utime.tv_usec + used.ru_stime.tv_usec) / 1e6;
 }
 
 static void count(int64_t us) {
@@ -83,10 +76,10 @@ static rd_kafka_t *connect_as(rd_kafka_type_t type, rd_kafka_conf_t *conf) {
     return client;
 }
 
-static void report(uint64_t records, double seconds, double cpu) {
-    printf("{\"records\": %llu, \"seconds\": %.4f, \"client_cpu_s\": %.3f, \"p50_ms\": %.3f, \"p99_ms\": %.3f, "
+static void report(uint64_t records, double seconds) {
+    printf("{\"records\": %llu, \"seconds\": %.4f, \"p50_ms\": %.3f, \"p99_ms\": %.3f, "
            "\"max_ms\": %.3f}\n",
-           (unsigned long long)records, seconds, cpu, percentile_ms(0.5), percentile_ms(0.99), max_us / 1000.0);
+           (unsigned long long)records, seconds, percentile_ms(0.5), percentile_ms(0.99), max_us / 1000.0);
 }
 
 static void produce(rd_kafka_conf_t *conf, const char *name, uint64_t records, size_t bytes, int replay) {
@@ -103,7 +96,7 @@ static void produce(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
     if (replay && fread(value, 1, bytes, stdin) != bytes)
         stop("replay", "too little input");
     size_t next = 0, prefix = replay ? sizeof(uint32_t) : 0;
-    double began = seconds_now(), cpu = cpu_seconds();
+    double began = seconds_now();
     for (uint64_t sent = 0; sent < records;) {
         uint32_t size = (uint32_t)bytes;
         memcpy(&size, value + next, prefix);
@@ -121,7 +114,7 @@ static void produce(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
     }
     while (acknowledged + failed < records)
         rd_kafka_poll(client, 100);
-    report(acknowledged, seconds_now() - began, cpu_seconds() - cpu);
+    report(acknowledged, seconds_now() - began);
     rd_kafka_topic_destroy(topic);
     rd_kafka_destroy(client);
     free(value);
@@ -155,7 +148,7 @@ static void consume(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
     rd_kafka_t *client = connect_as(RD_KAFKA_CONSUMER, conf);
     rd_kafka_poll_set_consumer(client);
     rd_kafka_queue_t *queue = rd_kafka_queue_get_consumer(client);
-    double began = seconds_now(), cpu = cpu_seconds();
+    double began = seconds_now();
     assign_all(client, name);
     uint64_t read = 0;
     while (read < records) {
@@ -173,7 +166,7 @@ static void consume(rd_kafka_conf_t *conf, const char *name, uint64_t records, s
         }
         read += (uint64_t)got;
     }
-    report(read, seconds_now() - began, cpu_seconds() - cpu);
+    report(read, seconds_now() - began);
     rd_kafka_queue_destroy(queue);
     rd_kafka_consumer_close(client);
     rd_kafka_destroy(client);

@@ -102,7 +102,7 @@ def _time(address: str, method: str, path: str, numbers: list[int]) -> Iterator[
 def _validation(cluster: OttlaProcesses, arguments: argparse.Namespace) -> Iterator[tuple[str, ...]]:
     program, flights = librdkafka.compiled(cluster.directory), serdes.load(min(arguments.records, 5000))
     registry = SchemaRegistryClient({"url": cluster.registry_url(1)})
-    bench = Bench(cluster, "flush", 0, Path(), arguments.binary, program)
+    bench = Bench(cluster, "flush", 0, arguments.binary, program)
     for name, serde in serdes.FORMATS.items():
         serialize, rates = serde(registry, list(flights[0]))[0], defaultdict(list)
         values = [serialize(flight, SerializationContext(name, MessageField.VALUE)) for flight in flights]

@@ -43,7 +43,7 @@ def main() -> int:
     target.require_binary(arguments.binary)
     console = Console()
     with tempfile.TemporaryDirectory() as directory, OttlaProcesses(arguments.binary) as cluster:
-        bench = Bench(cluster, "page", arguments.mib, Path(), arguments.binary, librdkafka.compiled(Path(directory)))
+        bench = Bench(cluster, "page", arguments.mib, arguments.binary, librdkafka.compiled(Path(directory)))
         partitions = _populate(cluster, arguments.topics)
         console.step("every group's lag is exported")
         rows = [("partitions, groups", f"{partitions:,}, {partitions // _PARTITIONS_PER_GROUP:,}"), *_idle(cluster)]

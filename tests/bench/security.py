@@ -100,7 +100,7 @@ class _Run:
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=120)
 
     def produce(self, cluster: LocalCluster, mode: str) -> Measured:
-        bench = Bench(cluster, mode, self._mib, Path(), self._binary, self._rdkafka)
+        bench = Bench(cluster, mode, self._mib, self._binary, self._rdkafka)
         with bench.topic() as topic:
             def client() -> ClientResult:
                 words = ("produce", cluster.bootstrap, topic, bench.records(_RECORD_BYTES), _RECORD_BYTES)

@@ -13,7 +13,7 @@ from typing import Any
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
-from bench import librdkafka, perf
+from bench import librdkafka
 from bench.measured import ClientResult, Measured, measure
 from harness import topics
 from harness.local import LocalCluster
@@ -42,7 +42,6 @@ class Bench:
     mode: str
     #: MiB of record values per run, excluding replication and the warm-up.
     mebibytes: int
-    kafka: Path
     ottla: Path
     rdkafka: Path
     #: Duration of a run of `ottla bench`.
@@ -108,59 +107,32 @@ class Bench:
         return self.mebibytes * 2**20 // size
 
 
-def throughput(bench: Bench, size: int) -> Iterator[NamedResult]:
-    """Produces unthrottled with librdkafka, then consumes the records."""
+def throughput(bench: Bench, size: int = 1024) -> Iterator[NamedResult]:
+    """Produces unthrottled with librdkafka, then consumes the records from the page cache and from disk."""
     with bench.topic() as topic:
         def client(action: str, records: int) -> ClientResult:
             return librdkafka.run(bench.rdkafka, action, bench.cluster.bootstrap, topic, records, size)
 
-        records = bench.records(size)
-        client("produce", records // 8)
-        yield f"produce {_bytes(size)}", measure(bench.cluster, size, lambda: client("produce", records))
-        yield f"consume {_bytes(size)}", measure(bench.cluster, size, lambda: client("consume", records))
+        def run(action: str, source: str = "") -> NamedResult:
+            measured = measure(bench.cluster, size, lambda: client(action, bench.records(size)))
+            return f"records: {action} {size // 1024} KiB{source}", measured
 
-
-def drop_page_cache() -> None:
-    """Drops the page cache, so that later reads come from disk."""
-    os.sync()
-    Path("/proc/sys/vm/drop_caches").write_text("1")
-
-
-def cold(bench: Bench, size: int) -> Iterator[NamedResult]:
-    """Consumes records that are not in the page cache."""
-    with bench.topic() as topic:
-        def client(action: str) -> ClientResult:
-            return librdkafka.run(bench.rdkafka, action, bench.cluster.bootstrap, topic, bench.records(size), size)
-
-        client("produce")
+        client("produce", bench.records(size) // 8)
+        yield run("produce")
+        yield run("consume")
+        os.sync()
         try:
-            drop_page_cache()
+            Path("/proc/sys/vm/drop_caches").write_text("1")
         except OSError as error:
             print(f"!! SKIPPED: reads from disk, since the page cache cannot be emptied: {error}", flush=True)
             return
-        yield f"consume {_bytes(size)} from disk", measure(bench.cluster, size, lambda: client("consume"))
-
-
-def java(bench: Bench, size: int) -> Iterator[NamedResult]:
-    """Produces with `kafka-producer-perf-test`, with full JIT compilation enabled."""
-    with bench.topic() as topic:
-        def client() -> ClientResult:
-            found = perf.produce(bench.kafka, bench.cluster.bootstrap, topic, bench.records(size), size)
-            return ClientResult(found.records, found.records_per_s, found.p50_ms, found.p99_ms)
-
-        yield f"produce {_bytes(size)}, Java client", measure(bench.cluster, size, client)
-
-
-def single(bench: Bench) -> Iterator[NamedResult]:
-    """Produces from 64 clients, each with one record in flight."""
-    words = ("produce", "--clients", "64", "--linger", "0ms", "--in-flight", "1", "--record-bytes", "100")
-    yield "one record per request, 64 connections", measure(bench.cluster, 100, lambda: bench.ottla_bench(*words))
+        yield run("consume", " from disk")
 
 
 def steady(bench: Bench) -> Iterator[NamedResult]:
     """Measures end-to-end latency at 10,000 records/s."""
     words = ("e2e", "--rate", "10000", "--linger", "0ms")
-    yield "end to end, 10,000/s of 1 KiB", measure(bench.cluster, 1024, lambda: bench.ottla_bench(*words))
+    yield "records: end to end, 10,000/s of 1 KiB", measure(bench.cluster, 1024, lambda: bench.ottla_bench(*words))
 
 
 def replay(
@@ -204,11 +176,7 @@ def background(bench: Bench) -> Iterator[NamedResult]:
 
 #: The workloads, by their name in `--workloads`.
 WORKLOADS = {
-    "1KiB": lambda bench: throughput(bench, 1024),
-    "100B": lambda bench: throughput(bench, 100),
-    "cold": lambda bench: cold(bench, 1024),
-    "java": lambda bench: java(bench, 1024),
-    "single": single,
+    "1KiB": throughput,
     "steady": steady,
     "replay-1": lambda bench: replay(bench, "one record of 100 B, one connection", 1),
     "replay-64": lambda bench: replay(bench, "one record of 100 B, 64 connections", 64),
@@ -222,9 +190,4 @@ WORKLOADS = {
     "replay-background": background,
 }
 #: The workloads that need `rdkafka.c` compiled.
-WITH_LIBRDKAFKA = {"1KiB", "100B", "cold"}
-
-
-def _bytes(size: int) -> str:
-    """Formats a size in B or KiB."""
-    return f"{size // 1024} KiB" if size >= 1024 else f"{size} B"
+WITH_LIBRDKAFKA = {"1KiB"}

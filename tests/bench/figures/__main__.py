@@ -13,6 +13,7 @@ import traceback
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from bench import page
 from bench.figures import failover, restarts, slowness
 from bench.figures.figure import Bench, Figure, Measured, Sample, grouped
 from harness import target
@@ -31,7 +32,7 @@ def main() -> int:
     target.add_arguments(parser, target.BENCHMARKS)
     parser.add_argument("--limit", type=float, help="replace the hard limit of the selected figures")
     parser.add_argument("--repeat", type=int, default=10, help="measurements per figure (default: %(default)s)")
-    parser.add_argument("--markdown", action="store_true", help="print the table as Markdown")
+    parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
     parser.add_argument("--inside", nargs=2, metavar=("NUMBER", "DIRECTORY"), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if unknown := set(arguments.figures) - set(names):
@@ -60,7 +61,9 @@ def main() -> int:
         # A figure without samples counts as failed.
         good = code == 0 and bool(found) and all(row.within_limit for row in found)
         passed, failed = passed + good, failed + (not good)
-    (_markdown if arguments.markdown else _table)(console, measured)
+    console.table(_HEADER, _rows(measured))
+    if arguments.page:
+        page.replace(arguments.page, "figures", f"{arguments.repeat} times", "bench.figures", _HEADER, _rows(measured))
     print(f"{passed} passed, {failed} failed, {skipped} skipped", flush=True)
     return 1 if failed else 0 if passed else SKIPPED
 
@@ -111,15 +114,6 @@ def _rows(measured: list[Measured]) -> list[tuple[str, ...]]:
 
 
 _HEADER = ("id", "figure", "times", "median", "worst", "target", "hard limit")
-
-
-def _table(console: Console, measured: list[Measured]) -> None:
-    console.table(_HEADER, _rows(measured))
-
-
-def _markdown(_: Console, measured: list[Measured]) -> None:
-    for row in (_HEADER, ("---",) * len(_HEADER), *_rows(measured)):
-        print(f"| {' | '.join(row)} |", flush=True)
 
 
 if __name__ == "__main__":
