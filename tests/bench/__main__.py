@@ -1,7 +1,7 @@
 """Compares the throughput, latency and CPU use of Ottla and Apache Kafka with the same clients on one machine.
 
 Each round runs all workloads on each three-node cluster, in alternating order so that machine noise affects all.
-The inactive clusters are paused, because they would use CPU even when idle. Kafka gets an extra round to warm up.
+The inactive clusters are paused, because they would use CPU even when idle. Kafka gets extra rounds to warm up.
 """
 
 import argparse
@@ -33,6 +33,7 @@ def main() -> int:
     )
     parser.add_argument("--mode", choices=MODES, help="default: each system's own, page on Kafka and flush on Ottla")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
+    parser.add_argument("--warm-up", type=int, default=3, help="Kafka's extra rounds (default: %(default)s)")
     parser.add_argument("--mebibytes", type=int, default=512, help="MiB produced per run (default: %(default)s)")
     parser.add_argument("--seconds", type=int, default=DURATION_S, help="of a timed run (default: %(default)s)")
     parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
@@ -50,7 +51,7 @@ def main() -> int:
     with ExitStack() as stack:
         clusters = {name: stack.enter_context(systems.create(name, arguments, BROKER_SETTINGS)) for name in names}
         take_turn = stack.enter_context(turns(clusters))
-        for number, system in [(0, "Kafka")] * ("Kafka" in names) + order:
+        for number, system in [(0, "Kafka")] * arguments.warm_up * ("Kafka" in names) + order:
             take_turn(system)
             console.step(f"round {number} of {arguments.rounds}: {system}")
             mode = arguments.mode or ("page" if system == "Kafka" else "flush")
