@@ -118,17 +118,31 @@ def _create(client: AdminClient, name: str, partitions: int) -> None:
 
 def _produce_to_sample(producer: Producer, names: list[str], partitions: int) -> None:
     """Produces to every hundredth partition of each topic, including the last, and waits for the acknowledgements."""
-    failed: list[str] = []
-
-    def done(error: KafkaError | None, _: Message) -> None:
-        if error:
-            failed.append(str(error))
-
     count = min(_PARTITIONS_PER_TOPIC, partitions)
-    for name, partition in itertools.product(names, range(count - 1, 0, -100)):
-        producer.produce(name, b"alive", partition=partition, on_delivery=done)
-    if producer.flush(_LIMIT_S) or failed:
-        raise RuntimeError(f"records were not acknowledged: {failed[:3]}")
+    pending = set(itertools.product(names, range(count - 1, 0, -100)))
+    errors: list[KafkaError] = []
+
+    def done(error: KafkaError | None, message: Message) -> None:
+        if error:
+            errors.append(error)
+        else:
+            pending.discard((message.topic(), message.partition()))
+
+    def acknowledged() -> bool:
+        errors.clear()
+        for name, partition in sorted(pending):
+            try:
+                producer.produce(name, b"alive", partition=partition, on_delivery=done)
+            except KafkaException as error:
+                errors.append(error.args[0])
+        # A broker of Kafka can learn of a new topic late, and librdkafka does not retry an unknown partition.
+        if producer.flush(_LIMIT_S) or any(error.code() != KafkaError._UNKNOWN_PARTITION for error in errors):
+            raise RuntimeError(f"records were not acknowledged: {errors[:3]}")
+        for name in {name for name, _ in pending}:
+            producer.list_topics(name, timeout=_LIMIT_S)  # Refreshes the producer's metadata.
+        return not pending
+
+    until("the sampled partitions acknowledge", _LIMIT_S, acknowledged, poll_s=0.1)
 
 
 def _measure_failover(
