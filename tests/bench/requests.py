@@ -1,7 +1,8 @@
 """Counts system calls and context switches per produce and fetch request.
 
 One client sends one single-record request at a time, so nothing is batched. strace counts the calls of all three
-nodes, with replication factor 3 and acks=all.
+nodes, with replication factor 3 and acks=all. Context switches are counted in a run of their own, because strace adds
+two to every call.
 """
 
 import argparse
@@ -80,15 +81,16 @@ def _fetch(bootstrap: str, count: int) -> None:
 
 def _counted(cluster: OttlaProcesses, work: Callable[[], None]) -> tuple[int, Counter[str]]:
     pids = [cluster.process(node).pid for node in cluster.node_ids]
+    before = sum(map(_switches, pids))
+    work()
+    switches = sum(map(_switches, pids)) - before
     words = [word for pid in pids for word in ("--attach", str(pid))]
     strace = subprocess.Popen(
         ["strace", "--follow-forks", "--summary-only", *words], stderr=subprocess.PIPE, text=True
     )
     for _ in pids:
         strace.stderr.readline()  # Wait for strace's "Process … attached" line.
-    before = sum(map(_switches, pids))
     work()
-    switches = sum(map(_switches, pids)) - before
     strace.send_signal(signal.SIGINT)
     table = strace.communicate(timeout=30)[1]
     return switches, Counter({name: int(calls) for calls, name in _CALLS.findall(table) if name != "total"})
