@@ -58,7 +58,13 @@ pub struct DiskSpace {
 pub(crate) type FileSystemSync = Box<dyn Fn() -> io::Result<()>>;
 
 /// A guard that holds a file lock until it is dropped.
-pub trait Lock: Send + Sync + fmt::Debug {}
+pub trait Lock: Send + Sync + fmt::Debug {
+    /// Returns whether the path of the file's directory now leads elsewhere or nowhere, as after a
+    /// move or an unmount.
+    fn is_displaced(&self) -> bool {
+        false
+    }
+}
 
 pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// Opens a file. Symbolic links are not followed.

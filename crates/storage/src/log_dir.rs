@@ -85,7 +85,7 @@ pub struct LogDir {
     reservations: NameReservations,
     strays: strays::Strays,
     retained: retained::RetainedLogs,
-    _lock: Box<dyn Lock>,
+    lock: Box<dyn Lock>,
 }
 
 impl LogDir {
@@ -146,7 +146,7 @@ impl LogDir {
             reservations: NameReservations::default(),
             strays: strays::Strays::default(),
             retained: Mutex::default(),
-            _lock: lock,
+            lock,
         };
         Ok((dir, opened))
     }
@@ -172,6 +172,7 @@ impl LogDir {
 
     /// Returns the free and total space of the directory's file system.
     pub fn space(&self) -> Result<DiskSpace, LogDirError> {
+        self.ensure_in_place()?;
         let path = self.path();
         Ok(self
             .state

@@ -5,8 +5,8 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZero;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
@@ -31,9 +31,23 @@ struct OsFile(Arc<fs::File>);
 struct OsLock {
     /// The lock lasts as long as the open file.
     _file: fs::File,
+    dir: PathBuf,
+    /// The device and inode of `dir` when it was locked.
+    identity: (u64, u64),
 }
 
-impl Lock for OsLock {}
+fn identity(dir: &Path) -> io::Result<(u64, u64)> {
+    fs::metadata(dir).map(|found| (found.dev(), found.ino()))
+}
+
+impl Lock for OsLock {
+    fn is_displaced(&self) -> bool {
+        match identity(&self.dir) {
+            Ok(found) => found != self.identity,
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
+    }
+}
 
 impl Drop for OsLock {
     fn drop(&mut self) {
@@ -118,8 +132,14 @@ impl Files for OsFiles {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
         let file = options(Access::Create).open(path)?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        let dir = std::path::absolute(path)?.with_file_name("");
+        let identity = identity(&dir)?;
         LOCKED_DIRS.fetch_add(1, Ordering::Relaxed);
-        Ok(Box::new(OsLock { _file: file }))
+        Ok(Box::new(OsLock {
+            _file: file,
+            dir,
+            identity,
+        }))
     }
 
     /// Logs get half of the process's limit. The rest is for sockets and the controller's store.

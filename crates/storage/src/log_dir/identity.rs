@@ -3,7 +3,9 @@
 //! # Invariants
 //! * The clean-shutdown marker is durably removed before any log is written (S-5).
 //! * A reboot is reported at every startup until the controller has accepted a registration.
+//! * No log is created or opened once the path has stopped leading to the locked directory (S-10).
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
@@ -17,6 +19,16 @@ use crate::files::read_small_file;
 use crate::meta::{self, MetaProperties};
 
 impl LogDir {
+    /// Takes the directory offline if it was moved or unmounted. Open files would keep working, but
+    /// new ones would be created at the old path, where no later startup looks for them.
+    pub(super) fn ensure_in_place(&self) -> Result<(), DiskError> {
+        if !self.lock.is_displaced() {
+            return Ok(());
+        }
+        let error = io::Error::other("the directory was moved, replaced or unmounted");
+        self.state.check_write("open", self.path(), Err(error))
+    }
+
     /// Permanently binds the directory to a cluster id and to the controller quorum's formation id.
     ///
     /// # Errors

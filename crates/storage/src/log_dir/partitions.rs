@@ -174,6 +174,7 @@ impl LogDir {
             return Err(LogError::TopicName(topic.chars().take(256).collect()));
         }
         self.state.ensure_online()?;
+        self.ensure_in_place()?;
         let key = (topic.to_owned(), id.partition);
         let reservation = self.reservations.take(&key, id.topic_id);
         let reservation = reservation.map_err(|holder| LogError::TopicIdMismatch {
@@ -238,6 +239,8 @@ impl LogDir {
             return Err(LogError::TopicIdMismatch { expected, found });
         }
         state.check_read("create", dir, state.files.create_dir(dir))?;
+        // That call creates missing parents too.
+        self.ensure_in_place()?;
         if self.holds_data(dir)? {
             // The directory has records but no topic id, so they may belong to another topic
             //

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_types::{BrokerId, PartitionId, PartitionIndex};
+use ottla_types::{BrokerId, PartitionId, PartitionIndex, WallClockMs};
 
 use super::support::{TOPIC, TestLog, config, epoch, id, offset, root};
 use crate::testing::{Faults, MemFiles};
-use crate::{LogDir, names};
+use crate::{LogDir, OsFiles, names};
 
 fn open_dir(files: &MemFiles) -> LogDir {
     LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
@@ -154,4 +154,21 @@ fn p39_an_unwritten_log_of_a_deleted_topic_is_intact() {
             .unwrap()
     );
     assert!(dir.is_retained_intact(id()));
+}
+
+#[test]
+fn s10_no_log_is_created_at_the_old_path_of_a_moved_directory() {
+    for leaves_mount_point in [false, true] {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("data");
+        let (dir, _) = LogDir::open(&path, BrokerId(1), Arc::new(OsFiles)).unwrap();
+        assert!(dir.create_log(TOPIC, id()).unwrap());
+        std::fs::rename(&path, parent.path().join("moved")).unwrap();
+        if leaves_mount_point {
+            std::fs::create_dir(&path).unwrap();
+        }
+        assert!(dir.open_log(TOPIC, id(), config(), WallClockMs(0)).is_err());
+        assert!(dir.failed() && dir.space().is_err());
+        assert_eq!(std::fs::read_dir(&path).map_or(0, Iterator::count), 0);
+    }
 }
