@@ -4,9 +4,10 @@
 //! * Only one process uses the directory (S-10). The lock is held until the [`LogDir`] is dropped.
 //! * The clean-shutdown marker is durably removed before the first write (S-5).
 
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -85,6 +86,8 @@ pub struct LogDir {
     reservations: NameReservations,
     strays: strays::Strays,
     retained: retained::RetainedLogs,
+    /// See [`LogDir::ensure_not_swapped`]. Searched for at most once.
+    misplaced: OnceLock<BTreeMap<checkpoints::Key, String>>,
     lock: Box<dyn Lock>,
 }
 
@@ -146,6 +149,7 @@ impl LogDir {
             reservations: NameReservations::default(),
             strays: strays::Strays::default(),
             retained: Mutex::default(),
+            misplaced: OnceLock::new(),
             lock,
         };
         Ok((dir, opened))

@@ -195,6 +195,9 @@ impl LogDir {
     ) -> Result<(Log, Recovery), LogError> {
         let created = self.claim(&dir, &key, id)?;
         let was_unwritten = !created && self.is_unwritten(topic, id.partition);
+        if !created && !was_unwritten {
+            self.ensure_not_swapped(&key)?;
+        }
         let (marks, first_time) = {
             let mut checkpoints = self.checkpoints.lock();
             let marks = Marks {

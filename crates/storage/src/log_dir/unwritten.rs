@@ -6,7 +6,7 @@
 //!   log that lost files is thus detected exactly as if every log were opened (S-24).
 //! * The directory and its topic id are durable before the replica exists.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use super::LogDir;
+use super::checkpoints::Key;
 use super::removals::READDED;
 use super::reservations::Reservation;
 use crate::error::{DiskError, LogError};
@@ -105,6 +106,11 @@ impl LogDir {
     /// Returns whether the partition's directory holds nothing but its topic id, and no checkpoint
     /// shows that it had records. A read error counts as no.
     pub fn is_unwritten(&self, topic: &str, partition: PartitionIndex) -> bool {
+        self.is_bare(topic, partition)
+            && !(self.checkpoints.lock()).has_offsets(&(topic.to_owned(), partition))
+    }
+
+    fn is_bare(&self, topic: &str, partition: PartitionIndex) -> bool {
         let listed = self
             .state
             .files
@@ -112,8 +118,44 @@ impl LogDir {
         // A reassignment away and back leaves a marker. An undeleted log must have a segment.
         let is_marker = |name: &str| name == READDED && !self.was_undeleted(topic, partition);
         let names = listed.iter().flatten().map(|entry| entry.name.as_str());
-        let is_bare = (names.filter(|name| !is_marker(name))).eq([names::PARTITION_METADATA]);
-        is_bare && !(self.checkpoints.lock()).has_offsets(&(topic.to_owned(), partition))
+        (names.filter(|name| !is_marker(name))).eq([names::PARTITION_METADATA])
+    }
+
+    /// Refuses a bare directory while another one holds this partition's log. The two were swapped,
+    /// and opening this one would write a log into what belongs to the other partition (S-24).
+    pub(super) fn ensure_not_swapped(&self, key: &Key) -> Result<(), DiskError> {
+        if !self.is_bare(&key.0, key.1) {
+            return Ok(());
+        }
+        let Some(holder) = self.misplaced.get_or_init(|| self.misplaced()).get(key) else {
+            return Ok(());
+        };
+        let reason = format!("its log is in {holder}: put that directory back");
+        let path = self.partition_path(&key.0, key.1);
+        tracing::error!(dir = %path.display(), "cannot open the partition directory: {reason}");
+        Err(DiskError::Io {
+            operation: "open",
+            path,
+            source: io::Error::other(reason),
+        })
+    }
+
+    /// Finds the logs that are in another partition's directory, with that directory's name.
+    fn misplaced(&self) -> BTreeMap<Key, String> {
+        let list = |path: &Path| self.state.files.list(path).unwrap_or_default();
+        let mut misplaced = BTreeMap::new();
+        for dir in list(self.path()) {
+            if !names::is_inactive_dir(&dir.name)
+                && let Some((topic, partition)) = names::parse_partition_dir(&dir.name)
+                && let files = list(&self.path().join(&dir.name))
+                && let Some((held, _)) =
+                    (files.iter()).find_map(|file| names::parse_log_active_file(&file.name))
+                && held != partition
+            {
+                misplaced.insert((topic.to_owned(), held), dir.name.clone());
+            }
+        }
+        misplaced
     }
 
     /// Returns a reader without records, which all unwritten logs of this directory can share.

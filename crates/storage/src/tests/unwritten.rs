@@ -6,7 +6,7 @@ use ottla_types::{BrokerId, PartitionId, PartitionIndex, WallClockMs};
 
 use super::support::{TOPIC, TestLog, config, epoch, id, offset, root};
 use crate::testing::{Faults, MemFiles};
-use crate::{LogDir, OsFiles, names};
+use crate::{Files, LogDir, OsFiles, names};
 
 fn open_dir(files: &MemFiles) -> LogDir {
     LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
@@ -171,4 +171,32 @@ fn s10_no_log_is_created_at_the_old_path_of_a_moved_directory() {
         assert!(dir.failed() && dir.space().is_err());
         assert_eq!(std::fs::read_dir(&path).map_or(0, Iterator::count), 0);
     }
+}
+
+#[test]
+fn s24_a_log_swapped_with_an_unwritten_one_is_refused_until_it_is_back() {
+    let mut rig = TestLog::new(config());
+    let batch = rig.append("kept", 1).bytes;
+    rig.flush();
+    rig.checkpoint();
+    let (_, other) = many()[1];
+    rig.dir.create_log(TOPIC, other).unwrap();
+    let swap = |files: &MemFiles| {
+        for (from, to) in [("0", "x"), ("1", "0"), ("x", "1")] {
+            let path = |index| root().join(format!("{TOPIC}-{index}"));
+            files.rename(&path(from), &path(to)).unwrap();
+        }
+    };
+    let files = rig.files.after_kill();
+    swap(&files);
+    let dir = open_dir(&files);
+    for id in [id(), other] {
+        let error = dir.open_log(TOPIC, id, config(), WallClockMs(0)).err();
+        assert!(format!("{error:?}").contains("put that directory back"));
+    }
+    let files = files.after_kill();
+    swap(&files);
+    let rig = TestLog::open(files, config());
+    assert_eq!(rig.contents(), [batch]);
+    assert!(!rig.recovery.damaged_below_durable && rig.dir.is_unwritten(TOPIC, other.partition));
 }
