@@ -25,6 +25,9 @@ use crate::{
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Writes stay blocked until the next space check, also when enough has been freed. So blocked writes
+/// justify a purge only once nothing has been freed for this long.
+const BLOCKED_MS: u64 = 2_000;
 /// How often a check looks whether the shards have closed the deleted topic's logs.
 const CLOSE_POLL: Duration = Duration::from_millis(20);
 
@@ -39,6 +42,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let handle = BrokerHandle { shared };
     let shared = &handle.shared;
     let mut first_seen = BTreeMap::<Deletion, (MonotonicMs, String)>::new();
+    let mut pressure = Pressure::default();
     loop {
         shared.clock.sleep(INTERVAL).await;
         // Before that, the image may lack the topics of the logs on disk.
@@ -60,6 +64,9 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             if let Some(Err(error)) = removed {
                 warn!(%error, "remove the logs of purged topics");
             }
+            if local_logs(&disk.log_dir).len() < local.len() {
+                pressure = Pressure::default();
+            }
         }
         first_seen.retain(|deletion, (_, topic)| {
             if image.deleted_topics.contains(&deletion.topic_id) {
@@ -80,7 +87,9 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
                 due.push(topic.deletion);
             }
         }
-        if due.is_empty() && !local.is_empty() && is_short_of_space(shared, &disk).await {
+        if !due.is_empty() || local.is_empty() {
+            pressure = Pressure::default();
+        } else if pressure.needs_purge(measure(shared, &disk).await, shared.clock.now()) {
             due.extend(largest(&image, &local));
         }
         if !due.is_empty() {
@@ -108,23 +117,46 @@ fn local_logs(log_dir: &LogDir) -> BTreeMap<TopicId, LocalLogs> {
     topics
 }
 
-/// Returns whether produce requests are rejected for lack of space, or are about to be. Measures
-/// anew, because the last purge may have freed enough.
-async fn is_short_of_space(shared: &Shared, disk: &Disk) -> bool {
-    // After ENOSPC, a disk may still report free space.
+/// The state of a disk after its trash has been emptied, if it needed that.
+#[derive(Clone, Copy, Default)]
+struct Measurement {
+    /// Produce requests are rejected for lack of space, or are about to be.
+    lacks_space: bool,
+    /// Writes have failed although the disk may report free space, and nothing could be freed.
+    is_blocked: bool,
+}
+
+/// Decides whether a disk is full enough to purge a topic early.
+#[derive(Default)]
+struct Pressure {
+    blocked_since: Option<MonotonicMs>,
+}
+
+impl Pressure {
+    fn needs_purge(&mut self, found: Measurement, now: MonotonicMs) -> bool {
+        self.blocked_since = (found.is_blocked).then(|| self.blocked_since.unwrap_or(now));
+        found.lacks_space || (self.blocked_since).is_some_and(|at| now.ms_since(at) >= BLOCKED_MS)
+    }
+}
+
+async fn measure(shared: &Shared, disk: &Disk) -> Measurement {
     let is_blocked = disk.space.is_blocked(Writer::Internal);
     let (log_dir, trash) = (Arc::clone(&disk.log_dir), Arc::clone(&disk.trash));
     let wanted_bytes = with_slack(shared.config.server.storage.produce_free_bytes_min);
     let check = move || {
-        let lacks_space = || {
-            log_dir
-                .space()
-                .is_ok_and(|it| it.usable_bytes < wanted_bytes)
-        };
-        // Segments that retention has deleted go first, because nobody can get them back.
-        (is_blocked || lacks_space()) && (!trash.empty() || lacks_space())
+        let lacks_space = || (log_dir.space()).is_ok_and(|it| it.usable_bytes < wanted_bytes);
+        if !is_blocked && !lacks_space() {
+            return Measurement::default();
+        }
+        // Segments that retention has deleted go first, because nobody can get them back. Another
+        // task may have just freed them, so measure again even if there were none.
+        let has_freed = trash.empty();
+        Measurement {
+            lacks_space: lacks_space(),
+            is_blocked: is_blocked && !has_freed,
+        }
     };
-    disk.io_pool.run(check).await == Some(true)
+    disk.io_pool.run(check).await.unwrap_or_default()
 }
 
 /// Chooses the topic whose purge frees the most space on this broker.
@@ -234,4 +266,25 @@ fn check_logs(
         }
     }
     Some(intact)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p39_blocked_writes_cause_a_purge_only_if_they_stay_blocked_without_relief() {
+        let mut pressure = Pressure::default();
+        let mut check = |lacks_space, is_blocked, ms| {
+            let found = Measurement {
+                lacks_space,
+                is_blocked,
+            };
+            pressure.needs_purge(found, MonotonicMs(ms))
+        };
+        assert!(!check(false, true, 0) && !check(false, true, 1_500));
+        assert!(!check(false, false, 2_000) && !check(false, true, 2_500));
+        assert!(check(false, true, 4_500));
+        assert!(check(true, false, 5_000));
+    }
 }
