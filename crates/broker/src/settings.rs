@@ -97,8 +97,8 @@ pub(crate) struct Settings {
     /// Shared by all topics without configs of their own.
     pub(crate) defaults: Arc<TopicSettings>,
     /// The other topics, by name. Each is resolved by its first reader, and not by the thread that
-    /// applies images, which must keep sending heartbeats however many topics have changed.
-    configured: Arc<HashMap<String, Arc<OnceLock<Arc<TopicSettings>>>>>,
+    /// applies images, which must keep up however many topics have changed.
+    configured: Arc<HashMap<Arc<str>, Arc<OnceLock<Arc<TopicSettings>>>>>,
 }
 
 impl Settings {
@@ -107,7 +107,8 @@ impl Settings {
         let image = Arc::<Image>::default();
         Settings {
             broker: Arc::clone(broker),
-            cleaner: CleanerConfig::resolve(None, None, &broker.server),
+            cleaner: (broker.cleaner)
+                .unwrap_or_else(|| CleanerConfig::resolve(None, None, &broker.server)),
             defaults: Arc::new(TopicSettings::resolve(broker, &image, "")),
             configured: Arc::default(),
             image,
@@ -122,27 +123,13 @@ impl Settings {
 
     /// Returns the names of the topics that do not use [`Settings::defaults`].
     pub(crate) fn configured(&self) -> impl Iterator<Item = &str> {
-        self.configured.keys().map(String::as_str)
+        self.configured.keys().map(Arc::as_ref)
     }
 
     /// Returns the topics whose configs differ from those in `before`, or `None` if something has
     /// changed that any topic may depend on.
     pub(crate) fn changed_topics<'a>(&'a self, before: &'a Settings) -> Option<Vec<&'a str>> {
-        let (a, b) = (&before.image, &self.image);
-        if a.internal_topics != b.internal_topics || !a.broker_files().eq(b.broker_files()) {
-            return None;
-        }
-        let added = b.configs.keys().filter(|it| !a.configs.contains_key(it));
-        let resources = a.configs.keys().chain(added);
-        let mut topics = Vec::new();
-        for resource in resources.filter(|it| a.configs_of(it) != b.configs_of(it)) {
-            match resource {
-                ConfigResource::Topic(name) => topics.push(name.as_str()),
-                ConfigResource::Group(_) => {}
-                _ => return None,
-            }
-        }
-        Some(topics)
+        changed_topics(&before.image, &self.image)
     }
 
     /// Returns the settings of the next image. Keeps those whose inputs have not changed.
@@ -150,62 +137,79 @@ impl Settings {
     /// Sets `changed.configs` if any setting may differ, which other records than configs can cause.
     pub(crate) fn next(&self, image: Arc<Image>, changed: &mut Changed) -> Self {
         let broker = &self.broker;
-        changed.configs |= !has_same_inputs(&self.image, &image);
-        if !changed.all && !changed.configs {
+        let topics = changed_topics(&self.image, &image);
+        if topics.as_ref().is_some_and(Vec::is_empty) {
             return Settings {
-                image,
+                image: Arc::clone(&image),
                 ..self.clone()
             };
         }
+        changed.configs = true;
         warn_of_invalid_values(&self.image, &image);
         let (own, cluster) = dynamic_defaults(broker, &image);
-        let has_same_defaults = (own, cluster) == dynamic_defaults(broker, &self.image)
-            && image.broker_files().eq(self.image.broker_files());
-        let cell = |topic: &str| {
-            let is_same =
-                has_same_defaults && image.topic_configs(topic) == self.image.topic_configs(topic);
-            let kept = self.configured.get(topic).filter(|_| is_same);
-            kept.cloned().unwrap_or_default()
+        let (defaults, mut configured, stale) = match topics {
+            Some(topics) => (
+                Arc::clone(&self.defaults),
+                (*self.configured).clone(),
+                topics,
+            ),
+            None => {
+                let topics = image.all_configs().filter_map(|(it, _)| match it {
+                    ConfigResource::Topic(name) => Some(name),
+                    _ => None,
+                });
+                let topics = topics.chain(image.internal_topics.keys());
+                let defaults = Arc::new(TopicSettings::resolve(broker, &image, ""));
+                (
+                    defaults,
+                    HashMap::new(),
+                    topics.map(String::as_str).collect(),
+                )
+            }
         };
-        let defaults = if has_same_defaults {
-            Arc::clone(&self.defaults)
-        } else {
-            Arc::new(TopicSettings::resolve(broker, &image, ""))
-        };
-        let topics = image.configs.keys().filter_map(|resource| match resource {
-            ConfigResource::Topic(name) => Some(name),
-            _ => None,
-        });
-        let topics = topics.chain(image.internal_topics.keys());
+        for name in stale {
+            match image.topic_configs(name) {
+                Some(_) => configured.insert(Arc::from(name), Arc::default()),
+                None => configured.remove(name),
+            };
+        }
         let cleaner = || CleanerConfig::resolve(own, cluster, &broker.server);
         Settings {
             broker: Arc::clone(broker),
             cleaner: broker.cleaner.unwrap_or_else(cleaner),
             defaults,
-            configured: Arc::new(topics.map(|name| (name.clone(), cell(name))).collect()),
+            configured: Arc::new(configured),
             image: Arc::clone(&image),
         }
     }
 }
 
-/// Compares all that [`TopicSettings::resolve`] reads from an image. This is cheaper than the copy
-/// of the configs that each image already costs.
-fn has_same_inputs(a: &Image, b: &Image) -> bool {
-    a.configs == b.configs
-        && a.internal_topics == b.internal_topics
-        && a.broker_files().eq(b.broker_files())
+/// Compares all that [`TopicSettings::resolve`] reads from an image; see [`Settings::changed_topics`].
+fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
+    if a.internal_topics != b.internal_topics || !a.broker_files().eq(b.broker_files()) {
+        return None;
+    }
+    let mut topics = Vec::new();
+    for resource in b.changed_configs(a) {
+        match resource {
+            ConfigResource::Topic(name) => topics.push(name.as_str()),
+            ConfigResource::Group(_) => {}
+            _ => return None,
+        }
+    }
+    Some(topics)
 }
 
 /// Logs each newly stored value that this binary cannot parse, such as one of a later release.
 fn warn_of_invalid_values(before: &Image, image: &Image) {
-    for (resource, configs) in &image.configs {
+    for resource in image.changed_configs(before) {
         let key_of = match resource {
             ConfigResource::Group(_) => continue,
             ConfigResource::Topic(_) => config::topic_key,
             _ => config::dynamic_key,
         };
         let known = before.configs_of(resource);
-        for (name, value) in configs {
+        for (name, value) in image.configs_of(resource).into_iter().flatten() {
             // The values that guard records are short, and a long list takes long to check.
             if value.len() <= 256
                 && known.and_then(|known| known.get(name)) != Some(value)

@@ -47,7 +47,7 @@ fn deserialize_partitions<'de, D: Deserializer<'de>>(input: D) -> Result<Partiti
 
 /// The cluster metadata as of [`Image::index`].
 ///
-/// Cheap to clone: topics are copied on write.
+/// Cheap to clone: topics and configs are copied on write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Image {
@@ -77,7 +77,11 @@ pub struct Image {
     pub acls: Acls,
     #[serde(default, skip_serializing_if = "Quotas::is_empty")]
     pub quotas: Quotas,
-    pub configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
+    #[expect(
+        clippy::type_complexity,
+        reason = "the schema of a level records this text"
+    )]
+    pub configs: Arc<BTreeMap<Arc<ConfigResource>, Arc<BTreeMap<String, String>>>>,
     #[serde(default, skip_serializing_if = "ScramUsers::is_unused")]
     pub scram: Arc<ScramUsers>,
     pub features: BTreeMap<String, i16>,
@@ -196,25 +200,22 @@ impl Image {
             if self.topic_ids.get(&topic.name) == Some(topic_id) {
                 self.topic_ids.remove(&topic.name);
             }
-            self.configs
-                .remove(&ConfigResource::Topic(topic.name.clone()));
+            let resource = ConfigResource::Topic(topic.name.clone());
+            if self.configs.contains_key(&resource) {
+                Arc::make_mut(&mut self.configs).remove(&resource);
+            }
         }
     }
 
     fn apply_config(&mut self, resource: &ConfigResource, key: &str, value: &Option<String>) {
+        let configs = Arc::make_mut(&mut self.configs);
+        let keys = Arc::make_mut(configs.entry(Arc::new(resource.clone())).or_default());
         match value {
-            Some(value) => {
-                let keys = self.configs.entry(resource.clone()).or_default();
-                keys.insert(key.to_owned(), value.clone());
-            }
-            None => {
-                if let Some(keys) = self.configs.get_mut(resource) {
-                    keys.remove(key);
-                    if keys.is_empty() {
-                        self.configs.remove(resource);
-                    }
-                }
-            }
+            Some(value) => keys.insert(key.to_owned(), value.clone()),
+            None => keys.remove(key),
+        };
+        if keys.is_empty() {
+            configs.remove(resource);
         }
     }
 
@@ -239,7 +240,35 @@ impl Image {
 
     /// Returns the dynamic configs of a resource, or `None` if it has none.
     pub fn configs_of(&self, resource: &ConfigResource) -> Option<&BTreeMap<String, String>> {
-        self.configs.get(resource)
+        self.configs.get(resource).map(Arc::as_ref)
+    }
+
+    /// Returns every resource that has dynamic configs, with those configs.
+    pub fn all_configs(
+        &self,
+    ) -> impl Iterator<Item = (&ConfigResource, &BTreeMap<String, String>)> {
+        (self.configs.iter()).map(|(resource, configs)| (&**resource, &**configs))
+    }
+
+    /// Returns the resources whose dynamic configs differ from those in `other`. For images of one
+    /// lineage, this compares little more than pointers.
+    pub fn changed_configs<'a>(&'a self, other: &'a Image) -> Vec<&'a ConfigResource> {
+        let mut changed = Vec::new();
+        if Arc::ptr_eq(&self.configs, &other.configs) {
+            return changed;
+        }
+        let mut others = other.configs.iter().peekable();
+        for (resource, configs) in self.configs.iter() {
+            while let Some((removed, _)) = others.next_if(|it| it.0 != resource && it.0 < resource)
+            {
+                changed.push(&**removed);
+            }
+            if (others.next_if(|it| it.0 == resource)).is_none_or(|it| it.1 != configs) {
+                changed.push(&**resource);
+            }
+        }
+        changed.extend(others.map(|(removed, _)| &**removed));
+        changed
     }
 
     /// Returns the unfenced brokers, which are the ones advertised to clients.
@@ -251,6 +280,24 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_config_change_copies_no_other_config_and_is_found() {
+        let group = |name: &str| ConfigResource::Group(name.to_owned());
+        let mut before = Image::default();
+        for name in ["a", "b", "c", "e"] {
+            before.apply_config(&group(name), "k", &Some("1".to_owned()));
+        }
+        let mut after = before.clone();
+        for (name, value) in [("a", None), ("c", Some("2")), ("d", Some("1")), ("e", None)] {
+            after.apply_config(&group(name), "k", &value.map(str::to_owned));
+        }
+        let kept = group("b");
+        assert!(Arc::ptr_eq(&before.configs[&kept], &after.configs[&kept]));
+        let changed = ["a", "c", "d", "e"].map(group);
+        assert_eq!(after.changed_configs(&before), Vec::from_iter(&changed));
+        assert_eq!(before.changed_configs(&after), Vec::from_iter(&changed));
+    }
 
     #[test]
     fn equal_partitions_share_a_record_also_after_decoding() {

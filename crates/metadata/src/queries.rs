@@ -99,7 +99,7 @@ impl Image {
                 state: state.clone(),
             });
         }
-        for (resource, values) in &self.configs {
+        for (resource, values) in self.all_configs() {
             for (key, value) in values {
                 let (resource, key, value) = (resource.clone(), key.clone(), Some(value.clone()));
                 records.push(Record::Config {

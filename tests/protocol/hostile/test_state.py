@@ -1,17 +1,19 @@
 """One tenant cannot fill the coordinators or the producer state, and large state can be listed (X-20)."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from harness import raw, requests
+from harness import http, raw, requests
 from harness.batches import valid_batch
 from harness.cluster import Cluster
 from harness.codec import Client, Message, encode, errors
 from harness.codes import Code
+from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 LOADING = {Code.COORDINATOR_LOAD_IN_PROGRESS, Code.COORDINATOR_NOT_AVAILABLE, Code.NOT_COORDINATOR}
@@ -128,18 +130,33 @@ def test_listings_have_every_row_once(start_cluster: Start) -> None:
         assert 1_010_000 <= client.producer_count(range(100)) < 1_010_010
 
 
+def alter_groups(admin: AdminClient, names: Iterable[str], operation: AlterConfigOpType) -> None:
+    change = [ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=operation)]
+    groups = [ConfigResource("group", name, incremental_configs=change) for name in names]
+    for future in admin.incremental_alter_configs(groups).values():
+        future.result(LIMIT_S)
+
+
 @pytest.mark.full
 def test_group_configs_are_bounded(start_cluster: Start) -> None:
     admin = AdminClient({"bootstrap.servers": start_cluster(brokers=1).bootstrap})
-
-    def alter(numbers: Iterable[int], operation: AlterConfigOpType) -> None:
-        change = [ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=operation)]
-        groups = [ConfigResource("group", f"{number:032000}", incremental_configs=change) for number in numbers]
-        for future in admin.incremental_alter_configs(groups).values():
-            future.result(LIMIT_S)
-
+    names = [f"{number:032000}" for number in range(1_001)]
     with pytest.raises(KafkaException, match="127.0.0.1 has used its share of group_config_bytes"):
-        for numbers in batched(range(1_000), 50):
-            alter(numbers, AlterConfigOpType.SET)
-    alter([0], AlterConfigOpType.DELETE)
-    alter([1_000], AlterConfigOpType.SET)
+        for some in batched(names[:-1], 50):
+            alter_groups(admin, some, AlterConfigOpType.SET)
+    alter_groups(admin, names[:1], AlterConfigOpType.DELETE)
+    alter_groups(admin, names[-1:], AlterConfigOpType.SET)
+
+
+@pytest.mark.full
+@pytest.mark.alone
+def test_small_changes_of_a_large_image_fence_no_broker(cluster: OttlaProcesses) -> None:
+    def change(number: int) -> None:
+        alter_groups(AdminClient({"bootstrap.servers": cluster.bootstrap}), [f"new-{number}"], AlterConfigOpType.SET)
+
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    for names in batched(map(str, range(20_000)), 2_000):
+        alter_groups(admin, names, AlterConfigOpType.SET)
+    with ThreadPoolExecutor(32) as pool:
+        list(pool.map(change, range(128)))
+    assert not any(http.metric(node.http, http.FENCINGS) for node in cluster.nodes.values())

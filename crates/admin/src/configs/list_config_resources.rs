@@ -56,9 +56,8 @@ fn names(image: &Image, kind: i8) -> Vec<String> {
             .collect(),
         // As in Kafka, only groups with config overrides are listed.
         resource::GROUP => image
-            .configs
-            .keys()
-            .filter_map(|resource| match resource {
+            .all_configs()
+            .filter_map(|(resource, _)| match resource {
                 ConfigResource::Group(group) => Some(group.clone()),
                 ConfigResource::Topic(_)
                 | ConfigResource::Broker(_)

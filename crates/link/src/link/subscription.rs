@@ -17,8 +17,6 @@ use super::Link;
 use crate::controllers::{CallError, reconnect_forever};
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
-/// The size of the largest update that is applied on the thread that sends the heartbeats.
-const INLINE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) async fn run(link: &Link) {
     reconnect_forever(async || {
@@ -94,11 +92,9 @@ async fn subscribe(link: &Link) -> bool {
     }
 }
 
+/// Keeps the work off the thread that sends the heartbeats. Even a small update takes time in
+/// proportion to the image, and a tenant can cause many in a row (F-9).
 async fn apply_without_blocking(link: &Link, update: MetadataUpdate) -> Result<(), String> {
-    let image_bytes = update.image.as_ref().map_or(0, bytes::Bytes::len);
-    if image_bytes + update.records.len() <= INLINE_BYTES_MAX {
-        return apply(link, &update);
-    }
     let link = link.clone();
     let applying = tokio::task::spawn_blocking(move || apply(&link, &update));
     applying.await.map_err(|error| error.to_string())?

@@ -33,7 +33,7 @@ impl Image {
     /// Returns what each tenant holds in group configs. Linear in their number.
     pub fn group_config_ledger(&self) -> Ledger {
         let mut ledger = Ledger::new("group_config_bytes", BYTES_MAX);
-        for (resource, configs) in &self.configs {
+        for (resource, configs) in self.all_configs() {
             if let ConfigResource::Group(group_id) = resource {
                 ledger.charge(&owner(configs), bytes(group_id, configs));
             }

@@ -30,7 +30,7 @@ impl Image {
             let cost = topic.partitions.len() + cost_of_configs(&topic.configs);
             *held.entry(&topic.owner).or_default() += cost;
         }
-        for (resource, configs) in &self.configs {
+        for (resource, configs) in self.all_configs() {
             if let (ConfigResource::Topic(name), cost @ 1..) = (resource, cost_of_configs(configs))
                 && let Some(topic) = self.topic(name)
             {
