@@ -211,6 +211,12 @@ impl SessionHub {
     }
 
     async fn propose(&self, due: Due) {
+        // A quorum recovery keeps uncommitted entries. Without this check, stopping the survivor just
+        // after the others failed would remove the only replicas that are left from their ISRs (C-16).
+        if due.action == Action::BeginShutdown && self.quorum.barrier().await.is_err() {
+            self.with(|sessions| sessions.proposed(due, false, now()));
+            return self.wake.notify_one();
+        }
         let live = self.live();
         let Some(command) = self.command(due) else {
             return;

@@ -122,3 +122,23 @@ async fn c8_only_a_later_heartbeat_gets_a_registration_rejected() {
     assert!(matches!(again().await.1, Outcome::Registered { .. }));
     net.stop_all().await;
 }
+
+#[tokio::test]
+async fn c16_a_shutdown_after_the_majority_is_lost_does_not_reach_the_log() {
+    let mut net = TestQuorum::new(3);
+    net.start_all().await;
+    let broker = Broker::register(&net, 7, "127.0.0.1:1").await;
+    let active = net.active().await;
+    let mut session = broker.connect(&net, active).await;
+    session.unfenced().await;
+    for id in net.followers(active) {
+        net.kill(id).await;
+    }
+    let stopping = broker.beat(u64::MAX >> 1, true, true);
+    // The stream ends with the leadership, which may be over already.
+    let _ = session.heartbeats.send(stopping).await;
+    session.receives(|_| false).await;
+    net.stop_all().await;
+    let survivor = crate::Survivor::inspect(net.config(active)).await.unwrap();
+    assert!(!survivor.image().brokers[&broker.id].in_controlled_shutdown);
+}
