@@ -10,6 +10,8 @@ mod deleting;
 mod end;
 mod journals;
 mod opening;
+#[cfg(test)]
+mod testing;
 mod threads;
 mod ticks;
 

@@ -248,6 +248,11 @@ impl Log {
         self.holds_early_rolls = is_held;
     }
 
+    /// See [`Log::hold_early_rolls`].
+    pub fn holds_early_rolls(&self) -> bool {
+        self.holds_early_rolls
+    }
+
     pub fn reader(&self) -> LogReader {
         LogReader::new(Arc::clone(&self.shared))
     }

@@ -3,6 +3,7 @@
 use ottla_types::MonotonicMs;
 
 use super::Partition;
+use crate::log_limits::LogLimit;
 
 impl Partition {
     /// Returns whether the partition had no pending work after its last round, and so needs fewer
@@ -21,6 +22,15 @@ impl Partition {
             .as_ref()
             .is_some_and(|log| log.has_recovery_floor());
         self.idle && is_settled && !has_floor
+    }
+
+    /// Returns whether `limit` would evict producers, or begin or end the hold on early rolls.
+    pub(crate) fn is_changed_by(&self, limit: LogLimit) -> bool {
+        self.log.as_ref().is_some_and(|log| {
+            let exceeds = |max: Option<usize>, count| max.is_some_and(|max| count > max);
+            exceeds(limit.producers, log.producer_count())
+                || exceeds(limit.segments, log.segment_count()) != log.holds_early_rolls()
+        })
     }
 
     /// Returns whether the partition has no pending request, retry or unreplicated record.

@@ -3,7 +3,8 @@
 //! # Invariants
 //! * Any input wakes a partition, and it gets a full tick before it sleeps again.
 //! * A partition sleeps only if no tick would change it. What can change that without input wakes
-//!   it: damage found by a reader, a limit on all logs, and the expiration of its producers.
+//!   it: damage found by a reader, its share of a limit on all logs, and the expiration of
+//!   its producers.
 
 use std::collections::BTreeSet;
 
@@ -27,6 +28,8 @@ pub(super) struct Ticks {
     alarms: BTreeSet<(MonotonicMs, PartitionId)>,
     /// The number of times that readers had found damage, as of the last full tick.
     damage_reports: u64,
+    /// Whether any log was limited at the last full tick.
+    was_limited: bool,
 }
 
 impl Ticks {
@@ -64,8 +67,7 @@ impl Shard {
                 self.next_tick = self.next_tick.min(deadline);
             }
             self.journals.enqueue(*id, partition);
-            let is_unlimited = full.as_ref().is_some_and(|(_, limits)| limits.is_empty());
-            if is_unlimited && partition.may_sleep() {
+            if full.is_some() && partition.may_sleep() {
                 partition.is_awake = false;
                 alarms.extend(partition.next_producer_check(&self.env).map(|at| (at, *id)));
             }
@@ -77,9 +79,13 @@ impl Shard {
         let ticks = &mut self.ticks;
         let reports = self.disks.iter().map(|disk| disk.log_dir.damage_reports());
         let reports = reports.sum();
-        if std::mem::replace(&mut ticks.damage_reports, reports) != reports || !limits.is_empty() {
+        let has_damage = std::mem::replace(&mut ticks.damage_reports, reports) != reports;
+        let was_limited = std::mem::replace(&mut ticks.was_limited, !limits.is_empty());
+        if has_damage || was_limited || !limits.is_empty() {
             for (id, partition) in &mut self.partitions {
-                ticks.wake(*id, partition);
+                if has_damage || partition.is_changed_by(limits.of(*id)) {
+                    ticks.wake(*id, partition);
+                }
             }
         }
         while let Some(&(at, id)) = ticks.alarms.first()
@@ -90,5 +96,31 @@ impl Shard {
                 ticks.wake(id, partition);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_storage::PRODUCER_BYTES;
+
+    use crate::shard::testing::{Rig, batch, id, on, topic};
+
+    #[test]
+    fn x20_an_exceeded_limit_wakes_only_the_logs_that_must_evict() {
+        let mut rig = Rig::new(|it| it.server.storage.state_bytes_max = 10 * PRODUCER_BYTES);
+        rig.apply(&topic(1, "large", 20, &on(1)));
+        rig.apply(&topic(2, "small", 20, &on(1)));
+        let awake = |rig: &Rig| rig.shard.ticks.awake.len();
+        drop(rig.produce((0..9).map(|producer| batch(id(1, 0), (producer, 0)))));
+        rig.tick(10);
+        assert_eq!(awake(&rig), 0);
+
+        drop(rig.produce((0..4).map(|producer| batch(id(2, 0), (producer, 0)))));
+        for _ in 0..20 {
+            rig.tick(1);
+            assert!(awake(&rig) <= 2, "{} are awake", awake(&rig));
+        }
+        let producers = |id| rig.shard.partitions[&id].producers().unwrap().len();
+        assert_eq!([id(1, 0), id(2, 0)].map(producers), [6, 4]);
     }
 }
