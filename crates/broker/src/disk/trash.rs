@@ -11,18 +11,42 @@ use ottla_types::MonotonicMs;
 /// Files that are overdue by this long are freed at once.
 const OVERDUE_MS: u64 = 10_000;
 
+/// Beyond this many segments, the oldest are freed before they are due. The limit on segments does
+/// not count deleted ones, and a tenant chooses its own delay.
+const SEGMENTS_MAX: usize = 100_000;
+
 #[derive(Default)]
+struct Segments {
+    /// By due time and serial number.
+    by_due_time: BTreeMap<(MonotonicMs, u64), DeletedSegment>,
+    /// The due times by serial number, which is the order of deletion.
+    by_age: BTreeMap<u64, MonotonicMs>,
+}
+
 pub(crate) struct Trash {
-    by_due_time: Mutex<BTreeMap<MonotonicMs, Vec<DeletedSegment>>>,
+    segments: Mutex<Segments>,
+    segments_max: usize,
     /// Locked during all disk I/O, so that `empty` returns only when the space is free.
     shrinking: Mutex<Option<RemovedFile>>,
 }
 
+impl Default for Trash {
+    fn default() -> Trash {
+        Trash {
+            segments: Mutex::default(),
+            segments_max: SEGMENTS_MAX,
+            shrinking: Mutex::default(),
+        }
+    }
+}
+
 impl Trash {
     pub(crate) fn put(&self, deleted: Vec<DeletedSegment>, due: MonotonicMs) {
-        if !deleted.is_empty() {
-            let mut all = self.by_due_time.lock();
-            all.entry(due).or_default().extend(deleted);
+        for segment in deleted {
+            let mut all = self.segments.lock();
+            let serial = all.by_age.last_key_value().map_or(0, |(last, _)| last + 1);
+            all.by_age.insert(serial, due);
+            all.by_due_time.insert((due, serial), segment);
         }
     }
 
@@ -55,17 +79,67 @@ impl Trash {
         has_removed
     }
 
+    /// Takes a segment that is due, or else the oldest if there are too many.
     fn take_due(&self, now: MonotonicMs) -> Option<DeletedSegment> {
-        let mut all = self.by_due_time.lock();
-        let mut first = all.first_entry().filter(|first| *first.key() <= now)?;
-        let segment = first.get_mut().pop();
-        if first.get().is_empty() {
-            first.remove();
+        let mut all = self.segments.lock();
+        let (mut due, mut serial) = *all.by_due_time.first_key_value()?.0;
+        if due > now {
+            let oldest = all.by_age.first_key_value();
+            (serial, due) = oldest
+                .filter(|_| all.by_age.len() > self.segments_max)
+                .map(|(serial, due)| (*serial, *due))?;
         }
-        segment
+        all.by_age.remove(&serial);
+        all.by_due_time.remove(&(due, serial))
     }
 }
 
 fn warn(error: &ottla_storage::DiskError) {
     tracing::warn!(%error, "could not remove a deleted segment");
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{path::Path, sync::Arc};
+
+    use ottla_records::BatchBuilder;
+    use ottla_storage::{LogConfig, LogDir, testing::MemFiles};
+    use ottla_types::{BrokerId, LeaderEpoch, PartitionId, PartitionIndex, TopicId, WallClockMs};
+
+    use super::*;
+
+    #[test]
+    fn x20_a_full_trash_frees_its_oldest_segments_early() {
+        let (files, root, now) = (MemFiles::new(), Path::new("/data"), WallClockMs(0));
+        let (log_dir, _) = LogDir::open(root, BrokerId(1), Arc::new(files.clone())).unwrap();
+        let id = PartitionId {
+            topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
+            partition: PartitionIndex(0),
+        };
+        let config = LogConfig {
+            segment_ms: 1,
+            ..LogConfig::default()
+        };
+        let (mut log, _) = log_dir.open_log("t", id, config, now).unwrap();
+        let trash = Trash {
+            segments_max: 2,
+            ..Trash::default()
+        };
+        for due in [9_000, 9_000, 9_000, 1_000] {
+            let mut batch = BatchBuilder::new(0);
+            batch.push(0, None, Some(b"value"), &[]);
+            log.append_as_leader(batch.build(), LeaderEpoch::ZERO, now)
+                .unwrap();
+            assert!(log.maybe_roll(WallClockMs(10)).unwrap());
+            let deleted = log.set_log_start_offset(log.log_end_offset());
+            trash.put(deleted.unwrap(), MonotonicMs(due));
+        }
+        let kept_at = |now| {
+            trash.step(MonotonicMs(now));
+            let path = |offset| root.join(format!("t-0/{offset:020}.log.deleted"));
+            Vec::from_iter((0..4).filter(|offset| files.content(&path(*offset)).is_some()))
+        };
+        assert_eq!(kept_at(0), [2, 3]);
+        assert_eq!(kept_at(1_000), [2]);
+    }
 }
