@@ -137,6 +137,7 @@ impl Parts {
             fetchers: Arc::downgrade(&fetchers),
             disks: Arc::downgrade(&disks),
             producer_ids: tokio::sync::Mutex::default(),
+            purging: tokio::sync::Mutex::default(),
             scrubbing: Scrubbing::default(),
             config,
             settings,
@@ -214,6 +215,7 @@ impl Parts {
             tasks.extend([
                 ("maintenance", maintenance::run(shared(), disk()).boxed()),
                 ("trash", maintenance::empty_trash(shared(), disk()).boxed()),
+                ("purge", maintenance::purge(shared(), disk()).boxed()),
                 ("disk failure watch", failure_watch.boxed()),
                 ("journal maintenance", journal.boxed()),
             ]);

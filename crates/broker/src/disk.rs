@@ -42,6 +42,8 @@ pub(crate) struct Disk {
     pub(crate) has_new_views: AtomicBool,
     /// Notified when the journal's maintenance has work.
     pub(crate) journal_work: Notify,
+    /// Notified when directories were renamed for deletion.
+    pub(crate) purge_due: Notify,
     /// Notified when the log directory fails (S-6).
     pub(crate) failed: Notify,
 }
@@ -69,6 +71,7 @@ impl Disk {
             trash: Arc::default(),
             has_new_views: AtomicBool::new(false),
             journal_work: Notify::new(),
+            purge_due: Notify::new(),
             failed: Notify::new(),
         }
     }

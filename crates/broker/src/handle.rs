@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     /// Weak, so that a handle that outlives the broker does not keep the log directories locked.
     pub(crate) disks: Weak<Disks>,
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
+    /// Held while deleted logs are removed, which takes a thread of the I/O pool for long.
+    pub(crate) purging: tokio::sync::Mutex<()>,
     pub(crate) scrubbing: Scrubbing,
 }
 

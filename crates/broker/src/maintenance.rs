@@ -73,6 +73,18 @@ pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
     }
 }
 
+/// Removes the directories of deleted logs. All disks share one thread of the I/O pool for that.
+pub(crate) async fn purge(shared: Arc<Shared>, disk: Arc<Disk>) {
+    loop {
+        disk.purge_due.notified().await;
+        let _purging = shared.purging.lock().await;
+        let log_dir = Arc::clone(&disk.log_dir);
+        if let Some(Err(error)) = disk.io_pool.run(move || log_dir.purge_deleted()).await {
+            warn!(%error, "could not remove deleted log directories");
+        }
+    }
+}
+
 /// Waits for the log directory to fail, then notifies the controller and the shards.
 pub(crate) async fn report_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
     disk.failed.notified().await;

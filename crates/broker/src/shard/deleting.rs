@@ -212,18 +212,44 @@ impl Shard {
         self.purge_due = true;
     }
 
-    /// Removes all directories that were renamed for deletion, in one job per disk on the I/O pool.
+    /// Has the directories that were renamed for deletion removed in the background.
     pub(super) fn purge_deleted(&mut self) {
-        if !std::mem::take(&mut self.purge_due) {
-            return;
+        if std::mem::take(&mut self.purge_due) {
+            self.disks.iter().for_each(|it| it.purge_due.notify_one());
         }
-        for disk in self.disks.iter() {
-            let log_dir = Arc::clone(&disk.log_dir);
-            disk.io_pool.submit(move || {
-                if let Err(error) = log_dir.purge_deleted() {
-                    warn!(%error, "could not remove deleted log directories");
-                }
-            });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use ottla_metadata::Record;
+
+    use super::*;
+    use crate::{
+        maintenance,
+        shard::testing::{Rig, id, on, topic},
+    };
+
+    #[test]
+    fn x20_purges_take_one_thread_of_the_io_pool() {
+        let mut rig = Rig::new(|_| {});
+        let (shared, disk) = (Arc::clone(&rig.parts.shared), Arc::clone(&rig.parts.disks[0]));
+        let mut purge = maintenance::purge(shared, Arc::clone(&disk)).boxed();
+        let mut new_jobs = || {
+            assert!((&mut purge).now_or_never().is_none());
+            Vec::from_iter(std::iter::from_fn(|| disk.io_pool.take()))
+        };
+        let mut jobs = Vec::new();
+        for number in 1..=5 {
+            rig.apply(&topic(number, "t", 1, &on(1)));
+            let topic_id = id(number, 0).topic_id;
+            rig.apply(&[Record::RemoveTopic { topic_id }]);
+            jobs.extend(new_jobs());
         }
+        assert_eq!((jobs.len(), rig.directories("-delete")), (1, 5));
+        jobs.remove(0)();
+        assert_eq!(rig.directories(""), 0);
+        assert_eq!(new_jobs().len(), 1, "it may have missed later deletions");
     }
 }
