@@ -2,11 +2,12 @@
 //!
 //! Each round drains the whole mailbox, so that many small appends share one write and one flush.
 //! Partition state needs no locks. Reads and flushes run on thread pools, and the shard blocks only
-//! for its mailbox, for writes and for creating logs.
+//! for its mailbox, for writes and for creating or removing a few logs.
 
 mod assignment;
 mod cleaning;
 mod deleting;
+mod directories;
 mod end;
 mod journals;
 mod opening;
@@ -84,8 +85,7 @@ pub(crate) struct Shard {
     /// Partitions that were reassigned away and back, with the leader epoch of the removal as
     /// recorded on disk.
     readded: BTreeMap<PartitionId, LeaderEpoch>,
-    /// Whether directories renamed for deletion still have to be removed from disk.
-    purge_due: bool,
+    directories: directories::Directories,
     added: Vec<Arc<PartitionHandle>>,
     removed: Vec<PartitionId>,
     next_tick: MonotonicMs,
@@ -118,6 +118,7 @@ impl Shard {
             partitions: BTreeMap::new(),
             touched: BTreeSet::new(),
             journals: journals::Journals::new(disks.len()),
+            directories: directories::Directories::new(disks.len()),
             disks,
             parked: Vec::new(),
             image: Arc::clone(&settings.image),
@@ -129,7 +130,6 @@ impl Shard {
             final_states: BTreeMap::new(),
             incomplete: BTreeSet::new(),
             readded: BTreeMap::new(),
-            purge_due: false,
             cleaning: cleaning::Cleaning::default(),
             added: Vec::new(),
             removed: Vec::new(),
@@ -163,7 +163,8 @@ impl Shard {
         }
     }
 
-    fn round(&mut self, now: Now, batch: Batch) -> Option<End> {
+    fn round(&mut self, now: Now, mut batch: Batch) -> Option<End> {
+        self.directories.begin_round();
         for input in batch.inputs {
             match input {
                 Input::Close { done } => {
@@ -183,12 +184,13 @@ impl Shard {
         for (target, batch) in batch.rejected {
             self.record_rejected(now, target, batch);
         }
+        self.directories.release(&mut batch.produces);
         for produce in batch.produces {
             if let Some(partition) = self.partitions.get_mut(&produce.id) {
                 self.touched.insert(produce.id);
                 partition.claim_rejected(now, &mut self.unclaimed);
                 partition.queue(produce);
-            } else {
+            } else if let Some(produce) = self.hold_until_open(produce) {
                 if let Some((target, batch)) = produce.rejection() {
                     self.record_rejected(now, target, batch);
                 }
@@ -296,6 +298,7 @@ impl Shard {
                     let _ = reply.send(p.producers());
                 }
             }
+            Input::DirectoriesChanged { disk } => self.on_directories_changed(now, disk),
             Input::CleanAdmitted(id) => self.on_clean_admitted(now, id),
             Input::CleanStep(running, step) => self.on_clean_step(now, running, step),
             Input::SpaceChanged => self.with_all(|p, env| p.on_tick(env, now)),
@@ -365,7 +368,6 @@ impl Shard {
             self.with_all(|partition, env| partition.maintain(env, now, time));
         }
         self.tick_cleaner(now);
-        self.retry_deletions();
         let image = Arc::clone(&self.image);
         // Replica assignments are unknown until the first metadata image arrives.
         if image.index > 0 {
@@ -376,8 +378,11 @@ impl Shard {
             let is_due = |id: &PartitionId| {
                 image.partition(*id).is_none() || !self.retry_open_at.contains_key(id)
             };
-            let missing: Vec<_> = missing.filter(is_due).collect();
-            self.assign(now, &image, &missing, true);
+            let leftover = self.pending_deletions.iter();
+            let leftover = leftover.filter(|(_, at)| !at.disk.log_dir.failed());
+            let failed = missing.filter(is_due).chain(leftover.map(|(id, _)| *id));
+            let failed = BTreeSet::from_iter(failed.filter(|id| !self.directories.has(*id)));
+            self.assign(now, &image, &Vec::from_iter(failed), true);
         }
         self.publish_registry();
         if self.parked.iter().any(|(_, until)| now.at >= *until) {

@@ -108,9 +108,24 @@ impl WorkerPool {
         self.inner.submit(job);
     }
 
+    /// Calls `work` for all items in parallel, as `for_each` does, and returns the results in order.
+    pub(crate) fn map<T: Send + 'static, R: Send + 'static>(
+        &self,
+        items: Vec<T>,
+        work: impl Fn(T) -> R + Send + Sync + 'static,
+    ) -> Vec<R> {
+        let items = Vec::from_iter(items.into_iter().map(|item| Mutex::new(Some(item))));
+        let results = Arc::<[_]>::from_iter(items.iter().map(|_| Mutex::new(None)));
+        let slots = Arc::clone(&results);
+        self.for_each(items.len(), move |at| {
+            *slots[at].lock() = items[at].lock().take().map(&work);
+        });
+        Vec::from_iter(results.iter().filter_map(|result| result.lock().take()))
+    }
+
     /// Runs `work` for each index in `0..count` on the calling thread and the pool in parallel, and
     /// waits for all. Pool threads yield to other queued jobs after each item.
-    pub(crate) fn for_each(&self, count: usize, work: impl Fn(usize) + Send + Sync + 'static) {
+    fn for_each(&self, count: usize, work: impl Fn(usize) + Send + Sync + 'static) {
         let helpers = self.threads.lock().len().min(count.saturating_sub(1));
         let shared = Arc::new(ForEach {
             work,
@@ -155,7 +170,9 @@ impl WorkerPool {
     pub(crate) fn close(&self) {
         self.inner.queue.lock().closed = true;
         self.inner.wake.notify_all();
-        for thread in std::mem::take(&mut *self.threads.lock()) {
+        // A running job may need this lock.
+        let threads = std::mem::take(&mut *self.threads.lock());
+        for thread in threads {
             let _ = thread.join();
         }
     }

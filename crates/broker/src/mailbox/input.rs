@@ -223,6 +223,10 @@ pub(crate) enum Input {
         id: PartitionId,
         reply: oneshot::Sender<Option<Vec<ActiveProducer>>>,
     },
+    /// The shard's job that creates and removes directories on this disk has ended.
+    DirectoriesChanged {
+        disk: usize,
+    },
     CleanAdmitted(PartitionId),
     CleanStep(Box<RunningPass>, Result<CleanStep, CleanError>),
     /// A disk became full or stalled, or recovered.

@@ -63,7 +63,12 @@ impl Shard {
         ids: &[PartitionId],
         configs: bool,
     ) {
-        self.create_missing(now, image, ids);
+        for id in ids {
+            if !self.is_assigned(image, *id) {
+                self.delete(now, *id, false);
+            }
+        }
+        self.change_directories(now, ids);
         for id in ids {
             if self.is_assigned(image, *id) {
                 self.record_readded(*id);
@@ -72,12 +77,8 @@ impl Shard {
                 self.with(*id, |partition, env| {
                     partition.on_image(env, now, image, settings);
                 });
-            } else {
-                self.delete(now, *id);
             }
         }
-        self.retain_logs();
-        self.purge_deleted();
     }
 
     pub(super) fn adopt(&mut self, disk: usize, mut recovered: RecoveredLog) {

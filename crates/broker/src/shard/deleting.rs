@@ -7,23 +7,75 @@
 
 use std::sync::Arc;
 
-use ottla_storage::{Disposal, FinalState, LogDirError};
-use ottla_types::{Offset, PartitionId};
+use ottla_storage::{Disposal, FinalState, LogDir, LogDirError};
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use tracing::{info, warn};
 
 use super::{Location, Shard};
-use crate::{api::ProduceError, disk::Disk, partition::Now, view::LogCounts};
+use crate::{api::ProduceError, partition::Now, view::LogCounts};
+
+/// The disk work that removes the directory of a closed log.
+pub(super) struct Removal {
+    id: PartitionId,
+    topic: Arc<str>,
+    reason: Reason,
+}
+
+enum Reason {
+    Decided(Disposal),
+    /// The replica was removed in this leader epoch, which its log may have outlived.
+    Reassigned(LeaderEpoch),
+    /// The partition came back before its log was removed.
+    Cancelled,
+}
+
+impl Removal {
+    /// Returns the partition if its directory is dealt with. Otherwise the next tick retries.
+    pub(super) fn run(self, log_dir: &LogDir) -> Option<PartitionId> {
+        let (id, topic) = (self.id, &self.topic);
+        let disposal = self.disposal(log_dir);
+        let disposed = disposal.and_then(|disposal| {
+            let disposed = disposal.map_or(Ok(true), |it| log_dir.dispose(topic, id, it))?;
+            if disposed && disposal == Some(Disposal::Delete) {
+                info!(%topic, partition = %id.partition, "deleting partition");
+            }
+            Ok(disposed)
+        });
+        let disposed = disposed.inspect_err(
+            |error| warn!(%topic, partition = %id.partition, %error, "log removal failed"),
+        );
+        disposed.unwrap_or(false).then_some(id)
+    }
+
+    fn disposal(&self, log_dir: &LogDir) -> Result<Option<Disposal>, LogDirError> {
+        Ok(match self.reason {
+            Reason::Decided(disposal) => Some(disposal),
+            Reason::Reassigned(epoch) => {
+                Some(log_dir.disposal_after(&self.topic, self.id.partition, epoch)?)
+            }
+            Reason::Cancelled => None,
+        })
+    }
+
+    /// Returns whether the directory may have to be purged afterwards.
+    pub(super) fn may_delete(&self) -> bool {
+        matches!(
+            self.reason,
+            Reason::Decided(Disposal::Delete) | Reason::Reassigned(_)
+        )
+    }
+}
 
 impl Shard {
-    /// Removes a partition whose topic was deleted or whose replica was reassigned.
-    pub(super) fn delete(&mut self, now: Now, id: PartitionId) {
+    /// Closes a partition whose topic was deleted or whose replica was reassigned, and adds
+    /// it to `pending_deletions`. `was_assigned` is for a log that was opened too late to get metadata.
+    pub(super) fn delete(&mut self, now: Now, id: PartitionId, was_assigned: bool) {
         self.incomplete.remove(&id);
         let Some(mut partition) = self.partitions.remove(&id) else {
             if let Some(location) = self.missing.remove(&id) {
                 // The log was never opened, but its directory may exist and would block a
                 // re-created topic.
                 self.pending_deletions.insert(id, location);
-                self.retry_deletions();
             }
             return;
         };
@@ -34,6 +86,8 @@ impl Shard {
         let Location { topic, disk } = &location;
         self.touched.remove(&id);
         self.removed.push(id);
+        // A log that was opened too late must not be published.
+        self.added.pop_if(|handle| handle.id == id);
         let counts = partition.handle().counts();
         self.registry
             .log_totals
@@ -49,7 +103,7 @@ impl Shard {
         self.readded.remove(&id);
         let is_retained = self.image.retained_topics.contains_key(&id.topic_id);
         // A purge that this process did not see coming may be that of a forgotten undelete.
-        let mut outlived_deletion = !partition.has_metadata()
+        let mut outlived_deletion = !(was_assigned || partition.has_metadata())
             && self.image.deleted_topics.contains(&id.topic_id)
             && disk.log_dir.was_undeleted(topic, id.partition);
         if is_retained && partition.is_unwritten() {
@@ -90,89 +144,36 @@ impl Shard {
         {
             return;
         }
-        if is_retained {
-            self.pending_deletions.insert(id, location);
-            return;
-        }
-        let disposed = self.dispose(&location, id).unwrap_or_else(|error| {
-            warn!(%topic, partition = %id.partition, %error, "log removal failed");
-            false
-        });
-        if disposed {
-            self.purge_due = true;
+        self.pending_deletions.insert(id, location);
+    }
+
+    /// Decides by the current metadata what happens to the directory of a pending deletion.
+    pub(super) fn plan_removal(&self, id: PartitionId) -> Option<Removal> {
+        let Location { topic, disk } = self.pending_deletions.get(&id)?;
+        let (image, state) = (&self.image, self.final_states.get(&id).copied());
+        let is_assigned = self.is_assigned(image, id);
+        // An undeleted log is set aside too, because restoring it records the undelete (S-20).
+        let reason = if image.retained_topics.contains_key(&id.topic_id)
+            || (is_assigned && state.is_some())
+        {
+            Reason::Decided(Disposal::Retain(state))
+        } else if is_assigned {
+            Reason::Cancelled
+        } else if image.deleted_topics.contains(&id.topic_id) {
+            Reason::Decided(Disposal::Delete)
         } else {
-            self.pending_deletions.insert(id, location);
-        }
-    }
-
-    /// Sets aside the closed logs of topics that may be undeleted. This runs concurrently, because
-    /// each log needs several fsyncs. Failures are retried at the next tick.
-    pub(super) fn retain_logs(&mut self) {
-        for disk in Arc::clone(&self.disks).iter() {
-            self.retain_logs_on(disk);
-        }
-    }
-
-    fn retain_logs_on(&mut self, disk: &Disk) {
-        let is_retained = |id: &PartitionId| self.image.retained_topics.contains_key(&id.topic_id);
-        let logs = self
-            .pending_deletions
-            .iter()
-            .filter(|(id, at)| at.disk.number == disk.number && is_retained(id));
-        let logs = logs.map(|(id, at)| {
-            (
-                *id,
-                Arc::clone(&at.topic),
-                self.final_states.get(id).copied(),
-            )
-        });
-        let logs: Vec<_> = logs.collect();
-        if logs.is_empty() || disk.log_dir.failed() {
-            return;
-        }
-        let (log_dir, count) = (Arc::clone(&disk.log_dir), logs.len());
-        let (done, all_done) = std::sync::mpsc::channel();
-        disk.flush_pool.for_each(count, move |number| {
-            let (id, topic, state) = &logs[number];
-            match log_dir.dispose(topic, *id, Disposal::Retain(*state)) {
-                Ok(true) => drop(done.send(*id)),
-                Ok(false) => {}
-                Err(error) => {
-                    warn!(%topic, partition = %id.partition, %error, "log removal failed")
-                }
-            }
-        });
-        for id in all_done.try_iter() {
-            self.pending_deletions.remove(&id);
-            self.retry_open_at.clear();
-        }
-        self.final_states
-            .retain(|id, _| self.pending_deletions.contains_key(id));
-    }
-
-    /// Deletes a closed log, or keeps it as a stray directory. Returns false if the operation must
-    /// be retried.
-    fn dispose(&self, location: &Location, id: PartitionId) -> Result<bool, LogDirError> {
-        let Location { topic, disk } = location;
-        if self.image.retained_topics.contains_key(&id.topic_id) {
-            return Ok(false); // See `retain_logs`.
-        }
-        if self.is_assigned(&self.image, id) {
-            return Ok(true); // The partition came back before its log was removed.
-        }
-        let log_dir = &disk.log_dir;
-        let disposal = if self.image.deleted_topics.contains(&id.topic_id) {
-            Disposal::Delete
-        } else if let Some(removal) = self.image.last_removal(id, self.env.config.broker_id) {
-            log_dir.disposal_after(topic, id.partition, removal)?
-        } else {
-            Disposal::KeepAsStray
+            let removal = image.last_removal(id, self.env.config.broker_id);
+            removal.map_or(Reason::Decided(Disposal::KeepAsStray), Reason::Reassigned)
         };
-        let disposed = log_dir.dispose(topic, id, disposal)?;
-        if disposed && disposal == Disposal::Delete {
-            info!(%topic, partition = %id.partition, "deleting partition");
-        }
-        Ok(disposed)
+        let topic = Arc::clone(topic);
+        (!disk.log_dir.failed()).then_some(Removal { id, topic, reason })
+    }
+
+    pub(super) fn on_removed(&mut self, id: PartitionId) {
+        self.pending_deletions.remove(&id);
+        self.final_states.remove(&id);
+        // Retry failed opens now, because the directory may have blocked a re-created topic.
+        self.retry_open_at.clear();
     }
 
     /// Records on disk that an earlier removal does not apply to this assigned partition's log. A
@@ -191,33 +192,6 @@ impl Shard {
             }
         }
     }
-
-    /// Retries failed log deletions. A directory's name cannot be reused until its deletion
-    /// succeeds.
-    pub(super) fn retry_deletions(&mut self) {
-        let is_offline = |at: &Location| at.disk.log_dir.failed();
-        if self.pending_deletions.values().all(is_offline) {
-            return;
-        }
-        let mut pending_deletions = std::mem::take(&mut self.pending_deletions);
-        let before = pending_deletions.len();
-        pending_deletions
-            .retain(|id, at| is_offline(at) || !matches!(self.dispose(at, *id), Ok(true)));
-        self.pending_deletions = pending_deletions;
-        if self.pending_deletions.len() < before {
-            // Retry failed opens now, because the deleted directory may have blocked a re-created
-            // topic.
-            self.retry_open_at.clear();
-        }
-        self.purge_due = true;
-    }
-
-    /// Has the directories that were renamed for deletion removed in the background.
-    pub(super) fn purge_deleted(&mut self) {
-        if std::mem::take(&mut self.purge_due) {
-            self.disks.iter().for_each(|it| it.purge_due.notify_one());
-        }
-    }
 }
 
 #[cfg(test)]
@@ -234,7 +208,10 @@ mod tests {
     #[test]
     fn x20_purges_take_one_thread_of_the_io_pool() {
         let mut rig = Rig::new(|_| {});
-        let (shared, disk) = (Arc::clone(&rig.parts.shared), Arc::clone(&rig.parts.disks[0]));
+        let (shared, disk) = (
+            Arc::clone(&rig.parts.shared),
+            Arc::clone(&rig.parts.disks[0]),
+        );
         let mut purge = maintenance::purge(shared, Arc::clone(&disk)).boxed();
         let mut new_jobs = || {
             assert!((&mut purge).now_or_never().is_none());

@@ -31,6 +31,7 @@ impl Shard {
     /// The logs are closed concurrently on the flush pools.
     fn close(mut self, done: oneshot::Sender<Vec<ClosedMarks>>) {
         self.reject_queued(&ProduceError::ShuttingDown);
+        self.settle_directories();
         let (closed, all_closed) = std::sync::mpsc::channel();
         for (id, mut partition) in std::mem::take(&mut self.partitions) {
             let mark = partition.marks();
@@ -66,7 +67,8 @@ impl Shard {
         }
     }
 
-    fn reject_queued(&self, error: &ProduceError) {
+    fn reject_queued(&mut self, error: &ProduceError) {
+        reject_all(self.directories.take_held(), error);
         reject_all(self.env.mailbox.close().produces, error);
     }
 }

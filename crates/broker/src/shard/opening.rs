@@ -1,11 +1,10 @@
 //! Opens or creates the logs of newly assigned partitions.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use ottla_metadata::Image;
 use ottla_storage::{LogConfig, LogDir, LogError};
 use ottla_types::{BrokerId, PartitionId};
-use parking_lot::Mutex;
 use tracing::warn;
 
 use super::{Location, Shard};
@@ -19,40 +18,102 @@ use crate::{
 /// Delay before retrying a log that failed to open with a persistent disk error.
 const REOPEN_MS: u64 = 30_000;
 
-type MissingLog = (PartitionId, String, Arc<TopicSettings>);
+/// The disk work that opens or creates the log of an assigned partition.
+pub(super) struct Opening {
+    pub(super) id: PartitionId,
+    pub(super) topic: Arc<str>,
+    settings: Arc<TopicSettings>,
+    image: Arc<Image>,
+    broker_id: BrokerId,
+}
+
+pub(super) struct Opened {
+    pub(super) id: PartitionId,
+    topic: Arc<str>,
+    /// `None` for an undeleted log that lacks records.
+    result: Result<Option<OpenedLog>, LogError>,
+}
+
+/// Opens logs concurrently, because each needs several fsyncs. Those without a history are created
+/// in one batch, if there are many.
+pub(super) fn open_all(disk: &Disk, now: Now, mut logs: Vec<Opening>) -> Vec<Opened> {
+    let new = logs.iter().filter(|log| log.is_new(&disk.log_dir));
+    let new = Vec::from_iter(new.map(|log| (&*log.topic, log.id)));
+    let created = disk.log_dir.create_logs_together(&new);
+    let unwritten = logs.extract_if(.., |log| created.contains(&log.id));
+    let mut all = Vec::from_iter(unwritten.map(|log| log.ended(Ok(Some(None)))));
+    let log_dir = Arc::clone(&disk.log_dir);
+    all.extend(disk.flush_pool.map(logs, move |log| {
+        let result = log.run(&log_dir, now);
+        log.ended(result)
+    }));
+    all
+}
+
+impl Opening {
+    fn is_new(&self, log_dir: &LogDir) -> bool {
+        self.image.partition(self.id).is_some_and(|record| {
+            record.imported_from.is_none() && !record.undeleted && record.removals.is_empty()
+        }) && !log_dir.with_retained(|logs| logs.contains_key(&self.id))
+    }
+
+    fn run(&self, log_dir: &LogDir, now: Now) -> Result<Option<OpenedLog>, LogError> {
+        let (id, topic, image, broker_id) = (self.id, &*self.topic, &self.image, self.broker_id);
+        let record = image.partition(id);
+        if let Some(stray) = record.and_then(|record| record.imported_from) {
+            log_dir.import_stray(stray, topic, id)?;
+        }
+        let epoch = record.map(|record| record.leader_epoch).unwrap_or_default();
+        log_dir.restore_retained(topic, id, epoch)?;
+        let must_be_complete = must_be_complete(image, id, broker_id);
+        if must_be_complete && !log_dir.has_partition(topic, id)? {
+            return Ok(None);
+        }
+        let relied_on = is_relied_on(image, id, broker_id);
+        let opened = open(log_dir, topic, id, &self.settings.log, now, relied_on)?;
+        if must_be_complete && opened.as_ref().is_some_and(|it| it.1.damaged_below_durable) {
+            return Ok(None);
+        }
+        if let Some(removal) = image.last_removal(id, broker_id) {
+            // This only moves the fsyncs off the shard thread. The shard repeats the call and logs
+            // any failure.
+            let _ = log_dir.record_readded(topic, id.partition, removal);
+        }
+        Ok(Some(opened))
+    }
+
+    fn ended(self, result: Result<Option<OpenedLog>, LogError>) -> Opened {
+        let Opening { id, topic, .. } = self;
+        Opened { id, topic, result }
+    }
+}
 
 impl Shard {
-    /// Creates the partitions in `ids` that are assigned to this broker and not hosted yet.
-    ///
-    /// The logs are opened concurrently. Each needs several fsyncs, so opening a thousand in
-    /// sequence would block the shard for seconds.
-    pub(super) fn create_missing(&mut self, now: Now, image: &Arc<Image>, ids: &[PartitionId]) {
-        let mut by_disk = vec![Vec::new(); self.disks.len()];
-        for id in ids {
-            let known = self.partitions.contains_key(id) || !self.is_assigned(image, *id);
-            if self.incomplete.contains(id)
-                && must_be_complete(image, *id, self.env.config.broker_id)
-            {
-                continue; // Wait until the controller has processed the report.
-            }
-            if let Some(topic) = image.topics.get(&id.topic_id).filter(|_| !known) {
-                let settings = Arc::clone(self.settings.of(&topic.name));
-                by_disk[self.disk_for(image, *id)].push((*id, topic.name.clone(), settings));
-            }
+    /// Returns the work for a partition that is assigned to this broker and not hosted yet.
+    pub(super) fn plan_opening(&self, id: PartitionId) -> Option<Opening> {
+        let (image, broker_id) = (&self.image, self.env.config.broker_id);
+        if self.partitions.contains_key(&id) || !self.is_assigned(image, id) {
+            return None;
         }
-        for (disk, missing) in by_disk.into_iter().enumerate() {
-            if !missing.is_empty() {
-                self.open_on(&Arc::clone(&self.disks[disk]), now, image, missing);
-            }
+        if self.incomplete.contains(&id) && must_be_complete(image, id, broker_id) {
+            return None; // Wait until the controller has processed the report.
         }
+        let topic = image.topic_name(id.topic_id)?;
+        Some(Opening {
+            id,
+            topic: topic.into(),
+            settings: Arc::clone(self.settings.of(topic)),
+            image: Arc::clone(image),
+            broker_id,
+        })
     }
 
     /// Returns the disk that has files of the partition. New logs take the disks in turn.
-    fn disk_for(&self, image: &Image, id: PartitionId) -> usize {
+    pub(super) fn disk_for(&self, id: PartitionId) -> usize {
         if self.disks.len() == 1 {
             return 0;
         }
-        let stray = image.partition(id).and_then(|record| record.imported_from);
+        let stray = (self.image.partition(id)).and_then(|record| record.imported_from);
         let has_files = |Disk { log_dir, .. }: &Disk| {
             let has_stray = |id| {
                 log_dir
@@ -67,93 +128,32 @@ impl Shard {
             .unwrap_or_else(|| shard_of(id, self.shards * self.disks.len()) / self.shards)
     }
 
-    fn open_on(
-        &mut self,
-        disk: &Arc<Disk>,
-        now: Now,
-        image: &Arc<Image>,
-        missing: Vec<MissingLog>,
-    ) {
-        let missing = self.create_together(disk, image, missing);
-        let missing = Arc::new(missing);
-        let all = Arc::new(Mutex::new(BTreeMap::new()));
-        let open_one = {
-            let (missing, image, all) = (Arc::clone(&missing), Arc::clone(image), Arc::clone(&all));
-            let (log_dir, broker_id) = (Arc::clone(&disk.log_dir), self.env.config.broker_id);
-            move |number: usize| {
-                let (id, topic, settings) = &missing[number];
-                let relied_on = is_relied_on(&image, *id, broker_id);
-                let record = image.partition(*id);
-                let stray = record.and_then(|record| record.imported_from);
-                let epoch = record.map(|record| record.leader_epoch).unwrap_or_default();
-                let opened = stray
-                    .map_or(Ok(()), |stray| log_dir.import_stray(stray, topic, *id))
-                    .and_then(|()| log_dir.restore_retained(topic, *id, epoch))
-                    .and_then(|()| {
-                        let must_be_complete = must_be_complete(&image, *id, broker_id);
-                        if must_be_complete && !log_dir.has_partition(topic, *id)? {
-                            return Ok(None);
-                        }
-                        let opened = open(&log_dir, topic, *id, &settings.log, now, relied_on)?;
-                        let is_damaged =
-                            opened.as_ref().is_some_and(|it| it.1.damaged_below_durable);
-                        Ok((!(must_be_complete && is_damaged)).then_some(opened))
-                    });
-                if let (Ok(Some(_)), Some(removal)) = (&opened, image.last_removal(*id, broker_id))
-                {
-                    // This only moves the fsyncs off the shard thread. The shard repeats the call
-                    // and logs any failure.
-                    let _ = log_dir.record_readded(topic, id.partition, removal);
-                }
-                all.lock().insert(*id, opened);
-            }
+    /// Takes over the result of an [`Opening`]. The metadata may have changed since it was planned.
+    pub(super) fn on_opened(&mut self, now: Now, disk: usize, opened: Opened) {
+        let Opened { id, topic, result } = opened;
+        let location = Location {
+            topic,
+            disk: Arc::clone(&self.disks[disk]),
         };
-        disk.flush_pool.for_each(missing.len(), open_one);
-        let mut all = std::mem::take(&mut *all.lock());
-        for (id, topic, _) in &*missing {
-            let location = Location {
-                topic: Arc::from(&**topic),
-                disk: Arc::clone(disk),
-            };
-            match all.remove(id) {
-                Some(Ok(None)) => self.on_incomplete(location, *id),
-                Some(Ok(Some(opened))) => {
-                    self.on_opened(disk, RecoveredLog::new(*id, location.topic, opened));
-                }
-                Some(Err(error)) => self.on_open_failed(now, location, *id, &error),
-                None => {}
+        let is_assigned = self.is_assigned(&self.image, id);
+        match result {
+            Ok(Some(log)) => {
+                self.incomplete.remove(&id);
+                self.missing.remove(&id);
+                self.retry_open_at.remove(&id);
+                // The replica was assigned again before its old log was deleted, and reuses that log.
+                self.pending_deletions.remove(&id);
+                self.final_states.remove(&id);
+                self.adopt(disk, RecoveredLog::new(id, location.topic, log));
             }
+            // A purge may have overtaken the undelete, which is no damage.
+            _ if !is_assigned => drop(self.missing.insert(id, location)),
+            Ok(None) => self.on_incomplete(location, id),
+            Err(error) => self.on_open_failed(now, location, id, &error),
         }
-    }
-
-    /// Creates the logs without a history in one batch, if there are many. Returns the others.
-    fn create_together(
-        &mut self,
-        disk: &Disk,
-        image: &Image,
-        mut missing: Vec<MissingLog>,
-    ) -> Vec<MissingLog> {
-        let is_new = |id: &PartitionId| {
-            image.partition(*id).is_some_and(|record| {
-                record.imported_from.is_none() && !record.undeleted && record.removals.is_empty()
-            }) && !disk.log_dir.with_retained(|logs| logs.contains_key(id))
-        };
-        let new = missing.iter().filter(|(id, ..)| is_new(id));
-        let new: Vec<_> = new.map(|(id, topic, _)| (topic.as_str(), *id)).collect();
-        let created = disk.log_dir.create_logs_together(&new);
-        for (id, topic, _) in missing.extract_if(.., |(id, ..)| created.contains(id)) {
-            self.on_opened(disk, RecoveredLog::new(id, topic.into(), None));
+        if !is_assigned {
+            self.delete(now, id, true);
         }
-        missing
-    }
-
-    fn on_opened(&mut self, disk: &Disk, log: RecoveredLog) {
-        self.incomplete.remove(&log.id);
-        self.missing.remove(&log.id);
-        self.retry_open_at.remove(&log.id);
-        // The replica was assigned again before its old log was deleted, and reuses that log.
-        self.pending_deletions.remove(&log.id);
-        self.adopt(disk.number, log);
     }
 
     /// Reports an undeleted replica that lacks records, so that it leaves the ISR before it serves.

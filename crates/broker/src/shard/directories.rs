@@ -1,0 +1,256 @@
+//! Creates and removes partition directories: a few during a round, and many on the flush pool, so
+//! that a large topic does not stall the other partitions of the shard.
+//!
+//! # Invariants
+//! * A partition that is queued or in a job is not hosted, and only that job touches its directory.
+//! * A job is planned from the metadata at its start, and its partitions are compared with the
+//!   metadata again at its end.
+//! * Removals come first, because a re-created topic reuses their names.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+
+use ottla_types::{PartitionId, TopicId};
+
+use super::{
+    Shard,
+    deleting::Removal,
+    opening::{Opened, Opening, open_all},
+};
+use crate::{
+    disk::Disk,
+    mailbox::{Input, ProduceInput},
+    partition::Now,
+};
+
+/// The most directories that a round changes itself.
+const INLINE_MAX: usize = 127;
+/// The most partitions in a job, which also bounds the round that takes over its logs.
+const JOB_MAX: usize = 2_048;
+
+#[derive(Default)]
+pub(super) struct Directories {
+    by_disk: Vec<Queue>,
+    /// How many more directories this round may change itself.
+    inline_left: usize,
+    /// Batches that wait for the log of their partition, in arrival order.
+    held: Vec<ProduceInput>,
+    held_bytes: usize,
+    /// Whether partitions have left the queues since `held` was last released.
+    has_progress: bool,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: BTreeSet<PartitionId>,
+    /// The partitions of `job`.
+    running: BTreeSet<PartitionId>,
+    /// The topics whose logs `job` opens.
+    topics: BTreeMap<TopicId, Arc<str>>,
+    /// Locked while it runs. A shard that stops runs it itself if the pool has not begun.
+    job: Option<Arc<Mutex<Job>>>,
+}
+
+/// Changes to the directories of one disk, and then their results.
+struct Job {
+    disk: Arc<Disk>,
+    now: Now,
+    removals: Vec<Removal>,
+    openings: Vec<Opening>,
+    removed: Vec<PartitionId>,
+    opened: Vec<Opened>,
+}
+
+impl Job {
+    /// Blocks on disk I/O. A second call does nothing.
+    fn run(&mut self) {
+        let (disk, removals) = (&self.disk, std::mem::take(&mut self.removals));
+        let may_delete = removals.iter().any(Removal::may_delete);
+        let log_dir = Arc::clone(&disk.log_dir);
+        let removed = disk.flush_pool.map(removals, move |it| it.run(&log_dir));
+        self.removed.extend(removed.into_iter().flatten());
+        if may_delete {
+            disk.purge_due.notify_one();
+        }
+        let openings = std::mem::take(&mut self.openings);
+        self.opened.extend(open_all(disk, self.now, openings));
+    }
+}
+
+impl Directories {
+    pub(super) fn new(disks: usize) -> Directories {
+        Directories {
+            by_disk: Vec::from_iter((0..disks).map(|_| Queue::default())),
+            ..Directories::default()
+        }
+    }
+
+    pub(super) fn begin_round(&mut self) {
+        self.inline_left = INLINE_MAX;
+    }
+
+    /// Returns whether the partition is queued or in a job.
+    pub(super) fn has(&self, id: PartitionId) -> bool {
+        (self.by_disk.iter()).any(|it| it.waiting.contains(&id) || it.running.contains(&id))
+    }
+
+    /// Puts the held batches in front of `produces`, if any of them may no longer have to wait.
+    pub(super) fn release(&mut self, produces: &mut Vec<ProduceInput>) {
+        if std::mem::take(&mut self.has_progress) {
+            produces.splice(..0, self.take_held());
+        }
+    }
+
+    pub(super) fn take_held(&mut self) -> Vec<ProduceInput> {
+        self.held_bytes = 0;
+        std::mem::take(&mut self.held)
+    }
+}
+
+impl Shard {
+    /// Removes or opens the logs among `ids` that need it, now or in a job.
+    pub(super) fn change_directories(&mut self, now: Now, ids: &[PartitionId]) {
+        let mut by_disk = vec![Vec::new(); self.disks.len()];
+        let mut names_in_use = None;
+        for &id in ids {
+            if self.partitions.contains_key(&id) || self.directories.has(id) {
+                continue;
+            }
+            let opening = self.plan_opening(id);
+            if opening.is_none() && !self.pending_deletions.contains_key(&id) {
+                continue;
+            }
+            let disk = self.disk_for(id);
+            let names = names_in_use.get_or_insert_with(|| self.names_being_removed());
+            if opening.is_some_and(|it| names.contains(&it.topic)) {
+                self.directories.by_disk[disk].waiting.insert(id);
+            } else {
+                by_disk[disk].push(id);
+            }
+        }
+        for (disk, ids) in by_disk.into_iter().enumerate() {
+            match self.directories.inline_left.checked_sub(ids.len()) {
+                Some(_) if ids.is_empty() => {}
+                Some(left) => {
+                    self.directories.inline_left = left;
+                    self.finish(now, &mut self.plan(now, disk, ids));
+                }
+                None => self.directories.by_disk[disk].waiting.extend(ids),
+            }
+            self.start_job(now, disk);
+        }
+    }
+
+    /// Returns the topics whose directories a job has yet to remove, or creates in vain.
+    fn names_being_removed(&self) -> BTreeSet<Arc<str>> {
+        let removals = self.pending_deletions.iter();
+        let removals = removals.filter(|(id, _)| self.directories.has(**id));
+        let mut names = BTreeSet::from_iter(removals.map(|(_, at)| Arc::clone(&at.topic)));
+        let creations = self.directories.by_disk.iter().flat_map(|it| &it.topics);
+        let deleted = creations.filter(|(id, _)| !self.image.topics.contains_key(id));
+        names.extend(deleted.map(|(_, name)| Arc::clone(name)));
+        names
+    }
+
+    fn plan(&self, now: Now, disk: usize, ids: Vec<PartitionId>) -> Job {
+        Job {
+            disk: Arc::clone(&self.disks[disk]),
+            now,
+            removals: Vec::from_iter(ids.iter().filter_map(|id| self.plan_removal(*id))),
+            openings: Vec::from_iter(ids.into_iter().filter_map(|id| self.plan_opening(id))),
+            removed: Vec::new(),
+            opened: Vec::new(),
+        }
+    }
+
+    fn start_job(&mut self, now: Now, disk: usize) {
+        let queue = &mut self.directories.by_disk[disk];
+        if queue.job.is_some() || queue.waiting.is_empty() {
+            return;
+        }
+        let waiting = || queue.waiting.iter().copied();
+        let is_removal = |id: &PartitionId| self.pending_deletions.contains_key(id);
+        let openings = waiting().filter(|id| !is_removal(id));
+        let ids = Vec::from_iter(waiting().filter(is_removal).chain(openings).take(JOB_MAX));
+        for id in &ids {
+            queue.waiting.remove(id);
+            queue.running.insert(*id);
+        }
+        let job = self.plan(now, disk, ids);
+        let topics = (job.openings.iter()).map(|it| (it.id.topic_id, Arc::clone(&it.topic)));
+        self.directories.by_disk[disk].topics = topics.collect();
+        let job = Arc::new(Mutex::new(job));
+        let (weak, mailbox) = (Arc::downgrade(&job), Arc::clone(&self.env.mailbox));
+        self.directories.by_disk[disk].job = Some(job);
+        self.disks[disk].flush_pool.submit(move || {
+            if let Some(job) = weak.upgrade() {
+                job.lock().run();
+                mailbox.post(Input::DirectoriesChanged { disk });
+            }
+        });
+    }
+
+    /// Runs what is left of a job, and takes over its results.
+    fn finish(&mut self, now: Now, job: &mut Job) {
+        job.run();
+        job.removed.drain(..).for_each(|id| self.on_removed(id));
+        for opened in job.opened.drain(..) {
+            self.on_opened(now, job.disk.number, opened);
+        }
+    }
+
+    pub(super) fn on_directories_changed(&mut self, now: Now, disk: usize) {
+        let queue = &mut self.directories.by_disk[disk];
+        let Some(job) = queue.job.take() else { return };
+        let ids = std::mem::take(&mut queue.running);
+        queue.topics.clear();
+        self.directories.has_progress = true;
+        let mut job = job.lock();
+        let was_opening = BTreeSet::from_iter(job.opened.iter().map(|it| it.id));
+        self.finish(now, &mut job);
+        // What has failed waits for the next tick.
+        let has_failed = |id: &PartitionId| {
+            self.missing.contains_key(id)
+                || (self.pending_deletions.contains_key(id) && !was_opening.contains(id))
+        };
+        let ids = Vec::from_iter(ids.into_iter().filter(|id| !has_failed(id)));
+        self.assign(now, &Arc::clone(&self.image), &ids, true);
+        self.publish_registry();
+        self.retry_parked(now);
+    }
+
+    /// Completes all jobs before a clean shutdown. The next start would take a log that was closed
+    /// for its removal as flushed, and a directory that was never created as lost (P-34).
+    pub(super) fn settle_directories(&mut self) {
+        while let Some(disk) = (self.directories.by_disk.iter()).position(|it| it.job.is_some()) {
+            if let Some(job) = &self.directories.by_disk[disk].job {
+                job.lock().run();
+            }
+            self.on_directories_changed(self.now(), disk);
+        }
+    }
+
+    /// Keeps a batch whose log is about to be opened. Returns it if there is no such log, or no room.
+    pub(super) fn hold_until_open(&mut self, produce: ProduceInput) -> Option<ProduceInput> {
+        let is_coming =
+            self.directories.has(produce.id) && self.is_assigned(&self.image, produce.id);
+        let (all, config) = (&mut self.directories, &self.env.config);
+        let bytes = all.held_bytes + produce.batch.len();
+        if !is_coming
+            || bytes > config.admission_bytes_max
+            || all.held.len() >= config.admission_entries_max
+        {
+            return Some(produce);
+        }
+        all.held_bytes = bytes;
+        all.held.push(produce);
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,167 @@
+//! Tests of large topics whose metadata changes while their directories are created or removed.
+
+use ottla_metadata::{DeleteDelay, Deletion, PartitionRecord, Record, RetainedTopic};
+use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex, WallClockMs};
+
+use super::*;
+use crate::shard::{
+    End,
+    testing::{Rig, batch, id, offsets, on, topic},
+};
+
+const MANY: i32 = 128;
+const ALL: usize = MANY as usize;
+
+fn hosted(rig: &Rig, number: u128) -> usize {
+    let all = rig.shard.registry.all();
+    assert_eq!(all.len(), rig.shard.partitions.len());
+    let topic_id = id(number, 0).topic_id;
+    let led = all.keys().filter(|id| rig.parts.handle().leads(**id));
+    led.filter(|id| id.topic_id == topic_id).count()
+}
+
+fn purge(number: u128) -> [Record; 1] {
+    let topic_id = id(number, 0).topic_id;
+    [Record::RemoveTopic { topic_id }]
+}
+
+fn retain(number: u128, name: &str) -> [Record; 1] {
+    let topic_id = id(number, 0).topic_id;
+    [Record::RetainTopic(RetainedTopic {
+        deletion: Deletion { index: 1, topic_id },
+        name: name.to_owned(),
+        delay: DeleteDelay {
+            deleted_at: WallClockMs(0),
+            is_confirmed: true,
+            delay_ms: 60_000,
+            requester: 0,
+        },
+        configs: Default::default(),
+        partitions: (0..MANY).map(|at| (PartitionIndex(at), on(1))).collect(),
+        owner: String::new(),
+    })]
+}
+
+/// Returns the state in leader epoch `epoch`, after a removal from the rig's broker in epoch 1.
+fn moved_to(broker: i32, epoch: i32) -> PartitionRecord {
+    PartitionRecord {
+        leader_epoch: LeaderEpoch::saturating(epoch),
+        removals: [(BrokerId(1), LeaderEpoch::saturating(1))].into(),
+        ..on(broker)
+    }
+}
+
+/// Returns a rig with the large topic 1, whose first partition has a record.
+fn written() -> Rig {
+    let mut rig = Rig::new(|_| {});
+    rig.apply(&topic(1, "t", MANY, &on(1)));
+    assert_eq!(append(&mut rig, 1, 0), 0);
+    rig
+}
+
+fn append(rig: &mut Rig, number: u128, sequence: i32) -> i64 {
+    let request = rig.produce([batch(id(number, 0), (7, sequence))]);
+    rig.settle();
+    offsets(request)[0]
+}
+
+#[test]
+fn x20_a_round_changes_only_a_few_directories_and_serves_other_topics() {
+    let mut rig = Rig::new(|_| {});
+    rig.post(&topic(1, "a", 100, &on(1)));
+    rig.apply(&topic(2, "b", 100, &on(1)));
+    assert_eq!((hosted(&rig, 1), rig.directories("")), (100, 100));
+
+    let early = rig.produce([batch(id(2, 0), (7, 0))]);
+    let other = rig.produce([batch(id(3, 0), (7, 0))]);
+    rig.apply(&topic(3, "c", 1, &on(1)));
+    assert_eq!((offsets(other), hosted(&rig, 2)), (vec![0], 0));
+    rig.parts.disks[0].flush_pool.take().unwrap()();
+    let late = rig.produce([batch(id(2, 0), (7, 1))]);
+    rig.settle();
+    assert_eq!([early, late].map(offsets), [[0], [1]]);
+
+    rig.apply(&[purge(1), purge(2)].concat());
+    assert_eq!((hosted(&rig, 2), rig.directories("-delete")), (0, 0));
+    rig.settle();
+    assert_eq!(rig.directories("-delete"), 200);
+}
+
+#[test]
+fn a_topic_that_is_deleted_during_its_creation_leaves_nothing() {
+    let mut rig = Rig::new(|_| {});
+    rig.apply(&topic(1, "t", 2_100, &on(1)));
+    let request = rig.produce([batch(id(1, 0), (7, 0))]);
+    rig.apply(&purge(1));
+    rig.settle();
+    assert!(futures::FutureExt::now_or_never(request).unwrap()[0].is_err());
+    assert!(rig.shard.registry.all().is_empty());
+    assert_eq!(["", "-delete"].map(|it| rig.directories(it)), [JOB_MAX; 2]);
+}
+
+#[test]
+fn r18_a_recreated_topic_waits_for_the_removal_of_its_directories() {
+    for partitions in [1, MANY] {
+        let mut rig = written();
+        rig.apply(&purge(1));
+        rig.apply(&topic(2, "t", partitions, &on(1)));
+        assert!(rig.shard.missing.is_empty());
+        assert_eq!(append(&mut rig, 2, 0), 0);
+        assert_eq!(hosted(&rig, 2), usize::try_from(partitions).unwrap());
+    }
+}
+
+#[test]
+fn r18_a_topic_can_be_recreated_during_its_creation() {
+    let mut rig = Rig::new(|_| {});
+    rig.apply(&topic(1, "t", MANY, &on(1)));
+    rig.apply(&purge(1));
+    rig.apply(&topic(2, "t", MANY, &on(1)));
+    assert_eq!(append(&mut rig, 2, 0), 0);
+    assert_eq!((hosted(&rig, 2), rig.directories("-delete")), (ALL, ALL));
+}
+
+#[test]
+fn replicas_that_return_during_their_removal_get_new_logs() {
+    let mut rig = written();
+    rig.apply(&topic(1, "t", MANY, &moved_to(2, 1)));
+    rig.apply(&topic(1, "t", MANY, &moved_to(1, 2)));
+    assert_eq!(append(&mut rig, 1, 0), 0);
+    assert_eq!((hosted(&rig, 1), rig.directories("-delete")), (ALL, ALL));
+}
+
+#[test]
+fn p39_an_undelete_keeps_the_records_whether_or_not_the_removal_has_begun() {
+    for is_queued in [false, true] {
+        let mut rig = written();
+        if is_queued {
+            rig.apply(&topic(2, "other", MANY, &on(1)));
+        }
+        rig.apply(&retain(1, "t"));
+        let undeleted = PartitionRecord {
+            undeleted: true,
+            leader_epoch: LeaderEpoch::saturating(1),
+            ..on(1)
+        };
+        rig.apply(&topic(1, "t", MANY, &undeleted));
+        assert_eq!(append(&mut rig, 1, 1), 1);
+        assert_eq!((hosted(&rig, 1), rig.directories("-retained")), (ALL, 0));
+        let log_dir = &rig.parts.disks[0].log_dir;
+        assert!(log_dir.was_undeleted("t", PartitionIndex(0)));
+    }
+}
+
+#[test]
+fn a_clean_shutdown_completes_the_jobs_that_have_not_begun() {
+    let mut rig = written();
+    rig.apply(&retain(1, "t"));
+    rig.apply(&topic(2, "other", MANY, &on(1)));
+    let (disk, files) = (Arc::clone(&rig.parts.disks[0]), rig.files.clone());
+    disk.flush_pool.run_inline();
+    rig.shard.end(End::Close(tokio::sync::oneshot::channel().0));
+    assert!((0..MANY).all(|at| disk.log_dir.is_retained_intact(id(1, at))));
+    assert_eq!(disk.log_dir.list_partitions().unwrap().len(), ALL);
+    let syncs = files.syncs();
+    std::iter::from_fn(|| disk.flush_pool.take()).for_each(|job| job());
+    assert_eq!(files.syncs(), syncs);
+}
