@@ -116,6 +116,17 @@ impl Mailbox {
         Ok(())
     }
 
+    /// Returns work that a round has left for the next one to the front of the queue. Only the thread
+    /// that has the turn may call this, and it sees the work when it begins its next turn.
+    pub(crate) fn put_back(&self, frames: Vec<FrameInput>, produces: Vec<ProduceInput>) {
+        let mut state = self.state.lock();
+        if !frames.is_empty() {
+            state.batch.inputs.insert(0, Input::Frames(frames));
+        }
+        state.produce_bytes += produces.iter().map(|it| it.batch.len()).sum::<usize>();
+        state.batch.produces.splice(..0, produces);
+    }
+
     /// Reports a batch that was rejected before it reached the mailbox (P-9). Unknown partitions may
     /// fill only half of the queue, so that they cannot crowd out the rejections of known ones.
     pub(crate) fn post_rejected(&self, target: BatchTarget, batch: BatchSequence, is_known: bool) {

@@ -10,6 +10,7 @@ mod deleting;
 mod directories;
 mod end;
 mod journals;
+mod new_segments;
 mod opening;
 #[cfg(test)]
 mod testing;
@@ -165,6 +166,7 @@ impl Shard {
 
     fn round(&mut self, now: Now, mut batch: Batch) -> Option<End> {
         self.directories.begin_round();
+        self.postpone_frames(now, &mut batch.inputs);
         for input in batch.inputs {
             match input {
                 Input::Close { done } => {
@@ -185,6 +187,7 @@ impl Shard {
             self.record_rejected(now, target, batch);
         }
         self.directories.release(&mut batch.produces);
+        self.postpone_produces(now, &mut batch.produces);
         for produce in batch.produces {
             if let Some(partition) = self.partitions.get_mut(&produce.id) {
                 self.touched.insert(produce.id);

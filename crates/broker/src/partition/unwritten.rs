@@ -7,15 +7,21 @@
 
 use std::io;
 
+use ottla_records::BatchHeader;
 use ottla_storage::{AppendError, DiskError, LogError};
 use ottla_types::Offset;
 
-use super::Partition;
+use super::{Now, Partition};
 use crate::env::Env;
 
 impl Partition {
     pub(crate) fn is_unwritten(&self) -> bool {
         self.is_unwritten
+    }
+
+    /// Returns whether appending this batch would create a segment, be it the first or a later one.
+    pub(crate) fn needs_segment(&self, header: &BatchHeader, now: Now) -> bool {
+        (self.log.as_ref()).map_or(self.is_unwritten, |log| log.would_roll(header, now.wall))
     }
 
     /// Returns whether the log has failed or was closed.

@@ -223,6 +223,13 @@ impl Log {
         appended
     }
 
+    /// Returns whether appending this batch next would start a new segment. The rare roll for
+    /// exhausted relative offsets is missed if the batch has no offsets yet.
+    pub fn would_roll(&self, header: &BatchHeader, now: WallClockMs) -> bool {
+        let (pending, is_held) = (Pending::default(), self.holds_early_rolls);
+        (self.active).must_roll(&self.config, header, pending, now, is_held)
+    }
+
     /// Writes batches with assigned offsets, rolling segments as needed.
     fn append_prepared(
         &mut self,

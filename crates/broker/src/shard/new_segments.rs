@@ -1,0 +1,174 @@
+//! Limits the segments that one round creates, so that a request for thousands of unwritten logs
+//! does not stall the other partitions of the shard.
+//!
+//! # Invariant
+//! Once an append is left for the next round, so is everything behind it for the same partition.
+
+use std::collections::BTreeSet;
+
+use ottla_records::BatchHeader;
+use ottla_types::PartitionId;
+
+use super::Shard;
+use crate::{
+    mailbox::{FrameInput, Input, ProduceInput},
+    partition::Now,
+};
+
+/// The most segments that a round creates for producers, and the most for replication.
+const NEW_SEGMENTS_MAX: usize = 32;
+
+#[derive(Default)]
+struct Budget {
+    used: usize,
+    postponed: BTreeSet<PartitionId>,
+}
+
+impl Budget {
+    fn must_wait(&mut self, id: PartitionId, needs_segment: impl FnOnce() -> bool) -> bool {
+        if self.postponed.contains(&id) {
+            return true;
+        }
+        if !needs_segment() {
+            return false;
+        }
+        self.used += 1;
+        self.used > NEW_SEGMENTS_MAX && self.postponed.insert(id)
+    }
+}
+
+impl Shard {
+    pub(super) fn postpone_produces(&self, now: Now, produces: &mut Vec<ProduceInput>) {
+        if produces.len() <= NEW_SEGMENTS_MAX {
+            return;
+        }
+        let mut budget = Budget::default();
+        let later = Vec::from_iter(produces.extract_if(.., |it| {
+            budget.must_wait(it.id, || self.needs_segment(now, it.id, &it.header))
+        }));
+        if !later.is_empty() {
+            self.env.mailbox.put_back(Vec::new(), later);
+        }
+    }
+
+    /// To a follower, a postponed frame is like one that the network has delayed.
+    pub(super) fn postpone_frames(&self, now: Now, inputs: &mut [Input]) {
+        let count = |input: &Input| match input {
+            Input::Frames(frames) => frames.len(),
+            _ => 0,
+        };
+        if inputs.iter().map(count).sum::<usize>() <= NEW_SEGMENTS_MAX {
+            return;
+        }
+        let needs_segment = |frame: &FrameInput| {
+            let header = frame.records.first().map(|it| BatchHeader::parse(it));
+            matches!(header, Some(Ok(header)) if self.needs_segment(now, frame.id, &header))
+        };
+        let (mut budget, mut later) = (Budget::default(), Vec::new());
+        for input in inputs {
+            if let Input::Frames(frames) = input {
+                later.extend(
+                    frames.extract_if(.., |it| budget.must_wait(it.id, || needs_segment(it))),
+                );
+            }
+        }
+        if !later.is_empty() {
+            self.env.mailbox.put_back(later, Vec::new());
+        }
+    }
+
+    fn needs_segment(&self, now: Now, id: PartitionId, header: &BatchHeader) -> bool {
+        (self.partitions.get(&id)).is_some_and(|it| it.needs_segment(header, now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use ottla_replication::{FrameHeader, FrameKind};
+    use ottla_types::{BrokerId, LeaderEpoch, Offset};
+
+    use super::*;
+    use crate::{
+        lane::CreditGuard,
+        shard::testing::{Rig, batch, id, offsets, on, topic},
+    };
+
+    fn frame(partition: i32, has_records: bool) -> FrameInput {
+        let id = id(1, partition);
+        FrameInput {
+            id,
+            leader: BrokerId(2),
+            header: FrameHeader {
+                leader_epoch: LeaderEpoch::ZERO,
+                subscription: 0,
+                high_watermark: Offset::ZERO,
+                log_start_offset: Offset::ZERO,
+                kind: FrameKind::Marks,
+            },
+            records: Vec::from_iter(has_records.then(|| batch(id, (7, 0)).batch.freeze())),
+            cleaner_marks: Default::default(),
+            confirm: 0,
+            credit: CreditGuard {
+                bytes: 0,
+                out: Default::default(),
+            },
+        }
+    }
+
+    #[test]
+    fn x20_frames_beyond_the_limit_wait_with_those_behind_them() {
+        let mut rig = Rig::new(|_| {});
+        rig.apply(&topic(1, "t", 34, &on(1)));
+        let mailbox = std::sync::Arc::clone(&rig.shard.env.mailbox);
+        mailbox.post(Input::Frames((0..33).map(|at| frame(at, true)).collect()));
+        mailbox.post(Input::Frames((0..34).map(|at| frame(at, false)).collect()));
+        rig.step();
+        let Some(Input::Frames(left)) = mailbox.take().inputs.pop() else {
+            panic!("no frame was postponed");
+        };
+        let left = Vec::from_iter(left.iter().map(|it| (it.id, it.records.len())));
+        assert_eq!(left, [(id(1, 32), 1), (id(1, 32), 0)]);
+    }
+
+    #[test]
+    fn x20_a_round_creates_few_segments_and_keeps_the_order_of_batches() {
+        let mut rig = Rig::new(|config| {
+            // Every batch of the large topic needs a segment.
+            config.tune_log = Some(std::sync::Arc::new(|topic, _, log| {
+                if topic == "large" {
+                    log.segment_bytes = 100;
+                }
+            }));
+        });
+        rig.apply(&[ottla_metadata::Record::Config {
+            resource: ottla_metadata::ConfigResource::Topic("large".to_owned()),
+            key: "retention.ms".to_owned(),
+            value: Some("-1".to_owned()),
+        }]);
+        rig.apply(&topic(1, "large", 100, &on(1)));
+        rig.apply(&topic(2, "small", 1, &on(1)));
+        drop(rig.produce([batch(id(2, 0), (7, 0))]));
+        rig.settle();
+        let segments = |rig: &Rig| {
+            let paths = rig.files.paths(Path::new("/data")).into_iter();
+            paths
+                .filter(|it| it.extension().is_some_and(|it| it == "log"))
+                .count()
+        };
+        let to_all =
+            |rig: &Rig, sequence| rig.produce((0..100).map(|at| batch(id(1, at), (7, sequence))));
+        for (first, other) in [(0, 1), (2, 2)] {
+            let (before, request) = (segments(&rig), to_all(&rig, first));
+            let small = rig.produce([batch(id(2, 0), (7, other))]);
+            rig.step();
+            assert_eq!(segments(&rig) - before, 32);
+            assert_eq!(offsets(small), [i64::from(other)]);
+            let next = to_all(&rig, first + 1);
+            rig.settle();
+            assert_eq!(offsets(request), [i64::from(first); 100]);
+            assert_eq!(offsets(next), [i64::from(first + 1); 100]);
+        }
+    }
+}
