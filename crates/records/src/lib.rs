@@ -51,3 +51,4 @@ pub use rules::{InvalidBatch, ProduceRules, RecordError};
 pub use stamp::{stamp, stamp_log_append_time, stamp_max_timestamp};
 pub use stream::{BadBatch, StreamCheck};
 pub use validate::validate_client_batch;
+pub use varint::{read_i64 as read_varlong, write_i64 as write_varlong};

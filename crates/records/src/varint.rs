@@ -41,7 +41,7 @@ fn read_long_i32(bytes: &mut &[u8]) -> Option<i32> {
 
 /// Reads a varint of at most 64 bits from the front of `bytes`.
 #[inline]
-pub(crate) fn read_i64(bytes: &mut &[u8]) -> Option<i64> {
+pub fn read_i64(bytes: &mut &[u8]) -> Option<i64> {
     read_short(bytes)
         .map(i64::from)
         .or_else(|| read_long_i64(bytes))
@@ -65,7 +65,8 @@ fn read_long_i64(bytes: &mut &[u8]) -> Option<i64> {
     None
 }
 
-pub(crate) fn write_i64(out: &mut Vec<u8>, value: i64) {
+/// Appends `value` to `out` as a zigzag varint of at most ten bytes.
+pub fn write_i64(out: &mut Vec<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
     while rest >= 0x80 {
         out.push(rest.to_le_bytes()[0] | 0x80);

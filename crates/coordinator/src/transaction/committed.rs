@@ -12,6 +12,7 @@ use std::{
 };
 
 use ottla_budget::Tenant;
+use ottla_records::{read_varlong, write_varlong};
 use ottla_types::{ProducerId, WallClockMs};
 
 use super::metadata::{Producer, TxnMetadata, TxnState};
@@ -114,22 +115,12 @@ impl PackedId {
             txn.updated_at.0,
             txn.client_version.into(),
         ];
-        let (mut varints, mut len) = ([0; 10 * 10], 0u8);
+        let mut varints = Vec::with_capacity(10 * numbers.len());
         for number in numbers {
-            // Adding one gives -1 the shortest encoding.
-            let mut rest = number.wrapping_add(1).cast_unsigned();
-            loop {
-                let low = rest.to_le_bytes()[0] & 0x7f;
-                rest >>= 7;
-                varints[usize::from(len)] = if rest == 0 { low } else { low | 0x80 };
-                len += 1;
-                if rest == 0 {
-                    break;
-                }
-            }
+            write_varlong(&mut varints, number);
         }
-        let parts = [id.as_bytes(), &varints[..usize::from(len)], &[len]];
-        let bytes = parts.concat().into();
+        let len = u8::try_from(varints.len()).expect("ten varints take at most 100 bytes");
+        let bytes = [id.as_bytes(), &varints, &[len]].concat().into();
         PackedId { bytes, tenant }
     }
 
@@ -145,12 +136,8 @@ impl PackedId {
     }
 
     fn try_unpack(&self) -> Option<TxnMetadata> {
-        let varints = self.parts().1.split_inclusive(|byte| *byte < 0x80);
-        let mut numbers = varints.map(|varint| {
-            let add = |high: u64, byte: &u8| (high << 7) | u64::from(byte & 0x7f);
-            varint.iter().rfold(0, add).cast_signed().wrapping_sub(1)
-        });
-        let mut next = || numbers.next();
+        let mut varints = self.parts().1;
+        let mut next = || read_varlong(&mut varints);
         Some(TxnMetadata {
             producer: Producer::new(next()?, next()?.try_into().ok()?)?,
             previous: Producer::new(next()?, next()?.try_into().ok()?),
