@@ -29,7 +29,7 @@ Examples:
   ottla dump-log -o json data/orders-0/leader-epoch-checkpoint
 
 Files are recognized by their names: .log, .index, .timeindex, .txnindex, .snapshot, \
-.producers, cleaner-marks, leader-epoch-checkpoint; others are skipped.
+.producers, cleaner-marks, leader-epoch-checkpoint, partition.metadata; others are skipped.
 
 Exit codes: 0 all files are valid, 1 all are damaged or unreadable, 2 invalid arguments, \
 3 no such file, 4 some files are damaged or unreadable.";
@@ -160,6 +160,7 @@ enum Kind {
     Producers,
     CleanerMarks,
     Epochs,
+    PartitionMetadata,
 }
 
 /// Suffixes that a broker appends to a file during deletion, compaction or quarantine.
@@ -171,6 +172,9 @@ fn kind(name: &str) -> Option<Kind> {
     });
     if name == "leader-epoch-checkpoint" {
         return Some(Kind::Epochs);
+    }
+    if name == "partition.metadata" {
+        return Some(Kind::PartitionMetadata);
     }
     if name == "cleaner-marks" {
         return Some(Kind::CleanerMarks);
@@ -199,7 +203,7 @@ fn dump_file(dump: &mut Dump<'_>, path: &Path) -> Outcome {
         let message = format!("skipping {shown}: unrecognized file type");
         return Err(Failure::usage(message).hint(
             "supported: .log, .index, .timeindex, .txnindex, .snapshot, .producers, \
-             cleaner-marks and leader-epoch-checkpoint",
+             cleaner-marks, leader-epoch-checkpoint and partition.metadata",
         ));
     };
     dump.item(&Item::File { path: &shown })?;
@@ -218,6 +222,7 @@ fn dump_file(dump: &mut Dump<'_>, path: &Path) -> Outcome {
             native::cleaner_marks,
         ),
         Kind::Epochs => state::epochs(dump, path),
+        Kind::PartitionMetadata => state::partition_metadata(dump, path),
     };
     let contents = dumped.map_err(|failure| match failure.exit {
         Exit::BrokenPipe => failure,

@@ -39,6 +39,9 @@ pub(super) enum Item<'a> {
         epoch: i32,
         start_offset: i64,
     },
+    Topic {
+        topic_id: String,
+    },
     /// A corruption or inconsistency, and its position in the file.
     Problem {
         position: u64,
@@ -158,6 +161,7 @@ impl Item<'_> {
                 epoch,
                 start_offset,
             } => writeln!(out, "  epoch {epoch} from offset {start_offset}"),
+            Item::Topic { topic_id } => writeln!(out, "  topic id {topic_id}"),
             Item::Problem { position, message } => {
                 writeln!(out, "  DAMAGED at {position}: {}", one_line(message))
             }

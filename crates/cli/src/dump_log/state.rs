@@ -1,8 +1,9 @@
-//! Dumps producer state snapshots and `leader-epoch-checkpoint` files.
+//! Dumps producer state snapshots, `leader-epoch-checkpoint` and `partition.metadata`.
 
 use std::path::Path;
 
 use bytes::Buf as _;
+use ottla_types::TopicId;
 
 use super::{
     Dump,
@@ -98,6 +99,27 @@ pub(super) fn epochs(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
         let announced = crate::items::or_dash(announced);
         let message = format!("expected {announced} entries, found {}", contents.items);
         dump.problem(2, message)?;
+    }
+    Ok(contents)
+}
+
+pub(super) fn partition_metadata(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
+    let mut contents = Contents::default();
+    let bytes = read_small(path, FILE_BYTES_MAX)?.unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let value = |key| {
+        let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
+        pairs.find_map(|(name, value)| (name.trim() == key).then(|| value.trim()))
+    };
+    let topic_id = value("topic_id").and_then(|id| id.parse::<TopicId>().ok());
+    match (value("version"), topic_id) {
+        (Some("0"), Some(topic_id)) => {
+            contents.items = 1;
+            let topic_id = topic_id.to_string();
+            dump.item(&Item::Topic { topic_id })?;
+        }
+        (Some("0"), None) => dump.problem(0, "no valid topic id")?,
+        _ => dump.problem(0, "not version 0")?,
     }
     Ok(contents)
 }

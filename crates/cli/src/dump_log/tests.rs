@@ -64,6 +64,18 @@ const LOG: &str = "00000000000000000000.log";
 const INDEX: &str = "00000000000000000000.index";
 
 #[test]
+fn partition_metadata_shows_its_topic_id() {
+    let dump = |text: &str| dumped(&[("partition.metadata", text.as_bytes())]);
+    let (items, exit) = dump("version: 0\ntopic_id: b8tRS7h4TJ2Vt43Dp85v2A");
+    assert_eq!(exit, None);
+    let topic_id = &of_type(&items, "topic")[0]["topic_id"];
+    assert_eq!(topic_id, "b8tRS7h4TJ2Vt43Dp85v2A");
+    for damaged in ["", "version: 0\ntopic_id: b8tRS7"] {
+        assert_eq!(dump(damaged).1, Some(Exit::Failed));
+    }
+}
+
+#[test]
 fn a_valid_segment_shows_every_record() {
     let (items, exit) = dumped(&[(LOG, &segment())]);
     assert_eq!(exit, None);
