@@ -57,6 +57,7 @@ The exit code is 1 if any record failed. Ctrl-C prints the results so far and ex
 /// send schedule.
 const IN_FLIGHT_AT_RATE: usize = 1_000_000;
 const IN_FLIGHT: usize = 50_000;
+const LINGER: Duration = Duration::from_millis(5);
 /// The highest in-flight limit of a replay connection, which the client's send queue can hold.
 const REPLAY_IN_FLIGHT_MAX: usize = 1_000;
 /// The default of `socket.request.max.bytes`.
@@ -93,9 +94,9 @@ pub struct BenchArguments {
     record_bytes: usize,
     #[command(flatten)]
     batching: Batching,
-    /// Maximum time to wait for a batch to fill
-    #[arg(long, value_name = "DURATION", default_value = "5ms", value_parser = parse_duration)]
-    linger: Duration,
+    /// Maximum time to wait for a batch to fill; not for replay (default: 5ms)
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    linger: Option<Duration>,
     /// Disable idempotence; retries may duplicate or reorder records
     #[arg(long)]
     no_idempotence: bool,
@@ -200,8 +201,21 @@ impl BenchArguments {
         records.unwrap_or(0).max(1)
     }
 
-    fn check_replay(&self) -> Outcome {
-        let message = if self.in_flight() > REPLAY_IN_FLIGHT_MAX {
+    fn linger(&self) -> Duration {
+        match self.workload {
+            Workload::Replay => Duration::ZERO,
+            _ => self.linger.unwrap_or(LINGER),
+        }
+    }
+
+    fn check(&self) -> Outcome {
+        let message = if self.duration.is_zero() {
+            "--duration must be more than zero".to_owned()
+        } else if self.workload != Workload::Replay {
+            return Ok(());
+        } else if self.linger.is_some() {
+            "--linger does not apply to replay, whose batches are ready-made".to_owned()
+        } else if self.in_flight() > REPLAY_IN_FLIGHT_MAX {
             format!("--in-flight is at most {REPLAY_IN_FLIGHT_MAX} for replay")
         } else if self.batching.batch_bytes.max(self.record_bytes) > REPLAY_BYTES_MAX {
             format!("--batch-bytes and --record-bytes are at most {REPLAY_BYTES_MAX} for replay")
@@ -234,7 +248,7 @@ impl BenchArguments {
             .config(client_config(&self.common.connection)?);
         let request_bytes = self.record_bytes.saturating_add(OVERHEAD_BYTES);
         config.idempotent &= !self.no_idempotence;
-        config.linger = self.linger;
+        config.linger = self.linger();
         config.request_bytes_max = config.request_bytes_max.max(request_bytes);
         config.buffer_bytes = config.buffer_bytes.max(request_bytes.saturating_mul(2));
         config.delivery_timeout = self.common.connection.timeout;
@@ -245,9 +259,7 @@ impl BenchArguments {
 }
 
 pub(crate) async fn run(arguments: BenchArguments) -> Outcome {
-    if arguments.workload == Workload::Replay {
-        arguments.check_replay()?;
-    }
+    arguments.check()?;
     let session = Session::open(&arguments.common).await?;
     // Create the plot file first, so that a bad path fails before the benchmark runs.
     let plot = arguments.plot.as_ref().map(|path| {
@@ -330,5 +342,36 @@ fn failure(error: BenchError) -> Failure {
             failure.hint("`ottla cluster describe` shows which brokers are up")
         }
         BenchError::Thread(_) => failure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    #[test]
+    fn arguments_without_an_effect_are_refused() {
+        let check = |line: &str| {
+            let command = BenchArguments::augment_args(clap::Command::new("bench"));
+            let matches = command
+                .no_binary_name(true)
+                .get_matches_from(line.split(' '));
+            let checked = BenchArguments::from_arg_matches(&matches).unwrap().check();
+            checked.map_err(|failure| failure.to_string())
+        };
+        assert_eq!(
+            [check("replay"), check("produce --linger 5ms")],
+            [Ok(()), Ok(())]
+        );
+        assert!(
+            check("replay --linger 5ms")
+                .unwrap_err()
+                .contains("--linger")
+        );
+        for line in ["replay -d 0s", "produce -d 0s"] {
+            assert!(check(line).unwrap_err().contains("--duration"));
+        }
     }
 }

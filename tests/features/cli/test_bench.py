@@ -50,3 +50,9 @@ def test_replay_writes_whole_batches_to_every_partition(world: World, acks: str)
 def test_replay_reports_an_error_code(world: World) -> None:
     done = world.run("bench", "replay", *_SHORT, "--rate", 1000, "--config", "max.message.bytes=1000", exit=1)
     contains(done.err, ["records failed", "MESSAGE_TOO_LARGE"], "a batch over the topic's limit")
+
+
+@pytest.mark.full
+def test_replay_explains_why_a_compacted_topic_refuses_it(world: World) -> None:
+    done = world.run("bench", "replay", *_SHORT, "--rate", 1000, "--config", "cleanup.policy=compact", exit=1)
+    contains(done.err, ["INVALID_RECORD", "no key"], "records without a key")

@@ -4,6 +4,7 @@ use std::{fs::File, io::Write as _};
 
 use clap::ValueEnum;
 use ottla_bench::{Report, plot};
+use ottla_client::ErrorCode;
 use serde::Serialize;
 
 use super::{BenchArguments, Workload, topic::BenchTopic};
@@ -54,7 +55,7 @@ impl<'a> Summary<'a> {
             acks: name(arguments.batching.acks),
             compression: name(arguments.batching.compression),
             batch_bytes: arguments.batching.batch_bytes,
-            linger_ms: arguments.linger.as_millis(),
+            linger_ms: arguments.linger().as_millis(),
             requests_per_s: (arguments.workload == Workload::Replay)
                 .then(|| report.records_per_s / arguments.request_records() as f64),
             report,
@@ -133,6 +134,12 @@ impl<'a> Summary<'a> {
                 "ottla: {} records failed; first error: {failure}",
                 report.failed
             );
+            if failure.contains(&ErrorCode::InvalidRecord.to_string()) {
+                eprintln!(
+                    "  the records have no key and no schema: use a topic that is neither \
+                     compacted nor validated"
+                );
+            }
         }
         if report.missed as f64 > MISSED_MAX * (report.missed + report.records) as f64 {
             eprintln!(
