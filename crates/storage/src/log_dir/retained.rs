@@ -4,6 +4,7 @@
 //! # Invariants
 //! * A retained log is intact only if its segments have the size that was recorded at the deletion.
 //! * After a crash during a rename the records are under one of the two names.
+//! * A log is never restored and disposed of at the same time.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -35,6 +36,8 @@ pub struct RetainedLog {
     pub size_bytes: u64,
     /// See [`FinalState::keep_ms_max`].
     pub keep_ms_max: u64,
+    /// Whether a thread is restoring it or disposing of it.
+    is_busy: bool,
 }
 
 pub(super) type RetainedLogs = Mutex<BTreeMap<PartitionId, RetainedLog>>;
@@ -45,6 +48,7 @@ impl RetainedLog {
             topic: topic.to_owned(),
             size_bytes: saved.map_or(0, |(_, size_bytes)| size_bytes),
             keep_ms_max: saved.map_or(u64::MAX, |(state, _)| state.keep_ms_max),
+            is_busy: false,
         }
     }
 }
@@ -103,6 +107,31 @@ impl LogDir {
         id: PartitionId,
         current: LeaderEpoch,
     ) -> Result<(), LogError> {
+        let restored = self.unless_busy(id, || self.restore_claimed(topic, id, current));
+        // The transient error makes the caller try again.
+        restored.unwrap_or(Err(DiskError::TooManyFiles.into()))
+    }
+
+    /// Runs `change`, or returns `None` if another thread is changing this retained log.
+    fn unless_busy<T>(&self, id: PartitionId, change: impl FnOnce() -> T) -> Option<T> {
+        let set_busy = |is_busy| {
+            let mut logs = self.retained.lock();
+            Some(std::mem::replace(&mut logs.get_mut(&id)?.is_busy, is_busy))
+        };
+        let was_busy = set_busy(true);
+        let result = (was_busy != Some(true)).then(change);
+        if was_busy == Some(false) {
+            set_busy(false);
+        }
+        result
+    }
+
+    fn restore_claimed(
+        &self,
+        topic: &str,
+        id: PartitionId,
+        current: LeaderEpoch,
+    ) -> Result<(), LogError> {
         let Some(directory) = self.retained_directory(id) else {
             return Ok(());
         };
@@ -117,15 +146,21 @@ impl LogDir {
                 self.retained.lock().remove(&id);
                 return Ok(self.record_return(topic, id.partition, current, UNDELETED)?);
             }
-            Ok(self.dispose_retained(id, Disposal::KeepAsStray)?)
+            Ok(self.dispose_claimed(id, Disposal::KeepAsStray)?)
         })
     }
 
     /// Ends the retention of a log. After [`Disposal::Delete`], call [`LogDir::purge_deleted`].
+    /// Does nothing while the log is being restored.
     ///
     /// # Errors
     /// The log directory cannot be changed. The call can be repeated.
     pub fn dispose_retained(&self, id: PartitionId, disposal: Disposal) -> Result<(), DiskError> {
+        let disposed = self.unless_busy(id, || self.dispose_claimed(id, disposal));
+        disposed.unwrap_or(Ok(()))
+    }
+
+    fn dispose_claimed(&self, id: PartitionId, disposal: Disposal) -> Result<(), DiskError> {
         self.state.ensure_online()?;
         let Some(log) = self.retained.lock().get(&id).cloned() else {
             return Ok(());

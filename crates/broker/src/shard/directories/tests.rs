@@ -1,6 +1,7 @@
 //! Tests of large topics whose metadata changes while their directories are created or removed.
 
 use ottla_metadata::{DeleteDelay, Deletion, PartitionRecord, Record, RetainedTopic};
+use ottla_storage::{Disposal, testing::Faults};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex, WallClockMs};
 
 use super::*;
@@ -164,4 +165,33 @@ fn a_clean_shutdown_completes_the_jobs_that_have_not_begun() {
     let syncs = files.syncs();
     std::iter::from_fn(|| disk.flush_pool.take()).for_each(|job| job());
     assert_eq!(files.syncs(), syncs);
+}
+
+#[test]
+fn p39_a_purge_leaves_a_log_alone_while_it_is_restored() {
+    let mut rig = written();
+    rig.apply(&retain(1, "t"));
+    rig.settle();
+    rig.apply(&topic(1, "t", MANY, &on(1)));
+    let disk = Arc::clone(&rig.parts.disks[0]);
+    rig.files.set_faults(Faults {
+        hold_syncs: true,
+        ..Faults::default()
+    });
+    let job = std::thread::spawn(disk.flush_pool.take().unwrap());
+    let is_temporary = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "tmp");
+    while !rig.files.paths("/data".as_ref()).iter().any(is_temporary) {
+        assert!(!job.is_finished());
+        std::thread::yield_now();
+    }
+    rig.apply(&purge(1));
+    for at in 0..MANY {
+        let disposed = disk.log_dir.dispose_retained(id(1, at), Disposal::Delete);
+        disposed.unwrap();
+    }
+    rig.files.set_faults(Faults::default());
+    job.join().unwrap();
+    rig.settle();
+    assert!(!disk.log_dir.failed());
+    assert_eq!(rig.directories(""), rig.directories("-delete"));
 }
