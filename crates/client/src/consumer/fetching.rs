@@ -94,7 +94,8 @@ impl Consumer {
             .collect()
     }
 
-    /// Refreshes the metadata when a fetch is overdue, and disconnects if the leader has changed.
+    /// Refreshes the metadata when a fetch is overdue, and disconnects if its partitions must now
+    /// be fetched from another broker.
     pub(super) fn probe_stalled_fetches(&mut self, now: Instant) {
         let metadata = self.cluster.metadata();
         let mut deposed = Vec::new();
@@ -103,9 +104,11 @@ impl Consumer {
                 continue;
             }
             let moved = in_flight.partitions.iter().any(|partition| {
-                metadata
-                    .leader(partition)
-                    .is_some_and(|leader| leader != *broker)
+                let source = match self.partitions.get(partition) {
+                    Some(state) => source(partition, state, &metadata, now),
+                    None => metadata.leader(partition),
+                };
+                source.is_some_and(|source| source != *broker)
             });
             if moved {
                 deposed.extend(in_flight.address.clone());
@@ -176,6 +179,11 @@ impl Consumer {
             state.log_start_offset = data.log_start_offset.or(state.log_start_offset);
             if let Some(preferred) = data.preferred {
                 state.preferred = Some((preferred, now + config.client.metadata_max_age));
+                // Until the broker's address is known, each fetch goes to the leader again.
+                if !self.cluster.metadata().brokers.contains_key(&preferred) {
+                    state.not_before = Some(now + config.client.retry_backoff);
+                    self.cluster.request_refresh();
+                }
                 return;
             }
             let read_committed = config.isolation == IsolationLevel::ReadCommitted;

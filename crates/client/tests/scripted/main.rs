@@ -9,5 +9,6 @@ mod idling;
 mod joining;
 mod losing;
 mod producing;
+mod redirects;
 mod seeking;
 mod transacting;
