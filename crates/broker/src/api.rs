@@ -198,15 +198,26 @@ pub enum Isolation {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reader {
-    /// A consumer: reads committed records from the leader.
+    /// A consumer: reads committed records from the leader or an in-sync follower (KIP-392).
     Consumer {
-        /// The consumer's `client.rack`, if set.
-        rack: Option<String>,
+        /// Set if the leader should redirect the consumer to a follower in this rack.
+        rack: Option<ClientRack>,
     },
+    /// A consumer that predates KIP-392: reads committed records from the leader only.
+    LeaderConsumer,
     /// A debugging consumer (replica id -2): reads any replica up to its log end.
     Debug,
     /// A coordinator in this process: reads any replica up to that replica's high watermark.
     LocalReplica,
+}
+
+/// Where a consumer is, and how it reaches the brokers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientRack {
+    /// The consumer's `client.rack`.
+    pub name: String,
+    /// The listener that the consumer connected to. A follower without it is unreachable.
+    pub listener: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -272,6 +283,18 @@ pub struct FetchedPartition {
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// Aborted transactions among the records (`read_committed` only).
     pub aborted: Vec<AbortedTransaction>,
+    pub source: FetchSource,
+}
+
+/// The replica that serves a fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchSource {
+    /// This broker, as the leader.
+    Leader,
+    /// This broker, as a follower.
+    Follower,
+    /// The preferred read replica, where the consumer should fetch instead. There are no records.
+    Redirect(BrokerId),
 }
 
 #[derive(Clone, Debug)]

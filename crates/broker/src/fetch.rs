@@ -9,25 +9,25 @@
 
 pub(crate) mod ranges;
 mod reading;
+mod redirect;
 mod residency;
 
 use std::sync::{Arc, atomic::Ordering};
 
 use futures::future::join_all;
 
-use ottla_metadata::Image;
 use ottla_mutants::{Mutant, active};
 use ottla_replication::lineage::{self, Position};
 use ottla_types::Offset;
 
 use crate::{
     api::{
-        FetchError, FetchPartition, FetchRequest, FetchResult, FetchedPartition, FetchedRecords,
-        Isolation, NotServed, Reader,
+        FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition,
+        FetchedRecords, Isolation, NotServed, Reader, ReplicaRole,
     },
     confirm::CONFIRMATION_WAIT,
-    handle::BrokerHandle,
-    view::{PartitionHandle, PartitionRegistry, View, Waiter},
+    handle::{BrokerHandle, Shared},
+    view::{PartitionHandle, View, Waiter},
 };
 
 use reading::{Read, ReadLimits, ReadMode};
@@ -35,7 +35,7 @@ use reading::{Read, ReadLimits, ReadMode};
 /// The result of checking one fetched partition against its published view.
 #[derive(Clone)]
 enum ReadPlan {
-    /// The partition has an error or a diverging epoch, which is returned without waiting.
+    /// The partition has an error, a diverging epoch or a redirect, which is returned immediately.
     Done(Result<FetchedPartition, FetchError>),
     /// The fetch offset is valid, but no records are available yet.
     Empty(FetchedPartition),
@@ -76,10 +76,22 @@ impl BrokerHandle {
             .collect();
         let mut responses = self.fetch_by_deadline(&request, &handles).await;
         self.confirm_out_of_range(&request, &mut responses).await;
-        for response in &mut responses {
-            if let Err(error) = &mut response.result {
-                *error = self.unless_removed(response.id, error.clone());
+        let is_consumer = matches!(request.reader, Reader::Consumer { .. });
+        let mut has_follower = false;
+        for (handle, response) in handles.iter().zip(&mut responses) {
+            match &mut response.result {
+                Ok(fetched) => has_follower |= fetched.source == FetchSource::Follower,
+                Err(error) => {
+                    if is_consumer && let Some(handle) = handle {
+                        let view = handle.view.load();
+                        *error = redirect::consumer_error(&view, self.broker_id(), error.clone());
+                    }
+                    *error = self.unless_removed(response.id, error.clone());
+                }
             }
+        }
+        if has_follower && is_consumer {
+            self.finish_follower_reads(&handles, &mut responses);
         }
         if !matches!(request.reader, Reader::LocalReplica) {
             self.record_metrics(&handles, &responses);
@@ -135,7 +147,7 @@ impl BrokerHandle {
     /// deposed leader may lack committed records, and the consumer would reset its offset and skip
     /// them (P-29).
     async fn confirm_out_of_range(&self, request: &FetchRequest, responses: &mut [FetchResult]) {
-        if !matches!(request.reader, Reader::Consumer { .. }) {
+        if matches!(request.reader, Reader::Debug | Reader::LocalReplica) {
             return;
         }
         let requested = request.partitions.iter().zip(responses);
@@ -195,7 +207,7 @@ impl BrokerHandle {
         request: &FetchRequest,
         handles: &[Option<Arc<PartitionHandle>>],
     ) -> (Vec<FetchResult>, bool) {
-        let plans: Vec<ReadPlan> = request
+        let mut plans: Vec<ReadPlan> = request
             .partitions
             .iter()
             .zip(handles)
@@ -204,6 +216,9 @@ impl BrokerHandle {
                 None => ReadPlan::Done(Err(self.not_hosted(partition.id).into())),
             })
             .collect();
+        if let Reader::Consumer { rack: Some(rack) } = &request.reader {
+            self.redirect(rack, request, handles, &mut plans);
+        }
         let urgent = plans.iter().any(|plan| matches!(plan, ReadPlan::Done(_)));
         let readable = plans
             .iter()
@@ -267,19 +282,24 @@ fn plan(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHa
     let view = handle.view.load();
     match check(&view, request, partition) {
         Err(error) => ReadPlan::Done(Err(error)),
+        Ok(())
+            if view.role == ReplicaRole::Follower
+                && matches!(request.reader, Reader::Consumer { .. }) =>
+        {
+            redirect::plan_on_follower(view, request, partition)
+        }
         Ok(()) => plan_range(view, request, partition),
     }
 }
 
-/// Reads one partition into memory on the calling thread, without waiting for new records.
+/// Reads one partition for a consumer into memory on the calling thread, without waiting.
 pub(crate) fn fetch_now(
-    registry: &PartitionRegistry,
-    image: &Image,
+    shared: &Shared,
     request: &FetchRequest,
     partition: &FetchPartition,
 ) -> Result<FetchedPartition, FetchError> {
-    let Some(handle) = registry.get(partition.id) else {
-        return Err(NotServed::not_hosted(image, partition.id).into());
+    let Some(handle) = shared.registry.get(partition.id) else {
+        return Err(NotServed::not_hosted(&shared.image.load(), partition.id).into());
     };
     let plans = vec![plan(request, partition, &handle)];
     let limits = ReadLimits {
@@ -289,7 +309,9 @@ pub(crate) fn fetch_now(
     };
     let read = reading::read_all(&plans, &limits, ReadMode::Copied);
     let result = read.and_then(|mut read| read.results.pop());
-    result.unwrap_or(Err(FetchError::ShuttingDown))
+    let result = result.unwrap_or(Err(FetchError::ShuttingDown));
+    let local = shared.config.broker_id;
+    result.map_err(|error| redirect::consumer_error(&handle.view.load(), local, error))
 }
 
 /// Checks that the replica is online and that its role and leader epoch permit the fetch.
@@ -303,7 +325,8 @@ fn check(
     }
     let epoch = partition.current_leader_epoch;
     Ok(match request.reader {
-        Reader::Consumer { .. } => view.check_leader(epoch),
+        Reader::Consumer { .. } if view.role == ReplicaRole::Follower => view.check_epoch(epoch),
+        Reader::Consumer { .. } | Reader::LeaderConsumer => view.check_leader(epoch),
         Reader::Debug | Reader::LocalReplica => view.check_epoch(epoch),
     }?)
 }
@@ -313,7 +336,7 @@ fn plan_range(view: Arc<View>, request: &FetchRequest, partition: &FetchPartitio
         Reader::Debug => view.log_end_offset,
         Reader::Consumer { .. } if active(Mutant::FetchBeyondHighWatermark) => view.log_end_offset,
         Reader::LocalReplica => view.high_watermark,
-        Reader::Consumer { .. } => match request.isolation {
+        Reader::Consumer { .. } | Reader::LeaderConsumer => match request.isolation {
             Isolation::ReadUncommitted => view.high_watermark,
             Isolation::ReadCommitted => view.last_stable_offset(),
         },
@@ -365,6 +388,10 @@ impl View {
             records: FetchedRecords::Empty,
             diverging: None,
             aborted: Vec::new(),
+            source: match self.role {
+                ReplicaRole::Leader => FetchSource::Leader,
+                ReplicaRole::Follower | ReplicaRole::Offline => FetchSource::Follower,
+            },
         }
     }
 }

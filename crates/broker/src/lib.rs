@@ -59,10 +59,10 @@ mod vital;
 mod worker_pool;
 
 pub use api::{
-    Acks, BrokerState, DeleteRecordsError, DescribeProducersError, FetchError, FetchPartition,
-    FetchRequest, FetchResult, FetchedPartition, FetchedRecords, FoundOffset, Isolation,
-    LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery, ProduceEntry, ProduceError,
-    Produced, Reader, ReplicaRole, ReplicaStatus,
+    Acks, BrokerState, ClientRack, DeleteRecordsError, DescribeProducersError, FetchError,
+    FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition, FetchedRecords,
+    FoundOffset, Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery,
+    ProduceEntry, ProduceError, Produced, Reader, ReplicaRole, ReplicaStatus,
 };
 pub use append_condition::{AppendCondition, VerificationGuard};
 pub use assembly::StartError;

@@ -322,6 +322,7 @@ mod tests {
                 stalled: false,
             },
             confirm: 0,
+            serves_from: None,
         };
         let mailbox = Mailbox::new(100, 10);
         let taken = |acks: &[AckInput]| {

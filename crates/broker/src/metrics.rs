@@ -79,6 +79,10 @@ counters! {
     messages_in,
     /// Batches appended for producers.
     batches_in,
+    /// The part of `bytes_out` that was served as a follower.
+    follower_bytes_out,
+    /// Fetched partitions that were redirected to a follower in the consumer's rack.
+    fetch_redirects,
     /// Bytes appended as follower.
     replication_bytes_in,
     /// Bytes sent to followers.

@@ -15,6 +15,7 @@ mod lead;
 mod log_start;
 mod produce;
 mod publish;
+mod read_replica;
 mod teardown;
 mod throttling;
 mod transactions;
@@ -47,7 +48,7 @@ use crate::{
     mailbox::RecoveredLog,
     metrics::TopicMetrics,
     settings::TopicSettings,
-    view::PartitionHandle,
+    view::{PartitionHandle, ReadReplicas},
 };
 
 use confirm::Confirmations;
@@ -98,6 +99,7 @@ pub(crate) struct Partition {
     sessions: BrokerMap<Session>,
     confirmations: Confirmations,
     follower: FollowerState,
+    read_replicas: ReadReplicas,
     changes: Changes,
     idle: bool,
     /// Whether the shard has the partition among those that get timer ticks.
@@ -120,6 +122,8 @@ struct Metadata {
     imported_epoch: Option<LeaderEpoch>,
     /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
     is_electable: bool,
+    /// Whether this replica may serve consumers as a follower.
+    may_serve: bool,
     /// Whether the topic is internal, and so replicates on a nearly full disk (G-11).
     is_internal: bool,
 }
@@ -192,6 +196,7 @@ impl Partition {
             sessions: BrokerMap::default(),
             confirmations: Confirmations::default(),
             follower: FollowerState::default(),
+            read_replicas: ReadReplicas::default(),
             changes: Changes {
                 view: true,
                 ..Changes::default()
@@ -275,6 +280,7 @@ impl Partition {
         self.metadata.last_unclean_epoch = record.last_unclean_epoch;
         self.metadata.is_electable = record.isr.contains(&env.config.broker_id)
             || record.elr.contains(&env.config.broker_id);
+        self.metadata.may_serve = read_replica::may_serve(image, record, env.config.broker_id);
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
         let quarantine_damage = self.may_quarantine_damage(env, record);
@@ -447,6 +453,7 @@ impl Partition {
         if std::mem::take(&mut self.changes.marks) {
             self.send_marks();
         }
+        self.refresh_read_replicas(env);
         self.send_ack(env);
         self.refresh_transactions();
         // Publish before responding, so that a client can immediately read its acknowledged

@@ -229,6 +229,7 @@ fn ack_input(lane: &Lane, ack: &Ack) -> Option<AckInput> {
             stalled: ack.stalled,
         },
         confirm: ack.confirm,
+        serves_from: ack.serves_from.and_then(Offset::new),
     })
 }
 

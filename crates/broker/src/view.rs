@@ -9,7 +9,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
@@ -51,6 +51,22 @@ pub(crate) struct View {
     /// Whether the log has corrupt records that no other replica is known to have.
     pub(crate) has_lost_records: bool,
     pub(crate) transactions: TransactionView,
+    pub(crate) read_replicas: ReadReplicas,
+}
+
+/// The followers that serve consumers (KIP-392), as far as this replica knows.
+#[derive(Clone, Default)]
+pub(crate) struct ReadReplicas {
+    /// The first offset that this replica serves as a follower, if it does.
+    pub(crate) serves_from: Option<Offset>,
+    /// The same for each follower. Set only on a leader with a replica selector.
+    pub(crate) offers: Option<Arc<[(BrokerId, Offset)]>>,
+}
+
+impl ReadReplicas {
+    pub(crate) fn offers(&self) -> &[(BrokerId, Offset)] {
+        self.offers.as_deref().unwrap_or_default()
+    }
 }
 
 /// The published transaction state of a replica.
@@ -202,6 +218,8 @@ pub(crate) struct PartitionHandle {
     pub(crate) producer_count: AtomicUsize,
     /// The same for its segments.
     pub(crate) segment_count: AtomicUsize,
+    /// The monotonic time until which a follower keeps its page cache, because it has consumers.
+    pub(crate) keep_cache_until_ms: AtomicU64,
     /// The waiting fetches, each with this partition's index in its request.
     waiters: Mutex<Vec<(Arc<Waiter>, usize)>>,
     has_waiters: AtomicBool,
@@ -229,6 +247,7 @@ impl PartitionHandle {
             view: PublishedView::default(),
             producer_count: AtomicUsize::new(0),
             segment_count: AtomicUsize::new(0),
+            keep_cache_until_ms: AtomicU64::new(0),
             waiters: Mutex::new(Vec::new()),
             has_waiters: AtomicBool::new(false),
         }

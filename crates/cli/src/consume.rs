@@ -105,6 +105,9 @@ pub struct ConsumeArguments {
     /// Skip aborted and open transactions (isolation.level=read_committed)
     #[arg(long)]
     read_committed: bool,
+    /// Read from replicas in this rack, if the brokers have a replica selector (client.rack)
+    #[arg(long, value_name = "RACK")]
+    rack: Option<String>,
     /// Output format of each record
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Value)]
     output: Output,
@@ -197,6 +200,7 @@ pub(crate) async fn run(mut arguments: ConsumeArguments) -> Outcome {
 fn consumer_config(arguments: &ConsumeArguments) -> Outcome<ConsumerConfig> {
     let mut config = ConsumerConfig::new(client_config(&arguments.connection)?);
     config.group_id.clone_from(&arguments.group);
+    config.rack.clone_from(&arguments.rack);
     config.isolation = arguments.isolation();
     // Commit manually, so that only printed records are committed.
     config.auto_commit = None;

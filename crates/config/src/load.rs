@@ -353,6 +353,7 @@ controller.listener.names=CONTROLLER
                  super.users=User:a,User:b",
                 "semicolon",
             ),
+            ("replica.selector.class=com.example.Selector", "by rack"),
             ("remote.log.storage.system.enable=true", "tiering"),
             ("log.cleanup.policy=purge", "purge"),
             ("log.dirs=/a,/b", "one directory"),

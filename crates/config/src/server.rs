@@ -227,6 +227,8 @@ pub struct ReplicationConfig {
     pub replica_lag_time_max_ms: u64,
     /// `ottla.replication.window.bytes`.
     pub replication_window_bytes: usize,
+    /// Whether `replica.selector.class` makes leaders redirect consumers to their rack (KIP-392).
+    pub is_rack_aware: bool,
 }
 
 /// Thread pool sizes. Zero derives the size from the number of cores.

@@ -82,6 +82,7 @@ impl ServerConfig {
             replication: ReplicationConfig {
                 replica_lag_time_max_ms: values.number("replica.lag.time.max.ms"),
                 replication_window_bytes: values.number("ottla.replication.window.bytes"),
+                is_rack_aware: values.is_rack_aware()?,
             },
             threads: ThreadConfig {
                 shards: values.number("ottla.shards"),
@@ -124,6 +125,19 @@ impl Values<'_> {
     /// Parses a numeric setting, returning `None` if it is left at its automatic default.
     pub(crate) fn optional<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
         self.0.value(key)?.parse().ok()
+    }
+
+    fn is_rack_aware(&self) -> Result<bool, ConfigError> {
+        const KEY: &str = "replica.selector.class";
+        const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+        match self.0.non_empty(KEY) {
+            None => Ok(false),
+            Some(RACK_AWARE) => Ok(true),
+            Some(_) => {
+                let reason = "Java classes cannot be loaded; only the selector by rack is built in";
+                Err(self.0.error(KEY, reason).accepted(RACK_AWARE))
+            }
+        }
     }
 
     pub(crate) fn roles(&self) -> Result<Roles, ConfigError> {

@@ -91,6 +91,11 @@ impl Follower {
         matches!(self.phase, Phase::Subscribed { .. })
     }
 
+    /// Returns whether the leader has accepted the subscription, which proves that the logs match.
+    pub fn is_accepted(&self) -> bool {
+        self.phase == Phase::Subscribed { accepted: true }
+    }
+
     /// Subscribes if the newly connected stream goes to this partition's leader.
     pub(crate) fn on_link_up(&mut self, leader: BrokerId, effects: &mut Vec<Effect>) {
         if self.leader == Some(leader) {

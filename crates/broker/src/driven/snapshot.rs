@@ -94,11 +94,6 @@ impl DrivenBroker {
             isolation,
             reader: Reader::Consumer { rack: None },
         };
-        fetch_now(
-            &self.parts.shared.registry,
-            &self.parts.shared.image.load(),
-            &request,
-            partition,
-        )
+        fetch_now(&self.parts.shared, &request, partition)
     }
 }

@@ -45,6 +45,8 @@ pub(crate) struct AckInput {
     pub(crate) report: FollowerReport,
     /// The latest leadership confirmation round that the follower has received.
     pub(crate) confirm: u64,
+    /// The first offset that the follower serves to consumers, if it does.
+    pub(crate) serves_from: Option<Offset>,
 }
 
 /// A follower's request to stream a partition from its log end offset.

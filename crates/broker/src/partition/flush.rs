@@ -1,6 +1,8 @@
 //! Log flushing with group commit: one flush per log is in flight, and the next starts when it
 //! completes.
 
+use std::sync::atomic::Ordering;
+
 use ottla_storage::{FlushDone, FlushJob, Log};
 use ottla_types::{FlushMode, MonotonicMs};
 
@@ -40,9 +42,10 @@ impl Partition {
         if log.flushed_offset() >= log.log_end_offset() {
             self.flush.unflushed_since = None;
         }
-        // Only a leader has consumers.
+        // Free the page cache of a follower without consumers (ADR 42).
         if let Some(pages) = log.take_old_pages()
             && self.replica.follower().is_some()
+            && now.at.0 >= self.handle.keep_cache_until_ms.load(Ordering::Relaxed)
         {
             self.disk.io_pool.submit(|| pages.free());
         }

@@ -334,6 +334,7 @@ impl Partition {
             no_space: self.follower.no_space,
             stalled: self.disk.space.stalled(),
             confirm: self.follower.confirm_seen,
+            serves_from: self.read_replicas.serves_from.map(Offset::get),
             log_start_offset: Some(self.persisted_log_start().get()),
         };
         env.peers.fetchers.ack(leader, self.id, ack);

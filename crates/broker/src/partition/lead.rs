@@ -174,6 +174,7 @@ impl Partition {
         {
             return;
         }
+        session.serves_from = ack.serves_from;
         session.acknowledged(ack.report.log_end_offset, now.at);
         self.confirmations
             .record_echo(ack.report.broker_id, ack.confirm);

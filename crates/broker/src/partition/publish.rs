@@ -54,6 +54,7 @@ impl Partition {
                 .or_else(|| self.is_unwritten.then(|| self.disk.empty_reader.clone())),
             has_lost_records: self.damage.is_some_and(|damage| damage.is_last_copy),
             transactions: self.transactions.view.clone(),
+            read_replicas: self.read_replicas.clone(),
         };
         view.check();
         self.handle.view.store(Arc::new(view));

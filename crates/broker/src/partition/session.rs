@@ -57,6 +57,8 @@ pub(super) struct Session {
     pub(super) progressed_at: MonotonicMs,
     /// The replication throttle's decision about the latest catch-up read.
     pub(super) grant: Grant,
+    /// The first offset that the follower serves to consumers, if it does.
+    pub(super) serves_from: Option<Offset>,
 }
 
 impl Session {
@@ -78,6 +80,7 @@ impl Session {
             catch_up_end: None,
             progressed_at: now,
             grant: Grant::Unlimited,
+            serves_from: None,
         }
     }
 

@@ -18,6 +18,7 @@ mod disk;
 mod disk_failover;
 mod fetch;
 mod flush_modes;
+mod followers;
 mod idle;
 mod lost_metadata;
 mod new_leader;

@@ -8,7 +8,10 @@ use ottla_records::{BatchBuilder, BatchHeader, EndTransaction};
 use ottla_storage::testing::Faults;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, WallClockMs};
 
-use crate::support::cluster::{Cluster, entry, partition, soon, wait_for};
+use crate::{
+    followers,
+    support::cluster::{Cluster, entry, partition, soon, wait_for},
+};
 
 const PRODUCER: ProducerId = ProducerId(7);
 
@@ -192,4 +195,23 @@ async fn coordinator_records_of_another_leader_epoch_are_rejected() {
     let results = leader.produce(entries.into(), Acks::All, soon()).await;
     assert!(matches!(results[0], Err(ProduceError::NotServed(_))));
     assert_eq!(results[1].as_ref().unwrap().base_offset, Offset::ZERO);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p58_a_follower_holds_back_an_open_transaction_and_lists_it_once_aborted() {
+    let cluster = Cluster::start_in_memory(2).await;
+    let (id, leader, follower) = followers::pair(&cluster).await;
+    let write = data(id, 0, 0, AppendCondition::Added);
+    expect(&leader, vec![(write, Ok(0))]).await;
+    cluster.wait_in_sync(id, 2).await;
+    let request = FetchRequest {
+        isolation: Isolation::ReadCommitted,
+        ..followers::request(id, 0, follower.broker_id())
+    };
+    let poll = followers::long_poll(&follower, request).await;
+    expect(&leader, vec![(abort(id, 1, 0, 1), Ok(1))]).await;
+    let fetched = poll.await.unwrap().unwrap();
+    assert_eq!(fetched.last_stable_offset.get(), 2);
+    let aborted = fetched.aborted.iter().map(|it| it.producer_id);
+    assert_eq!(Vec::from_iter(aborted), [PRODUCER]);
 }

@@ -7,7 +7,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_broker::{
-    FetchPartition, FetchResult, FetchedPartition, FetchedRecords, Isolation, Reader,
+    ClientRack, FetchPartition, FetchResult, FetchSource, FetchedPartition, FetchedRecords,
+    Isolation, Reader,
 };
 use ottla_fetch_session::{
     FetchContext, FetchParams, PartitionKey, PartitionStatus, SessionRequest,
@@ -115,9 +116,14 @@ fn reader(cx: &RequestContext, request: &FetchRequest) -> Result<Reader, ErrorCo
     } else {
         request.replica_id.0
     };
+    let has_rack = !request.rack_id.is_empty() && cx.config().server.replication.is_rack_aware;
     match replica_id {
+        CONSUMER if cx.version() < 11 => Ok(Reader::LeaderConsumer),
         CONSUMER => Ok(Reader::Consumer {
-            rack: (!request.rack_id.is_empty()).then(|| request.rack_id.to_string()),
+            rack: has_rack.then(|| ClientRack {
+                name: request.rack_id.to_string(),
+                listener: cx.peer.listener.clone(),
+            }),
         }),
         DEBUG_REPLICA => Ok(Reader::Debug),
         _ => Err(ErrorCode::ClusterAuthorizationFailed),
@@ -361,7 +367,10 @@ fn fetched_row(index: i32, fetched: FetchedPartition, committed_only: bool) -> R
         }),
         current_leader: None,
         aborted_transactions: committed_only.then(aborted),
-        preferred_read_replica: -1,
+        preferred_read_replica: match fetched.source {
+            FetchSource::Redirect(follower) => follower.get(),
+            FetchSource::Leader | FetchSource::Follower => -1,
+        },
         records: wire_records(fetched.records),
     }
 }

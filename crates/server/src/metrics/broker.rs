@@ -122,6 +122,10 @@ fn traffic(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
             "Bytes appended from producers.";
         counter "ottla_broker_bytes_out_total" = counters.bytes_out,
             "Record bytes returned to consumers.";
+        counter "ottla_broker_follower_bytes_out_total" = counters.follower_bytes_out,
+            "Record bytes returned to consumers as a follower.";
+        counter "ottla_broker_fetch_redirects_total" = counters.fetch_redirects,
+            "Fetched partitions redirected to a follower in the consumer's rack.";
         counter "kafka_server_brokertopicmetrics_replicationbytesin_total"
             = counters.replication_bytes_in,
             "Bytes appended as a follower.";

@@ -19,6 +19,11 @@ impl Log {
         })
     }
 
+    /// Returns whether the producer state matches the log. If not, no record is stable.
+    pub fn has_producer_state(&self) -> bool {
+        !self.producers_stale
+    }
+
     /// Returns the first offset of the partition's oldest open transaction.
     pub fn first_open_transaction(&self) -> Option<Offset> {
         self.producers.unstable.first_open()

@@ -15,7 +15,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ottla_sim::{Outcome, Params, run};
 
 /// Coverage points that a search over many seeds is expected to reach.
-const COVERAGE_POINTS: [&str; 65] = [
+const COVERAGE_POINTS: [&str; 66] = [
+    "a follower served a consumer",
     "a log was truncated",
     "a truncation removed several epochs",
     "a leader was elected",

@@ -14,7 +14,9 @@ use ottla_broker::{
     FetchedRecords, Isolation, LogDirConfig, ProduceEntry, ProduceError, Produced, Reader,
     ReplicaRole,
 };
-use ottla_metadata::{Command, CreateTopic, DeleteTopic, Outcome, TopicRef};
+use ottla_metadata::{
+    Command, CreateTopic, DeleteTopic, Endpoint, Outcome, SecurityProtocol, TopicRef,
+};
 use ottla_records::{BatchBuilder, BatchHeader, decode_records};
 use ottla_storage::testing::MemFiles;
 use ottla_types::{
@@ -22,6 +24,9 @@ use ottla_types::{
 };
 
 use crate::support::controller::FakeController;
+
+/// The client listener that every broker advertises. Broker N is in rack `rack-N`.
+pub(crate) const LISTENER: &str = "CLIENTS";
 
 pub(crate) struct Cluster {
     pub(crate) controller: FakeController,
@@ -99,6 +104,14 @@ impl Cluster {
         if let Some(files) = self.memory.get(&id) {
             config.log_dirs[0].files = Arc::new(files.clone());
         }
+        config.server.broker_rack = Some(format!("rack-{id}"));
+        config.server.replication.is_rack_aware = true;
+        config.endpoints = vec![Endpoint {
+            listener: LISTENER.to_owned(),
+            host: format!("broker-{id}"),
+            port: 9092,
+            security: SecurityProtocol::Plaintext,
+        }];
         config.server.threads.shards = 2;
         if let Some(disks) = self.disks.get(&id) {
             let log_dir = |files: &MemFiles| LogDirConfig {

@@ -89,6 +89,7 @@ impl FakeBroker {
                         records,
                         diverging: foreign.then_some((LeaderEpoch::ZERO, Offset::ZERO)),
                         aborted: Vec::new(),
+                        source: ottla_broker::FetchSource::Leader,
                     })
                 }
             };

@@ -1,6 +1,8 @@
 //! Simulated consumers and ListOffsets requests, checked against what producers had acknowledged.
 
-use ottla_broker::{FetchError, FetchPartition, FetchedRecords, Isolation, OffsetQuery};
+use ottla_broker::{
+    FetchError, FetchPartition, FetchSource, FetchedRecords, Isolation, OffsetQuery,
+};
 use ottla_invariants::Violation;
 use ottla_records::check_crc;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
@@ -61,6 +63,11 @@ impl World {
             self.refresh(id);
             return;
         };
+        // Some fetches go to any broker, which may be a follower (P-58).
+        let node = match self.rng.chance(300) {
+            true => self.rng.index(self.nodes.len()),
+            false => node,
+        };
         let token = self.new_id();
         let reader = &mut self.clients.readers[client];
         reader.in_flight = Some((token, now));
@@ -88,6 +95,9 @@ impl World {
             return;
         };
         let result = broker.fetch(&partition).map(|found| {
+            if found.source == FetchSource::Follower && !found.records.is_empty() {
+                self.trace.reach("a follower served a consumer");
+            }
             let mut batches = Vec::new();
             let mut is_valid = true;
             if let FetchedRecords::Memory(bytes) = &found.records {

@@ -10,7 +10,7 @@ use ottla_types::{Offset, PartitionId};
 
 use crate::{ledger::partition::PartitionHistory, params::MS, rng::Rng, tasks::Sim, world::World};
 
-/// Follows a partition  on any broker that claims to lead it, and often seeks back to a random offset.
+/// Follows a partition on any broker that serves it, and often seeks back to a random offset.
 pub(super) async fn run(sim: Sim, id: PartitionId, mut rng: Rng) {
     let mut position: i64 = 0;
     loop {
