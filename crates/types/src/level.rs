@@ -17,7 +17,7 @@ impl Level {
 
     /// The formats of Ottla 0.2.0.
     pub const V1: Level = Level(1);
-    /// The level in development. It adds nothing yet.
+    /// The level of the next release. Until then, formats may still be added to it.
     pub const V2: Level = Level(2);
 }
 
@@ -41,7 +41,7 @@ impl Levels {
     /// What this binary supports by default.
     pub const STABLE: Levels = Levels {
         min: Level::V1,
-        max: Level::V1,
+        max: Level::V2,
     };
     /// What it supports with `ottla.unstable.levels.enable`: one level more.
     pub const UNSTABLE: Levels = Levels {

@@ -1,7 +1,6 @@
 """Rolls a cluster from the first release to this build, back, and forward again, and then finalizes the upgrade.
 
-Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (S-27). This build
-runs with its unreleased level, so that there is always a level to finalize.
+Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (S-27).
 """
 
 import signal
@@ -16,7 +15,7 @@ from confluent_kafka import Consumer, TopicPartition
 from faults.chaos.transactions import OutputRead
 from faults.operations.steps import Operator
 from faults.operations.test_refused_start import assert_refused
-from faults.operations.test_upgrading import FINALIZED, NEW, OLD, SUPPORTED, gauge
+from faults.operations.test_upgrading import FINALIZED, SUPPORTED, gauge
 from faults.rolling.release import release_binary
 from faults.rolling.test_rolling import FAULT, TOPIC, restart_node
 from harness import recorded, topics
@@ -56,25 +55,24 @@ def test_upgrade_roll_back_upgrade_and_finalize(binary: Path, console: Console, 
             assert job.alive, (workspace / "job.log").read_text()
             assert not load.acks.errors
 
-        def roll(name: str, program: Path, settings: dict[str, str]) -> None:
+        def roll(name: str, program: Path) -> None:
             for node in cluster.node_ids:
                 catch_up()
                 cluster.launch[node] = Launch(binary=program)
-                cluster.reconfigure(node, settings)
                 restart_node(cluster, node, history)
                 console.step(f"node {node} runs {name}")
 
         operator, first_level = Operator(binary, cluster), gauge(cluster, 1, FINALIZED)
-        roll("this build", binary, NEW)
-        roll("the release", old, OLD)
+        roll("this build", binary)
+        roll("the release", old)
         level = gauge(cluster, 1, FINALIZED)
         assert level == first_level
         assert "cannot be raised" in operator.run(f"cluster upgrade --to {level + 1}", code=1)
-        roll("this build", binary, NEW)
+        roll("this build", binary)
         console.step(operator.run("cluster upgrade").strip())
         level = gauge(cluster, 1, SUPPORTED)
         until("the new level", 30, lambda: all(gauge(cluster, node, FINALIZED) == level for node in cluster.node_ids))
-        roll("this build at the new level", binary, NEW)
+        roll("this build at the new level", binary)
 
         load.finish()
         catch_up()
@@ -85,7 +83,7 @@ def test_upgrade_roll_back_upgrade_and_finalize(binary: Path, console: Console, 
         read_to_eof(cluster.bootstrap, OUTPUT, PARTITIONS, OutputRead(history, OUTPUT, int))
         cluster.stop(1)
         cluster.launch[1] = Launch(binary=old)
-        assert_refused(cluster, 1, f"ottla.version {level} is finalized", OLD)
+        assert_refused(cluster, 1, f"ottla.version {level} is finalized")
     lines = job_history.read_bytes()
     with history.path.open("ab") as whole:
         whole.write(lines[: lines.rfind(b"\n") + 1])
