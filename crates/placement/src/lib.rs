@@ -3,13 +3,14 @@
 //! Pure: the result depends only on the arguments. Controllers rely on that when they apply a
 //! command (C-2), so a change to the results of [`Striping`] needs a feature level.
 
-mod balance;
 mod plan;
 mod striping;
 
 use ottla_types::BrokerId;
 
-pub use plan::{Partition, TooFewBrokers, plan};
+pub use plan::{
+    Broker, BrokerState, Disk, Goals, Mobility, Move, Obstacle, Partition, Plan, Reason, plan,
+};
 pub use striping::Striping;
 
 /// A broker that can hold replicas.

@@ -1,115 +1,136 @@
-//! Plans the reassignment of existing partitions.
+//! Plans the reassignment of existing partitions. Each goal yields to those before it: replication
+//! factor, racks, disk space, bytes, replicas, preferred leaders, and the leaders' write load.
+//!
+//! # Invariants
+//! * An optional step improves one goal and worsens no earlier one, so planning ends, and a plan
+//!   that was carried out leaves nothing to plan.
+//! * Only an open broker with space receives a replica.
 
-use std::collections::BTreeMap;
+mod layout;
+mod leaders;
+mod leveling;
+mod rules;
 
 use ottla_types::BrokerId;
 
-use crate::{
-    Site,
-    balance::{Choice, balance},
-};
+use self::layout::Layout;
+use crate::Site;
 
-#[derive(Clone, Debug)]
-pub struct Partition {
-    /// The current replicas, the preferred leader first.
-    pub replicas: Vec<BrokerId>,
-    pub replication_factor: usize,
+#[derive(Clone, Copy, Debug)]
+pub struct Broker<'a> {
+    pub site: Site<'a>,
+    pub state: BrokerState,
+    /// `None` if unknown, in which case every replica fits.
+    pub disk: Option<Disk>,
 }
 
-/// The partition with this index needs more replicas than there are brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooFewBrokers(pub usize);
-
-/// Returns the target replicas of each partition on the distinct `brokers`. Each goal yields to
-/// those before it:
-///
-/// 1. A partition's replicas are spread as evenly as possible over the racks.
-/// 2. The brokers hold equally many replicas.
-/// 3. The fewest replicas are copied.
-/// 4. The brokers are the preferred leaders of equally many partitions.
-/// 5. The fewest preferred leaders change.
-pub fn plan(
-    brokers: &[Site<'_>],
-    partitions: &[Partition],
-) -> Result<Vec<Vec<BrokerId>>, TooFewBrokers> {
-    let is_too_large = |partition: &Partition| partition.replication_factor > brokers.len();
-    if let Some(index) = partitions.iter().position(is_too_large) {
-        return Err(TooFewBrokers(index));
-    }
-    // Equally good moves are taken in this order, which mixes the partitions of all topics.
-    let mut order = Vec::from_iter(0..partitions.len());
-    order.sort_by_key(|index| (*index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let partitions = Vec::from_iter(order.iter().map(|index| &partitions[*index]));
-    let replicas = choose_replicas(brokers, &partitions);
-    let leaders = choose_leaders(brokers, &partitions, &replicas);
-
-    let mut targets = vec![Vec::new(); order.len()];
-    for ((index, mut choice), leader) in order.into_iter().zip(replicas).zip(leaders) {
-        choice.chosen.sort_by_key(|broker| {
-            let position = choice.current.iter().position(|it| it == broker);
-            (
-                !leader.chosen.contains(broker),
-                position.unwrap_or(usize::MAX),
-            )
-        });
-        targets[index] = choice.chosen.iter().map(|at| brokers[*at].broker).collect();
-    }
-    Ok(targets)
+pub enum BrokerState {
+    Open,
+    /// Keeps its replicas, but receives none.
+    Closed,
+    /// Must lose all its replicas. This also applies to a broker that is not listed.
+    Leaving,
 }
 
-fn choose_replicas(brokers: &[Site<'_>], partitions: &[&Partition]) -> Vec<Choice> {
-    let indexes: BTreeMap<_, _> = brokers.iter().map(|site| site.broker).zip(0..).collect();
-    // A rack is identified by the index of its first broker.
-    let rack_of = |(at, site): (usize, &Site<'_>)| {
-        let is_same = |other: &Site<'_>| site.rack.is_some() && other.rack == site.rack;
-        brokers.iter().position(is_same).unwrap_or(at)
-    };
-    let racks = Vec::from_iter(brokers.iter().enumerate().map(rack_of));
-    let in_rack_of = |chosen: &[usize], broker: usize| {
-        let same = chosen.iter().filter(|it| racks[**it] == racks[broker]);
-        same.count()
-    };
-    let mut loads = vec![0_usize; brokers.len()];
-    let mut choices = Vec::new();
-    for partition in partitions {
-        let current = partition.replicas.iter();
-        let current = Vec::from_iter(current.filter_map(|id| indexes.get(id).copied()));
-        let mut chosen = Vec::new();
-        for _ in 0..partition.replication_factor {
-            let free = (0..brokers.len()).filter(|broker| !chosen.contains(broker));
-            let best = free.min_by_key(|&broker| {
-                let is_copy = !current.contains(&broker);
-                (in_rack_of(&chosen, broker), is_copy, loads[broker])
-            });
-            chosen.extend(best.inspect(|broker| loads[*broker] += 1));
-        }
-        choices.push(Choice { current, chosen });
-    }
-    let keeps_spread = |_, chosen: &[usize], from: usize, to: usize| {
-        racks[from] == racks[to] || in_rack_of(chosen, to) < in_rack_of(chosen, from)
-    };
-    balance(&mut choices, brokers.len(), &keeps_spread);
-    choices
+#[derive(Clone, Copy, Debug)]
+pub struct Disk {
+    pub total_bytes: u64,
+    /// The space that is used by anything but the listed partitions.
+    pub other_bytes: u64,
 }
 
-fn choose_leaders(
-    brokers: &[Site<'_>],
-    partitions: &[&Partition],
-    replicas: &[Choice],
-) -> Vec<Choice> {
-    let start = |(partition, replicas): (&&Partition, &Choice)| {
-        let leads = |at: &&usize| partition.replicas.first() == Some(&brokers[**at].broker);
-        let current = replicas.chosen.iter().find(leads);
-        Choice {
-            chosen: Vec::from_iter(current.or(replicas.chosen.first()).copied()),
-            current: Vec::from_iter(current.copied()),
-        }
-    };
-    let mut leaders = Vec::from_iter(partitions.iter().zip(replicas).map(start));
-    let is_replica =
-        |partition: usize, _: &[usize], _, to| replicas[partition].chosen.contains(&to);
-    balance(&mut leaders, brokers.len(), &is_replica);
-    leaders
+#[derive(Clone, Debug, Default)]
+pub struct Partition {
+    /// The preferred leader first. During a reassignment, its target.
+    pub replicas: Vec<BrokerId>,
+    /// The replicas that are not in sync. They are the first to go if there are too many.
+    pub lagging: Vec<BrokerId>,
+    pub replication_factor: usize,
+    /// The size of one replica.
+    pub bytes: u64,
+    /// The rate at which it is written.
+    pub bytes_per_second: u64,
+    pub mobility: Mobility,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mobility {
+    #[default]
+    Free,
+    /// Moves only off a leaving broker, or to reach its replication factor.
+    IfRequired,
+    /// Only counts towards the load of its brokers.
+    Fixed,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Goals {
+    /// Whether to plan more than the required moves.
+    pub optional: bool,
+    /// The difference between two brokers that is accepted, relative to the mean.
+    pub tolerance_percent: u64,
+    /// Replicas leave a disk that is fuller than this.
+    pub disk_percent_max: u64,
+}
+
+/// The most important goal that a move serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    Leaving(BrokerId),
+    ReplicationFactor,
+    Racks,
+    DiskSpace,
+    Bytes,
+    Replicas,
+    Leaders,
+    Load,
+}
+
+impl Reason {
+    pub fn is_optional(self) -> bool {
+        self > Reason::ReplicationFactor
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The partition's position in the input.
+    pub partition: usize,
+    pub replicas: Vec<BrokerId>,
+    pub reason: Reason,
+}
+
+/// Why a partition cannot get a replica that it needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Every open broker already has one.
+    NoBroker,
+    NoSpace,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// At most one for each partition, in the order in which they were chosen.
+    pub moves: Vec<Move>,
+    /// The partitions, by position, that still need a replica after the moves.
+    pub blocked: Vec<(usize, Obstacle)>,
+}
+
+/// Plans moves among the distinct `brokers`.
+pub fn plan(brokers: &[Broker<'_>], partitions: &[Partition], goals: Goals) -> Plan {
+    let mut layout = Layout::new(brokers, partitions, goals);
+    let blocked = layout.place_required();
+    if goals.optional {
+        layout.index();
+        // A step towards a later goal can make room for an earlier one.
+        while layout.spread_over_racks() | layout.relieve_disks() | layout.level_replicas() {}
+        layout.level_leaders();
+    }
+    Plan {
+        moves: layout.into_moves(),
+        blocked,
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use ottla_client::{BrokerId, ErrorCode, Node, Reassignment, TopicPartition};
-use ottla_placement::{Partition, Site, TooFewBrokers};
+use ottla_placement::{Broker, BrokerState, Goals, Partition, Site};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -38,7 +38,7 @@ pub(crate) enum ReassignCommand {
     /// List the reassignments in progress
     #[command(after_help = EXAMPLES)]
     List,
-    /// Print a JSON plan that balances topics over brokers and racks with the fewest moves
+    /// Print a JSON plan that balances topics over brokers and racks, for Apache Kafka or explicit assignments
     #[command(after_help = EXAMPLES)]
     Plan(PlanArguments),
     /// Start reassignments
@@ -163,19 +163,30 @@ async fn plan(session: &Session, arguments: &PlanArguments) -> Outcome {
         partitions.push(Partition {
             replicas,
             replication_factor: arguments.replication_factor.map_or(factor, usize::from),
+            ..Partition::default()
         });
     }
-    let targets = ottla_placement::plan(&brokers, &partitions).map_err(|TooFewBrokers(at)| {
+    let goals = Goals {
+        optional: true,
+        tolerance_percent: 0,
+        disk_percent_max: 100,
+    };
+    let planned = ottla_placement::plan(&brokers, &partitions, goals);
+    if let Some(&(at, _)) = planned.blocked.iter().min_by_key(|(at, _)| *at) {
         let (id, factor, count) = (&ids[at], partitions[at].replication_factor, brokers.len());
-        Failure::usage(format!(
+        return Err(Failure::usage(format!(
             "{id} needs {factor} replicas but there are only {count} brokers"
-        ))
-    })?;
+        )));
+    }
+    let mut targets = Vec::from_iter(partitions.into_iter().map(|it| it.replicas));
+    for step in planned.moves {
+        targets[step.partition] = step.replicas;
+    }
     print(&plan::encode(&ids.into_iter().zip(targets).collect())?)
 }
 
 /// Returns the `wanted` brokers with their racks, or all live brokers if none is named.
-fn sites<'a>(live: &'a [Node], wanted: &[BrokerId]) -> Outcome<Vec<Site<'a>>> {
+fn sites<'a>(live: &'a [Node], wanted: &[BrokerId]) -> Outcome<Vec<Broker<'a>>> {
     let racks = BTreeMap::from_iter(live.iter().map(|node| (node.id, node.rack.as_deref())));
     let mut brokers = BTreeSet::from_iter(wanted);
     if brokers.is_empty() {
@@ -185,9 +196,13 @@ fn sites<'a>(live: &'a [Node], wanted: &[BrokerId]) -> Outcome<Vec<Site<'a>>> {
         None if racks.values().any(Option::is_some) => Err(Failure::usage(format!(
             "broker {broker} is not live, so its rack is unknown"
         ))),
-        rack => Ok(Site {
-            broker,
-            rack: rack.copied().flatten(),
+        rack => Ok(Broker {
+            site: Site {
+                broker,
+                rack: rack.copied().flatten(),
+            },
+            state: BrokerState::Open,
+            disk: None,
         }),
     };
     brokers.into_iter().map(site).collect()

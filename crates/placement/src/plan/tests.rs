@@ -1,156 +1,334 @@
-//! Compares plans with an exhaustive search, and checks their balance on larger clusters.
+//! Checks on random clusters that plans are valid, converge and stay put, and on realistic ones
+//! that they are even and copy little.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
 use super::*;
+use crate::Striping;
 
+const MIB: u64 = 1 << 20;
 const RACKS: [Option<&str>; 4] = [None, Some("a"), Some("b"), Some("c")];
+const GOALS: Goals = Goals {
+    optional: true,
+    tolerance_percent: 5,
+    disk_percent_max: 80,
+};
 
-fn sites(racks: &[usize]) -> Vec<Site<'static>> {
-    let site = |(id, rack): (i32, &usize)| Site {
-        broker: BrokerId(id),
-        rack: RACKS[*rack],
+fn open(racks: impl IntoIterator<Item = usize>) -> Vec<Broker<'static>> {
+    let broker = |(id, rack): (i32, usize)| Broker {
+        site: Site {
+            broker: BrokerId(id),
+            rack: RACKS[rack],
+        },
+        state: BrokerState::Open,
+        disk: None,
     };
-    (0..).zip(racks).map(site).collect()
+    (0..).zip(racks).map(broker).collect()
 }
 
-/// Generates brokers, and partitions whose replicas may be on two brokers that are to be emptied.
-fn cluster(
-    brokers_max: usize,
-    partitions_max: usize,
-) -> impl Strategy<Value = (Vec<Site<'static>>, Vec<Partition>)> {
-    prop::collection::vec(0..RACKS.len(), 1..=brokers_max).prop_flat_map(move |racks| {
-        let ids = Vec::from_iter((0..).take(racks.len() + 2).map(BrokerId));
-        let replicas = prop::sample::subsequence(ids, 1..=3).prop_shuffle();
-        let partition =
-            (replicas, 1..=racks.len().min(4)).prop_map(|(replicas, factor)| Partition {
-                replicas,
-                replication_factor: factor,
-            });
-        let partitions = prop::collection::vec(partition, 0..=partitions_max);
-        (Just(sites(&racks)), partitions)
-    })
+fn in_three_racks(count: usize) -> Vec<Broker<'static>> {
+    open((0..count).map(|at| 1 + at % 3))
 }
 
-fn counts<T: Ord>(items: impl Iterator<Item = T>) -> Vec<usize> {
-    let mut counts = BTreeMap::new();
-    items.for_each(|item| *counts.entry(item).or_default() += 1);
-    counts.into_values().collect()
-}
-
-/// Returns the sum of the squared counts, which is lowest if they are even.
-fn unevenness<T: Ord>(items: impl Iterator<Item = T>) -> usize {
-    counts(items).iter().map(|count| count * count).sum()
-}
-
-fn rack_unevenness(brokers: &[Site<'_>], replicas: &[BrokerId]) -> usize {
-    let used = brokers.iter().filter(|it| replicas.contains(&it.broker));
-    unevenness(used.map(|site| site.rack.ok_or(site.broker)))
-}
-
-/// Returns the unevenness of the loads, and the number of chosen brokers that are not `current`.
-fn score(current: &[&[BrokerId]], chosen: &[&[BrokerId]]) -> (usize, usize) {
-    let added = |(old, new): (&&[_], &&[_])| new.iter().filter(|it| !old.contains(*it)).count();
-    let changes = current.iter().zip(chosen).map(added).sum();
-    (unevenness(chosen.iter().copied().flatten()), changes)
-}
-
-/// Returns the best score of all ways to take one of its options for each partition.
-fn best_score(current: &[&[BrokerId]], options: &[Vec<Vec<BrokerId>>]) -> (usize, usize) {
-    let combination = |mut number: usize| {
-        let mut chosen = Vec::new();
-        for options in options {
-            chosen.push(&options[number % options.len()][..]);
-            number /= options.len();
-        }
-        score(current, &chosen)
-    };
-    let combinations = options.iter().map(Vec::len).product();
-    (0..combinations).map(combination).min().unwrap()
-}
-
-/// Returns all sets of `factor` brokers with the best spread over the racks.
-fn spread_sets(brokers: &[Site<'_>], factor: usize) -> Vec<Vec<BrokerId>> {
-    let set = |mask: usize| {
-        let chosen = (0..brokers.len()).filter(|at| mask >> at & 1 == 1);
-        Vec::from_iter(chosen.map(|at| brokers[at].broker))
-    };
-    let sets = (0..1 << brokers.len()).map(set);
-    let mut sets = Vec::from_iter(sets.filter(|set| set.len() == factor));
-    let best = sets.iter().map(|set| rack_unevenness(brokers, set)).min();
-    sets.retain(|set| Some(rack_unevenness(brokers, set)) == best);
-    sets
-}
-
-fn placed(targets: &[Vec<BrokerId>]) -> Vec<Partition> {
-    let partition = |replicas: &Vec<BrokerId>| Partition {
-        replicas: replicas.clone(),
+fn on(replicas: &[i32], bytes: u64) -> Partition {
+    Partition {
+        replicas: replicas.iter().copied().map(BrokerId).collect(),
         replication_factor: replicas.len(),
-    };
-    targets.iter().map(partition).collect()
+        bytes,
+        ..Partition::default()
+    }
 }
 
-fn copies(before: &[Vec<BrokerId>], after: &[Vec<BrokerId>]) -> usize {
-    let [before, after] = [before, after].map(|it| Vec::from_iter(it.iter().map(Vec::as_slice)));
-    score(&before, &after).1
+/// Returns partitions of 1 to 100 MiB as a new topic would have them.
+fn striped(brokers: &[Broker<'_>], count: usize) -> Vec<Partition> {
+    let sites = Vec::from_iter(brokers.iter().map(|it| it.site));
+    let active = sites.iter().map(|it| it.broker).collect();
+    let placed = Striping::new(&sites, &active).place(0, count, 3);
+    let partition = |(at, replicas): (u64, _)| Partition {
+        replicas,
+        replication_factor: 3,
+        bytes: (1 + at * at % 101 % 100) * MIB,
+        ..Partition::default()
+    };
+    (0..).zip(placed).map(partition).collect()
 }
 
-fn unplaced(count: usize, replication_factor: usize) -> Vec<Partition> {
-    let partition = Partition {
-        replicas: Vec::new(),
-        replication_factor,
+/// Carries out up to `batch` moves of each plan until none is left, copies first, as the balancer
+/// does. Returns the bytes copied.
+fn converge(brokers: &[Broker<'_>], partitions: &mut [Partition], batch: usize) -> u64 {
+    let (mut copied, mut seen) = (0, BTreeSet::new());
+    loop {
+        let mut moves = plan(brokers, partitions, GOALS).moves;
+        if moves.iter().any(|it| it.reason < Reason::Leaders) {
+            moves.retain(|it| it.reason < Reason::Leaders);
+            moves.truncate(batch);
+        } else if moves.is_empty() {
+            return copied;
+        }
+        copied += apply(partitions, moves);
+        let state = Vec::from_iter(partitions.iter().map(|it| it.replicas.clone()));
+        assert!(seen.insert(state), "the plans go round in a circle");
+    }
+}
+
+fn apply(partitions: &mut [Partition], moves: Vec<Move>) -> u64 {
+    let copy = |step: Move| {
+        let partition = &mut partitions[step.partition];
+        let before = std::mem::replace(&mut partition.replicas, step.replicas);
+        let added = partition.replicas.iter().filter(|id| !before.contains(id));
+        added.count() as u64 * partition.bytes
     };
-    vec![partition; count]
+    moves.into_iter().map(copy).sum()
+}
+
+fn totals(loads: impl Iterator<Item = (BrokerId, u64)>) -> BTreeMap<BrokerId, u64> {
+    let mut totals = BTreeMap::new();
+    loads.for_each(|(id, load)| *totals.entry(id).or_default() += load);
+    totals
+}
+
+fn bytes(partitions: &[Partition]) -> BTreeMap<BrokerId, u64> {
+    let all = partitions.iter();
+    totals(all.flat_map(|it| it.replicas.iter().map(|id| (*id, it.bytes))))
+}
+
+fn leaders(partitions: &[Partition]) -> BTreeMap<BrokerId, u64> {
+    totals(partitions.iter().map(|it| (it.replicas[0], 1)))
+}
+
+#[track_caller]
+fn assert_even(loads: &BTreeMap<BrokerId, u64>, brokers: usize) {
+    let mean = loads.values().sum::<u64>() / brokers as u64;
+    assert_eq!(loads.len(), brokers);
+    let is_close = |load: &u64| load.abs_diff(mean) <= (mean / 10).max(1);
+    assert!(loads.values().all(is_close), "{loads:?}");
+}
+
+fn racks_used(brokers: &[Broker<'_>], replicas: &[BrokerId]) -> usize {
+    let used = brokers.iter().map(|it| it.site);
+    let used = used.filter(|site| replicas.contains(&site.broker));
+    BTreeSet::from_iter(used.map(|site| site.rack.ok_or(site.broker))).len()
+}
+
+/// Generates brokers in any state and with disks of any size, and partitions that may be anywhere.
+fn cluster() -> impl Strategy<Value = (Vec<Broker<'static>>, Vec<Partition>)> {
+    use {BrokerState::*, Mobility::*};
+    let state = prop::sample::select(&[Open, Open, Open, Open, Closed, Leaving][..]);
+    let broker = (0..RACKS.len(), state, prop::option::of(100..3_000_u64));
+    prop::collection::vec(broker, 2..9).prop_flat_map(|drawn| {
+        let mut brokers = open(drawn.iter().map(|it| it.0));
+        for (broker, (_, state, total)) in brokers.iter_mut().zip(drawn) {
+            broker.state = state;
+            broker.disk = total.map(|total| Disk {
+                total_bytes: total * MIB,
+                other_bytes: 50 * MIB,
+            });
+        }
+        let ids = Vec::from_iter((0..).take(brokers.len() + 1));
+        let partition = (
+            prop::sample::subsequence(ids, 1..=3).prop_shuffle(),
+            prop::option::weighted(0.2, 1..=4_usize),
+            prop_oneof![Just(0), 0..MIB, 0..100 * MIB],
+            0..4 * MIB,
+            prop::sample::select(&[Free, Free, Free, IfRequired, Fixed][..]),
+        );
+        let partition = partition.prop_map(|(replicas, factor, bytes, rate, mobility)| Partition {
+            replication_factor: factor.unwrap_or(replicas.len()),
+            bytes_per_second: rate,
+            mobility,
+            ..on(&replicas, bytes)
+        });
+        (Just(brokers), prop::collection::vec(partition, 0..60))
+    })
 }
 
 proptest! {
     #[test]
-    fn no_plan_is_more_even_or_moves_less((brokers, partitions) in cluster(5, 5)) {
-        let targets = plan(&brokers, &partitions).unwrap();
-        let sets = |it: &Partition| spread_sets(&brokers, it.replication_factor);
-        let options = Vec::from_iter(partitions.iter().map(sets));
-        let current = Vec::from_iter(partitions.iter().map(|it| &it.replicas[..]));
-        let chosen = Vec::from_iter(targets.iter().map(Vec::as_slice));
-        prop_assert_eq!(score(&current, &chosen), best_score(&current, &options));
-
-        let singly = |replicas: &Vec<BrokerId>| replicas.iter().map(|it| vec![*it]).collect();
-        let options = Vec::from_iter(targets.iter().map(singly));
-        let current = Vec::from_iter(current.iter().map(|replicas| &replicas[..1]));
-        let chosen = Vec::from_iter(chosen.iter().map(|replicas| &replicas[..1]));
-        prop_assert_eq!(score(&current, &chosen), best_score(&current, &options));
+    fn a_plan_keeps_the_rules((brokers, partitions) in cluster()) {
+        let Plan { moves, blocked } = plan(&brokers, &partitions, GOALS);
+        let state = |id: &BrokerId| {
+            let broker = brokers.iter().find(|it| it.site.broker == *id);
+            broker.map_or(BrokerState::Leaving, |it| it.state)
+        };
+        let is_complete = |it: &Partition| {
+            it.replicas.len() == it.replication_factor
+                && it.replicas.iter().all(|id| state(id) != BrokerState::Leaving)
+        };
+        let mut after = partitions.clone();
+        apply(&mut after, moves);
+        for (at, (old, new)) in partitions.iter().zip(&after).enumerate() {
+            let mut added = new.replicas.iter().filter(|id| !old.replicas.contains(id));
+            prop_assert!(added.all(|id| state(id) == BrokerState::Open));
+            prop_assert_eq!(BTreeSet::from_iter(&new.replicas).len(), new.replicas.len());
+            prop_assert!(new.replicas.len() >= old.replicas.len().min(old.replication_factor));
+            if old.mobility == Mobility::Fixed || (old.mobility != Mobility::Free && is_complete(old)) {
+                prop_assert_eq!(&old.replicas, &new.replicas);
+            } else {
+                prop_assert_ne!(is_complete(new), blocked.iter().any(|it| it.0 == at));
+            }
+            if is_complete(old) {
+                prop_assert!(racks_used(&brokers, &new.replicas) >= racks_used(&brokers, &old.replicas));
+            }
+        }
+        let (before, after) = (bytes(&partitions), bytes(&after));
+        for Broker { site, disk, .. } in &brokers {
+            if let (Some(disk), Some(now)) = (disk, after.get(&site.broker))
+                && Some(now) > before.get(&site.broker).or(Some(&0))
+            {
+                prop_assert!((now + disk.other_bytes) * 100 <= disk.total_bytes * 95);
+            }
+        }
     }
 
     #[test]
-    fn a_plan_spreads_over_racks_and_is_stable((brokers, partitions) in cluster(9, 60)) {
-        let targets = plan(&brokers, &partitions).unwrap();
-        for (partition, replicas) in partitions.iter().zip(&targets) {
-            let sorted = Vec::from_iter(BTreeSet::from_iter(replicas.clone()));
-            prop_assert_eq!(replicas.len(), partition.replication_factor);
-            prop_assert!(spread_sets(&brokers, replicas.len()).contains(&sorted), "{replicas:?}");
+    fn a_finished_plan_leaves_nothing_to_plan((brokers, mut partitions) in cluster()) {
+        let Plan { moves, blocked } = plan(&brokers, &partitions, GOALS);
+        apply(&mut partitions, moves);
+        // The moves may have freed the space that a blocked partition needs.
+        if blocked.iter().all(|it| it.1 != Obstacle::NoSpace) {
+            prop_assert_eq!(plan(&brokers, &partitions, GOALS).moves, []);
         }
-        prop_assert_eq!(plan(&brokers, &placed(&targets)).unwrap(), targets);
+    }
+
+    #[test]
+    fn replanning_after_every_few_moves_converges(
+        (brokers, mut partitions) in cluster(),
+        batch in 1..8_usize,
+    ) {
+        converge(&brokers, &mut partitions, batch);
+    }
+
+    #[test]
+    fn added_brokers_are_filled_with_little_more_than_their_share(
+        (old, added) in (1..=3_usize, 1..=2_usize),
+        count in 200..400_usize,
+    ) {
+        let brokers = in_three_racks(3 * (old + added));
+        let mut partitions = striped(&brokers[..3 * old], count);
+        converge(&brokers[..3 * old], &mut partitions, 60);
+        let share = bytes(&partitions).values().sum::<u64>() / (old + added) as u64 * added as u64;
+        let copied = converge(&brokers, &mut partitions, 60);
+        prop_assert!(copied * 10 <= share * 12, "{copied} for {share}");
+        assert_even(&bytes(&partitions), brokers.len());
+        assert_even(&leaders(&partitions), brokers.len());
+
+        // Sizes that drift stay within the wider tolerance of an idle balancer.
+        for (at, partition) in (0..).zip(&mut partitions) {
+            partition.bytes += partition.bytes * (at % 5) / 100;
+        }
+        let idle = Goals { tolerance_percent: 10, ..GOALS };
+        prop_assert_eq!(plan(&brokers, &partitions, idle).moves, []);
     }
 }
 
 #[test]
-fn added_brokers_receive_their_share_and_nothing_else_moves() {
-    let racks = Vec::from_iter((0..12).map(|broker| 1 + broker % 3));
-    let before = plan(&sites(&racks[..9]), &unplaced(3_600, 3)).unwrap();
-    let after = plan(&sites(&racks), &placed(&before)).unwrap();
-    assert_eq!(counts(after.iter().flatten()), [900; 12]);
-    assert_eq!(counts(after.iter().map(|it| it[0])), [300; 12]);
-    assert_eq!(copies(&before, &after), 3 * 900);
-    for (before, after) in before.chunks(900).zip(after.chunks(900)) {
-        let moved = copies(before, after);
-        assert!((550..800).contains(&moved), "one topic moves {moved}");
+fn a_drain_copies_only_the_replicas_of_that_broker_and_keeps_the_racks() {
+    let mut brokers = in_three_racks(9);
+    let mut partitions = striped(&brokers, 600);
+    converge(&brokers, &mut partitions, 600);
+    let held = bytes(&partitions)[&BrokerId(4)];
+    brokers[4].state = BrokerState::Leaving;
+    let copied = converge(&brokers, &mut partitions, 20);
+    assert!(copied * 10 <= held * 12, "{copied} for {held}");
+    assert!(
+        partitions
+            .iter()
+            .all(|it| racks_used(&brokers, &it.replicas) == 3)
+    );
+    assert_even(&leaders(&partitions), 8);
+}
+
+#[test]
+fn empty_partitions_are_leveled_by_count_beside_a_large_one() {
+    let mut partitions = [vec![on(&[0], 1_000 * MIB)], vec![on(&[0], 100); 29]].concat();
+    converge(&open([0; 3]), &mut partitions, 100);
+    assert_eq!(Vec::from_iter(leaders(&partitions).into_values()), [10; 3]);
+}
+
+#[test]
+fn a_full_disk_is_relieved_within_its_rack_or_not_at_all() {
+    let mut brokers = open([1, 2, 2]);
+    let disk = |total: u64| Disk {
+        total_bytes: total * MIB,
+        other_bytes: 0,
+    };
+    brokers[0].disk = Some(disk(110));
+    brokers[1].disk = Some(disk(30));
+    let mut partitions = [
+        vec![on(&[0, 1], 10 * MIB); 5],
+        vec![on(&[2, 0], 10 * MIB); 5],
+    ]
+    .concat();
+    converge(&brokers, &mut partitions, 1);
+    let held = Vec::from_iter(bytes(&partitions).into_values().map(|it| it / MIB));
+    assert_eq!(held, [100, 20, 80]);
+}
+
+#[test]
+fn a_partition_that_cannot_be_placed_is_named_with_the_cause() {
+    let mut brokers = open([0; 3]);
+    brokers[0].state = BrokerState::Leaving;
+    brokers[2].disk = Some(Disk {
+        total_bytes: 10 * MIB,
+        other_bytes: 0,
+    });
+    let partitions = [on(&[0, 1], 20 * MIB), on(&[0, 1, 2], MIB), on(&[0, 1], 0)];
+    let Plan { moves, blocked } = plan(&brokers, &partitions, GOALS);
+    assert_eq!(blocked, [(0, Obstacle::NoSpace), (1, Obstacle::NoBroker)]);
+    assert_eq!(Vec::from_iter(moves.iter().map(|it| it.partition)), [2]);
+}
+
+#[test]
+fn a_lower_replication_factor_drops_a_lagging_replica_and_then_a_crowded_rack() {
+    let partition = Partition {
+        lagging: vec![BrokerId(0)],
+        replication_factor: 2,
+        mobility: Mobility::IfRequired,
+        ..on(&[0, 1, 2, 3], 0)
+    };
+    let moves = plan(&open([1, 2, 2, 3]), &[partition], GOALS).moves;
+    assert_eq!(moves[0].replicas, [BrokerId(1), BrokerId(3)]);
+}
+
+#[test]
+fn leaders_are_passed_along_a_chain_of_brokers() {
+    let mut partitions = [on(&[0, 1], 0), on(&[0, 1], 0), on(&[1, 2], 0)];
+    let mut brokers = open([0; 3]);
+    brokers[2].state = BrokerState::Closed;
+    assert_eq!(converge(&brokers, &mut partitions, 1), 0);
+    assert_eq!(Vec::from_iter(leaders(&partitions).into_values()), [1; 3]);
+}
+
+#[test]
+fn busy_leaders_are_exchanged_for_quiet_ones() {
+    let busy = Partition {
+        bytes_per_second: 5 * MIB,
+        ..on(&[0, 1], MIB)
+    };
+    let mut partitions = [vec![busy; 4], vec![on(&[1, 0], MIB); 4]].concat();
+    assert_eq!(converge(&open([0; 2]), &mut partitions, 1), 0);
+    for half in partitions.chunks(4) {
+        assert_eq!(Vec::from_iter(leaders(half).into_values()), [2; 2]);
     }
 }
 
 #[test]
-fn a_replication_factor_above_the_number_of_brokers_is_an_error() {
-    let partitions = [unplaced(1, 1), unplaced(1, 2)].concat();
-    assert_eq!(plan(&sites(&[0]), &partitions), Err(TooFewBrokers(1)));
-    assert_eq!(plan(&[], &partitions), Err(TooFewBrokers(0)));
+#[ignore = "prints times, which mean something only in an optimized build"]
+#[expect(clippy::disallowed_methods, reason = "it measures the planner")]
+fn time_of_100_000_partitions_on_100_brokers() {
+    let mut brokers = in_three_racks(100);
+    let mut partitions = striped(&brokers[..50], 100_000);
+    for (case, leaving) in [("50 brokers added", 0), ("balanced", 0), ("10 leave", 10)] {
+        brokers[..leaving]
+            .iter_mut()
+            .for_each(|it| it.state = BrokerState::Leaving);
+        let start = std::time::Instant::now();
+        let moves = plan(&brokers, &partitions, GOALS).moves;
+        println!("{case}: {} moves in {:?}", moves.len(), start.elapsed());
+        apply(&mut partitions, moves);
+        assert_even(&bytes(&partitions), 100 - leaving);
+        assert_even(&leaders(&partitions), 100 - leaving);
+    }
 }

@@ -1,0 +1,242 @@
+//! The assignment while it is being planned, with the load of each broker.
+//!
+//! Brokers and partitions are named by their positions.
+
+use std::collections::BTreeMap;
+
+use ottla_types::BrokerId;
+
+use super::{Broker, BrokerState, Disk, Goals, Mobility, Move, Partition, Reason};
+
+/// A partition below this fraction of the mean size is leveled only by count. Otherwise all small
+/// partitions would gather on one broker to make up for a large one.
+const SMALL_FRACTION: u64 = 16;
+
+pub(super) struct Node {
+    pub(super) id: BrokerId,
+    /// The position of the rack's first broker.
+    pub(super) rack: usize,
+    pub(super) state: BrokerState,
+    disk: Option<Disk>,
+    pub(super) bytes: u64,
+    /// The bytes of the partitions that are not small.
+    pub(super) weight: u64,
+    pub(super) count: u64,
+    /// The free partitions that are or were on this broker, once [`Layout::index`] has run.
+    pub(super) movable: Vec<usize>,
+}
+
+impl Node {
+    /// Returns whether the disk is at most `percent` full after `bytes` were added.
+    pub(super) fn stays_within(&self, bytes: u64, percent: u64) -> bool {
+        self.disk.is_none_or(|disk| {
+            let used = u128::from(disk.other_bytes) + u128::from(self.bytes) + u128::from(bytes);
+            used * 100 <= u128::from(disk.total_bytes) * u128::from(percent)
+        })
+    }
+
+    pub(super) fn has_space(&self, bytes: u64, percent: u64) -> bool {
+        bytes == 0 || self.stays_within(bytes, percent)
+    }
+}
+
+pub(super) struct Layout<'a> {
+    pub(super) partitions: &'a [Partition],
+    pub(super) goals: Goals,
+    pub(super) nodes: Vec<Node>,
+    pub(super) replicas: Vec<Vec<usize>>,
+    /// The partitions in an order that mixes topics and sizes, so that a broker gets some of each.
+    pub(super) order: Vec<usize>,
+    small_bytes: u64,
+    reasons: Vec<Option<Reason>>,
+    changed: Vec<usize>,
+}
+
+impl<'a> Layout<'a> {
+    pub(super) fn new(brokers: &[Broker<'_>], partitions: &'a [Partition], goals: Goals) -> Self {
+        let node = |id, rack, state, disk| Node {
+            id,
+            rack,
+            state,
+            disk,
+            bytes: 0,
+            weight: 0,
+            count: 0,
+            movable: Vec::new(),
+        };
+        let (mut nodes, mut positions) = (Vec::new(), BTreeMap::new());
+        for (at, Broker { site, state, disk }) in brokers.iter().enumerate() {
+            let is_same = |other: &Broker<'_>| site.rack.is_some() && other.site.rack == site.rack;
+            let rack = brokers.iter().position(is_same).unwrap_or(at);
+            nodes.push(node(site.broker, rack, *state, *disk));
+            positions.insert(site.broker, at);
+        }
+        let mut position = |id: &BrokerId| {
+            *positions.entry(*id).or_insert_with(|| {
+                nodes.push(node(*id, nodes.len(), BrokerState::Leaving, None));
+                nodes.len() - 1
+            })
+        };
+        let replicas = partitions.iter();
+        let replicas =
+            Vec::from_iter(replicas.map(|it| it.replicas.iter().map(&mut position).collect()));
+        let mut order = Vec::from_iter(0..partitions.len());
+        order.sort_unstable_by_key(|index| mix(*index as u64));
+        let total: u64 = partitions.iter().map(|it| it.bytes).sum();
+        let mut layout = Layout {
+            small_bytes: total / (partitions.len() as u64).max(1) / SMALL_FRACTION,
+            reasons: vec![None; partitions.len()],
+            changed: Vec::new(),
+            partitions,
+            goals,
+            nodes,
+            replicas,
+            order,
+        };
+        for partition in 0..partitions.len() {
+            for at in 0..layout.replicas[partition].len() {
+                layout.charge(partition, layout.replicas[partition][at]);
+            }
+        }
+        layout
+    }
+
+    /// Lists the free partitions of each broker, in an order of its own. Otherwise brokers with the
+    /// same partitions would all give away the same ones, and their leaders would send every copy.
+    pub(super) fn index(&mut self) {
+        for &partition in &self.order {
+            if self.is_free(partition) {
+                for &node in &self.replicas[partition] {
+                    self.nodes[node].movable.push(partition);
+                }
+            }
+        }
+        for (salt, node) in (1_u64..).zip(&mut self.nodes) {
+            node.movable
+                .sort_by_cached_key(|it| mix(*it as u64 ^ (salt << 32)));
+        }
+    }
+
+    /// Returns whether optional goals may move a partition. One that is blocked stays.
+    pub(super) fn is_free(&self, partition: usize) -> bool {
+        self.partitions[partition].mobility == Mobility::Free && self.need(partition).is_none()
+    }
+
+    /// Returns why a partition has to change.
+    pub(super) fn need(&self, partition: usize) -> Option<Reason> {
+        let replicas = &self.replicas[partition];
+        let mut nodes = replicas.iter().map(|node| &self.nodes[*node]);
+        match nodes.find(|node| node.state == BrokerState::Leaving) {
+            Some(node) => Some(Reason::Leaving(node.id)),
+            None => (replicas.len() != self.partitions[partition].replication_factor)
+                .then_some(Reason::ReplicationFactor),
+        }
+    }
+
+    pub(super) fn weight(&self, partition: usize) -> u64 {
+        let bytes = self.partitions[partition].bytes;
+        if bytes < self.small_bytes { 0 } else { bytes }
+    }
+
+    /// Returns a broker's load, by the measure that matters for this partition first.
+    pub(super) fn load_for(&self, partition: usize, node: usize) -> (u64, u64) {
+        let Node { weight, count, .. } = self.nodes[node];
+        match self.weight(partition) {
+            0 => (count, weight),
+            _ => (weight, count),
+        }
+    }
+
+    /// Counts a partition's replicas in the rack of `node`, without those that are leaving.
+    pub(super) fn in_rack_of(&self, partition: usize, node: usize) -> usize {
+        let rack = self.nodes[node].rack;
+        let nodes = self.replicas[partition].iter().map(|it| &self.nodes[*it]);
+        nodes
+            .filter(|it| it.rack == rack && it.state != BrokerState::Leaving)
+            .count()
+    }
+
+    pub(super) fn keeps_spread(&self, partition: usize, from: usize, to: usize) -> bool {
+        self.nodes[from].rack == self.nodes[to].rack
+            || self.in_rack_of(partition, to) < self.in_rack_of(partition, from)
+    }
+
+    /// Returns the open brokers that have no replica of the partition.
+    pub(super) fn candidates(&self, partition: usize) -> impl Iterator<Item = usize> + Clone {
+        (0..self.nodes.len()).filter(move |node| {
+            self.nodes[*node].state == BrokerState::Open && !self.replicas[partition].contains(node)
+        })
+    }
+
+    /// Removes a replica, adds one, or with both puts the new one in the place of the old one.
+    pub(super) fn change(
+        &mut self,
+        partition: usize,
+        from: Option<usize>,
+        to: Option<usize>,
+        reason: Reason,
+    ) {
+        let (bytes, weight) = (self.partitions[partition].bytes, self.weight(partition));
+        let replicas = &mut self.replicas[partition];
+        let place = replicas.iter().position(|node| Some(*node) == from);
+        if let Some(place) = place {
+            let node = &mut self.nodes[replicas.remove(place)];
+            node.bytes -= bytes;
+            node.weight -= weight;
+            node.count -= 1;
+        }
+        if let Some(to) = to {
+            replicas.insert(place.unwrap_or(replicas.len()), to);
+            self.charge(partition, to);
+            if reason.is_optional() {
+                self.nodes[to].movable.push(partition);
+            }
+        }
+        self.note(partition, reason);
+    }
+
+    fn charge(&mut self, partition: usize, node: usize) {
+        let weight = self.weight(partition);
+        let node = &mut self.nodes[node];
+        node.bytes += self.partitions[partition].bytes;
+        node.weight += weight;
+        node.count += 1;
+    }
+
+    pub(super) fn note(&mut self, partition: usize, reason: Reason) {
+        let known = self.reasons[partition].get_or_insert_with(|| {
+            self.changed.push(partition);
+            reason
+        });
+        *known = reason.min(*known);
+    }
+
+    /// Returns the brokers that stay, and the difference in `load` that is accepted between two.
+    pub(super) fn peers(&self, load: impl Fn(usize) -> u64) -> (Vec<usize>, u64) {
+        let stays = |node: &usize| self.nodes[*node].state != BrokerState::Leaving;
+        let peers = Vec::from_iter((0..self.nodes.len()).filter(stays));
+        let total: u64 = peers.iter().map(|node| load(*node)).sum();
+        let tolerance = total.saturating_mul(self.goals.tolerance_percent) / 100;
+        let tolerance = tolerance / (peers.len() as u64).max(1);
+        (peers, tolerance)
+    }
+
+    pub(super) fn into_moves(self) -> Vec<Move> {
+        let to_move = |&partition: &usize| {
+            let nodes = self.replicas[partition].iter();
+            let replicas = Vec::from_iter(nodes.map(|node| self.nodes[*node].id));
+            (replicas != self.partitions[partition].replicas).then_some(Move {
+                partition,
+                replicas,
+                reason: self.reasons[partition]?,
+            })
+        };
+        self.changed.iter().filter_map(to_move).collect()
+    }
+}
+
+/// A bijection that scatters consecutive numbers without a pattern that striping could share.
+fn mix(number: u64) -> u64 {
+    let number = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (number ^ (number >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9)
+}

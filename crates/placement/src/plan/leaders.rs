@@ -1,0 +1,144 @@
+//! Evens out the preferred leaders, and then the bytes that producers send to them. Both only
+//! reorder replicas, so nothing is copied.
+
+use std::collections::VecDeque;
+
+use super::{
+    Reason,
+    layout::Layout,
+    leveling::{level, narrows},
+};
+
+/// A difference in bytes per second up to this is never worth a change of leaders.
+const RATE_TOLERANCE_MIN: u64 = 1 << 20;
+/// Rates vary more than sizes, so their tolerance is this many times as large.
+const RATE_TOLERANCE_FACTOR: u64 = 3;
+/// An exchange of leaders must shift at least this fraction of the tolerance.
+const RATE_STEP_FRACTION: u64 = 20;
+
+struct Leaders<'a, 'b> {
+    layout: &'a mut Layout<'b>,
+    counts: Vec<u64>,
+    rates: Vec<u64>,
+    /// For each leader and follower, the free partitions that have or had them in these roles.
+    offers: Vec<Vec<Vec<usize>>>,
+}
+
+impl Layout<'_> {
+    pub(super) fn level_leaders(&mut self) {
+        let size = self.nodes.len();
+        let mut leaders = Leaders {
+            counts: vec![0; size],
+            rates: vec![0; size],
+            offers: vec![vec![Vec::new(); size]; size],
+            layout: self,
+        };
+        for at in 0..leaders.layout.order.len() {
+            leaders.charge(leaders.layout.order[at]);
+        }
+        while leaders.level_counts() || leaders.level_rates() {}
+    }
+}
+
+impl Leaders<'_, '_> {
+    fn level_counts(&mut self) -> bool {
+        let (peers, tolerance) = self.layout.peers(|node| self.counts[node]);
+        let count = |this: &Self, node: usize| this.counts[node];
+        let peers = (peers, tolerance.max(1));
+        let direct = |this: &mut Self, from, to| this.pass_on(&[to, from]);
+        let chained =
+            |this: &mut Self, from, to| this.path(from, to).is_some_and(|path| this.pass_on(&path));
+        level(self, peers.clone(), count, direct) || level(self, peers, count, chained)
+    }
+
+    /// Returns the shortest chain of brokers that can each take a leadership from the next, from
+    /// `to` back to `from`. It levels brokers that share no partition.
+    fn path(&mut self, from: usize, to: usize) -> Option<Vec<usize>> {
+        let mut previous = vec![None; self.counts.len()];
+        let mut queue = VecDeque::from([from]);
+        while let Some(leader) = queue.pop_front().filter(|_| previous[to].is_none()) {
+            for (follower, previous) in previous.iter_mut().enumerate() {
+                if follower != from && previous.is_none() && self.offer(leader, follower).is_some()
+                {
+                    *previous = Some(leader);
+                    queue.push_back(follower);
+                }
+            }
+        }
+        previous[to]?;
+        Some(std::iter::successors(Some(to), |node| previous[*node]).collect())
+    }
+
+    fn pass_on(&mut self, path: &[usize]) -> bool {
+        path.windows(2).all(|pair| {
+            let partition = self.offer(pair[1], pair[0]);
+            partition
+                .inspect(|partition| self.transfer(*partition, pair[0], Reason::Leaders))
+                .is_some()
+        })
+    }
+
+    fn offer(&mut self, leader: usize, follower: usize) -> Option<usize> {
+        let offers = &mut self.offers[leader][follower];
+        while offers
+            .pop_if(|it| self.layout.replicas[*it][0] != leader)
+            .is_some()
+        {}
+        offers.last().copied()
+    }
+
+    /// Exchanges a busy leadership for a quiet one, which keeps the counts.
+    fn level_rates(&mut self) -> bool {
+        let (peers, tolerance) = self.layout.peers(|node| self.rates[node]);
+        let tolerance = (tolerance * RATE_TOLERANCE_FACTOR).max(RATE_TOLERANCE_MIN);
+        let exchange = |this: &mut Self, from: usize, to: usize| {
+            let (layout, gap) = (&*this.layout, this.rates[from] - this.rates[to]);
+            let offers = |leader: usize, follower: usize| {
+                let offers = this.offers[leader][follower].iter().copied();
+                let current = offers.filter(move |it| layout.replicas[*it][0] == leader);
+                current.map(|it| (layout.partitions[it].bytes_per_second, it))
+            };
+            let pair = offers(to, from).min().and_then(|(low, quiet)| {
+                let helps = |(rate, _): &(u64, usize)| {
+                    let shift = rate.saturating_sub(low);
+                    shift >= tolerance / RATE_STEP_FRACTION && narrows(shift, gap)
+                };
+                Some((offers(from, to).filter(helps).max()?.1, quiet))
+            });
+            if let Some((busy, quiet)) = pair {
+                this.transfer(busy, to, Reason::Load);
+                this.transfer(quiet, from, Reason::Load);
+            }
+            pair.is_some()
+        };
+        level(
+            self,
+            (peers, tolerance),
+            |this, node| this.rates[node],
+            exchange,
+        )
+    }
+
+    fn transfer(&mut self, partition: usize, to: usize, reason: Reason) {
+        let replicas = &mut self.layout.replicas[partition];
+        self.counts[replicas[0]] -= 1;
+        self.rates[replicas[0]] -= self.layout.partitions[partition].bytes_per_second;
+        replicas.retain(|node| *node != to);
+        replicas.insert(0, to);
+        self.layout.note(partition, reason);
+        self.charge(partition);
+    }
+
+    fn charge(&mut self, partition: usize) {
+        let Some((&leader, followers)) = self.layout.replicas[partition].split_first() else {
+            return;
+        };
+        self.counts[leader] += 1;
+        self.rates[leader] += self.layout.partitions[partition].bytes_per_second;
+        if self.layout.is_free(partition) {
+            for &follower in followers {
+                self.offers[leader][follower].push(partition);
+            }
+        }
+    }
+}

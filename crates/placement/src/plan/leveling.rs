@@ -1,0 +1,92 @@
+//! Evens out bytes and replica counts, always from the fullest broker to the emptiest one that can
+//! take one of its partitions. A broker therefore rarely both gives and receives.
+
+use super::{BrokerState, Reason, layout::Layout};
+
+/// A difference in bytes up to this is never worth a move.
+const BYTES_TOLERANCE_MIN: u64 = 1 << 20;
+
+/// Makes steps between brokers whose loads differ by more than `tolerance`. `step` returns whether
+/// it found one. Returns whether any was made.
+pub(super) fn level<S>(
+    state: &mut S,
+    (mut peers, tolerance): (Vec<usize>, u64),
+    load: impl Fn(&S, usize) -> u64,
+    mut step: impl FnMut(&mut S, usize, usize) -> bool,
+) -> bool {
+    let size = peers.iter().max().map_or(0, |last| last + 1);
+    let (mut exhausted, mut stuck) = (vec![false; size], vec![false; size * size]);
+    let mut moved = false;
+    loop {
+        peers.sort_by_key(|node| load(state, *node));
+        let Some(&from) = peers.iter().rfind(|node| !exhausted[**node]) else {
+            return moved;
+        };
+        let highest = load(state, from);
+        let far = peers.partition_point(|to| load(state, *to) + tolerance < highest);
+        exhausted[from] = !peers[..far].iter().any(|&to| {
+            let stuck = &mut stuck[from * size + to];
+            *stuck = *stuck || !step(state, from, to);
+            !*stuck
+        });
+        moved |= !exhausted[from];
+    }
+}
+
+/// Returns whether shifting `amount` narrows `gap` to at most a third, if it overshoots. A step that
+/// merely swaps the roles of two brokers would be undone by the next change in size.
+pub(super) fn narrows(amount: u64, gap: u64) -> bool {
+    amount > 0 && amount.saturating_mul(3) <= gap.saturating_mul(2)
+}
+
+impl Layout<'_> {
+    /// Returns whether any replica moved. Counts are leveled only once the bytes are.
+    pub(super) fn level_replicas(&mut self) -> bool {
+        self.level_by(Reason::Bytes) || self.level_by(Reason::Replicas)
+    }
+
+    fn level_by(&mut self, reason: Reason) -> bool {
+        let load = |layout: &Layout<'_>, node: usize| match reason {
+            Reason::Bytes => layout.nodes[node].weight,
+            _ => layout.nodes[node].count,
+        };
+        let (peers, tolerance) = self.peers(|node| load(self, node));
+        let tolerance = tolerance.max(match reason {
+            Reason::Bytes => BYTES_TOLERANCE_MIN,
+            _ => 1,
+        });
+        let size = self.nodes.len();
+        let (mut cursors, mut closed_racks) = (vec![0; size], vec![false; size * size]);
+        let step = |layout: &mut Layout<'_>, from: usize, to: usize| {
+            let is_closed = &mut closed_racks[from * size + layout.nodes[to].rack];
+            if *is_closed || layout.nodes[to].state != BrokerState::Open {
+                return false;
+            }
+            let movable = &layout.nodes[from].movable;
+            let gap = (layout.nodes[from].weight).saturating_sub(layout.nodes[to].weight);
+            // One search then rules out all brokers of a rack that the spread forbids.
+            *is_closed = true;
+            let mut places = (cursors[from]..movable.len()).chain(0..cursors[from]);
+            let found = places.find(|at| {
+                let partition = movable[*at];
+                let (replicas, weight) = (&layout.replicas[partition], layout.weight(partition));
+                if !replicas.contains(&from) || !layout.keeps_spread(partition, from, to) {
+                    return false;
+                }
+                *is_closed = false;
+                let helps = match reason {
+                    Reason::Bytes => narrows(weight, gap),
+                    _ => weight == 0 || narrows(weight, gap),
+                };
+                helps && !replicas.contains(&to) && layout.fits(partition, to)
+            });
+            let Some(at) = found else {
+                return false;
+            };
+            cursors[from] = at;
+            layout.change(movable[at], Some(from), Some(to), reason);
+            true
+        };
+        level(self, (peers, tolerance), load, step)
+    }
+}

@@ -1,0 +1,129 @@
+//! The goals that concern one partition or one disk: replication factor, racks and disk space.
+
+use std::cmp::Reverse;
+
+use super::{BrokerState, Mobility, Obstacle, Reason, layout::Layout};
+
+/// A required move may fill a disk this far, whatever the configured limit.
+const REQUIRED_PERCENT_MAX: u64 = 95;
+/// An optional move leaves this much below the limit, so that growth does not drive it back.
+const HEADROOM_PERCENT: u64 = 5;
+
+impl Layout<'_> {
+    /// Empties the leaving brokers, and gives each partition its replication factor.
+    pub(super) fn place_required(&mut self) -> Vec<(usize, Obstacle)> {
+        let mut needy = self.order.clone();
+        needy.retain(|it| {
+            self.partitions[*it].mobility != Mobility::Fixed && self.need(*it).is_some()
+        });
+        // The small ones come last, and even out what the large ones leave.
+        needy.sort_by_key(|it| Reverse(self.partitions[*it].bytes));
+        let blocked = |partition| Some((partition, self.satisfy(partition).err()?));
+        needy.into_iter().filter_map(blocked).collect()
+    }
+
+    fn satisfy(&mut self, partition: usize) -> Result<(), Obstacle> {
+        let factor = self.partitions[partition].replication_factor;
+        while let Some(reason) = self.need(partition) {
+            let replicas = &self.replicas[partition];
+            let lags = |node: usize| {
+                let lagging = &self.partitions[partition].lagging;
+                lagging.contains(&self.nodes[node].id)
+            };
+            let dispensable = replicas.iter().copied().max_by_key(|&node| {
+                let is_leaving = self.nodes[node].state == BrokerState::Leaving;
+                let crowd = self.in_rack_of(partition, node);
+                (
+                    is_leaving,
+                    lags(node),
+                    crowd,
+                    self.load_for(partition, node),
+                )
+            });
+            let from = dispensable.filter(|_| replicas.len() >= factor);
+            let to = (replicas.len() <= factor).then(|| self.required_target(partition));
+            self.change(partition, from, to.transpose()?, reason);
+        }
+        Ok(())
+    }
+
+    fn required_target(&self, partition: usize) -> Result<usize, Obstacle> {
+        let (bytes, limit) = (
+            self.partitions[partition].bytes,
+            self.goals.disk_percent_max,
+        );
+        let candidates = self.candidates(partition);
+        candidates.clone().next().ok_or(Obstacle::NoBroker)?;
+        let percent = limit.max(REQUIRED_PERCENT_MAX);
+        let roomy = candidates.filter(|node| self.nodes[*node].has_space(bytes, percent));
+        let best = roomy.min_by_key(|&node| {
+            let is_tight = !self.nodes[node].has_space(bytes, limit);
+            let crowd = self.in_rack_of(partition, node);
+            (crowd, is_tight, self.load_for(partition, node))
+        });
+        best.ok_or(Obstacle::NoSpace)
+    }
+
+    /// Returns whether an optional move may put the partition on this broker's disk.
+    pub(super) fn fits(&self, partition: usize, node: usize) -> bool {
+        let percent = self.goals.disk_percent_max.saturating_sub(HEADROOM_PERCENT);
+        self.nodes[node].has_space(self.partitions[partition].bytes, percent)
+    }
+
+    /// Moves replicas to racks that have at least two fewer. Returns whether any moved.
+    pub(super) fn spread_over_racks(&mut self) -> bool {
+        let mut moved = false;
+        for at in 0..self.order.len() {
+            let partition = self.order[at];
+            while let Some((from, to)) = self.rack_step(partition) {
+                self.change(partition, Some(from), Some(to), Reason::Racks);
+                moved = true;
+            }
+        }
+        moved
+    }
+
+    fn rack_step(&self, partition: usize) -> Option<(usize, usize)> {
+        let rank = |node: &usize| {
+            let crowd = self.in_rack_of(partition, *node);
+            (crowd, self.load_for(partition, *node))
+        };
+        let from = self.replicas[partition].iter().copied().max_by_key(rank)?;
+        let crowd = self.in_rack_of(partition, from);
+        if crowd < 2 || !self.is_free(partition) {
+            return None;
+        }
+        let is_better =
+            |to: &usize| self.in_rack_of(partition, *to) + 1 < crowd && self.fits(partition, *to);
+        let to = self
+            .candidates(partition)
+            .filter(is_better)
+            .min_by_key(rank)?;
+        Some((from, to))
+    }
+
+    /// Moves replicas off the disks that are over the limit. Returns whether any moved.
+    pub(super) fn relieve_disks(&mut self) -> bool {
+        let (limit, mut moved) = (self.goals.disk_percent_max, false);
+        for from in 0..self.nodes.len() {
+            for at in 0..self.nodes[from].movable.len() {
+                if self.nodes[from].stays_within(0, limit) {
+                    break;
+                }
+                let partition = self.nodes[from].movable[at];
+                if self.weight(partition) == 0 || !self.replicas[partition].contains(&from) {
+                    continue;
+                }
+                let is_possible = |to: &usize| {
+                    self.fits(partition, *to) && self.keeps_spread(partition, from, *to)
+                };
+                let targets = self.candidates(partition).filter(is_possible);
+                if let Some(to) = targets.min_by_key(|to| self.load_for(partition, *to)) {
+                    self.change(partition, Some(from), Some(to), Reason::DiskSpace);
+                    moved = true;
+                }
+            }
+        }
+        moved
+    }
+}
