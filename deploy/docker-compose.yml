@@ -34,8 +34,6 @@ x-environment: &environment
   KAFKA_OTTLA_CONSOLE_ANONYMOUS_FULL_ACCESS: "true"
   KAFKA_OTTLA_SCHEMA_REGISTRY_LISTENER: 0.0.0.0:8081
   KAFKA_LOG_DIRS: /var/lib/ottla
-  # A restarted broker gets its partitions back soon. Kafka's default is 300.
-  KAFKA_LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS: 30
   # For `docker compose exec broker-2 ottla topic list`.
   OTTLA_BOOTSTRAP: broker-1:19091,broker-2:19091,broker-3:19091
 

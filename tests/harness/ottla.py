@@ -68,6 +68,14 @@ class OttlaProcesses(LocalCluster):
         command = [*launch.prefix, str(launch.binary or self.binary), "server", "--config", str(self._config(node))]
         self._processes[node] = Process.spawn(command, self.log_path(node), {**os.environ, **launch.env})
 
+    def add_broker(self, node: int, extra: Mapping[str, str]) -> None:
+        """Starts one more broker and waits until it is ready."""
+        added = self.nodes[node] = Node(node, ("broker",), free_block(PORTS_PER_NODE), self.directory, extra)
+        self.node_ids, self.broker_ids = (*self.node_ids, node), (*self.broker_ids, node)
+        self.bootstrap += f",{added.host}:{added.kafka_port}"
+        self._config(node).write_text(render(added, [n for n in self.nodes.values() if n.is_controller]))
+        self.restart(node)
+
     def reconfigure(self, node: int, changes: Mapping[str, str]) -> None:
         """Changes properties for the node's next start."""
         values = dict(line.split("=", 1) for line in self._config(node).read_text().splitlines()) | dict(changes)

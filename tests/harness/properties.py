@@ -9,6 +9,8 @@ Properties = dict[str, str]
 PORTS_PER_NODE = 4
 #: Server properties that turn on the schema registry, at `Node.registry`.
 REGISTRY = {"ottla.schema.registry.listener": "auto"}
+#: Restores the server's default, which `render` overrides.
+DEFAULT_LEADER_RETURN = {"leader.imbalance.check.interval.seconds": "5"}
 
 
 @dataclass(frozen=True)
@@ -80,6 +82,8 @@ def render(node: Node, voters: Iterable[Node]) -> str:
         "controller.listener.names": "CONTROLLER",
         "http.listener": "{}:{}".format(*node.http),
         "log.dirs": str(node.data),
+        # Kafka's default. Many tests arrange a leader by restarting brokers, and then rely on it.
+        "leader.imbalance.check.interval.seconds": "300",
     }
     if node.is_broker:
         values["advertised.listeners"] = ",".join(advertised)

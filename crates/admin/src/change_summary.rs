@@ -6,8 +6,8 @@
 use ottla_config::dynamic_key;
 use ottla_events::Subject;
 use ottla_metadata::{
-    AlterConfigOp, Command, ConfigAlteration, ConfigResource, Deletion, Image, ImportTarget,
-    QuorumCommand, QuotaAlteration, ScramChange, TopicRef,
+    AlterConfigOp, BalanceCommand, BrokerFlag, Command, ConfigAlteration, ConfigResource, Deletion,
+    Image, ImportTarget, QuorumCommand, QuotaAlteration, ScramChange, TopicRef,
 };
 
 /// Returns one description per item of a command, in the order of its results.
@@ -74,6 +74,31 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
             vec![format!("finalize{}", String::from_iter(levels))]
         }
         Command::UnregisterBroker { broker_id } => vec![format!("unregister broker {broker_id}")],
+        Command::Balance(BalanceCommand::SetFlag {
+            broker_id,
+            flag,
+            is_set,
+        }) => vec![match (flag, is_set) {
+            (BrokerFlag::Maintenance, true) => {
+                format!("begin the maintenance of broker {broker_id}")
+            }
+            (BrokerFlag::Maintenance, false) => {
+                format!("end the maintenance of broker {broker_id}")
+            }
+            (_, true) => format!("decommission broker {broker_id}"),
+            (_, false) => format!("cancel the decommission of broker {broker_id}"),
+        }],
+        Command::Balance(BalanceCommand::SetReplicationFactor {
+            topic_id, factor, ..
+        }) => {
+            let name = image.topic_name(*topic_id).unwrap_or("?");
+            vec![format!(
+                "set the replication factor of topic {name} to {factor}"
+            )]
+        }
+        Command::Balance(BalanceCommand::Adopt(topics)) => {
+            vec![format!("hand {} topics over to the balancer", topics.len())]
+        }
         Command::Quorum(QuorumCommand::AddVoter {
             node_id, address, ..
         }) => vec![format!("add voter {node_id} at {address}")],
@@ -113,6 +138,9 @@ pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
         }),
         Command::AlterPartitionReassignments { reassignments, .. } => {
             each(reassignments, |it| topic(&it.topic))
+        }
+        Command::Balance(BalanceCommand::SetReplicationFactor { topic_id, .. }) => {
+            Vec::from_iter(image.topic_name(*topic_id).map(topic))
         }
         _ => Vec::new(),
     }

@@ -9,7 +9,7 @@ use ottla_translate::denial;
 use ottla_wire::{Api, ErrorCode};
 
 use crate::{
-    cluster::{events, health, scrub},
+    cluster::{balancer, events, health, scrub},
     topics::{strays, undelete},
 };
 
@@ -51,6 +51,11 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     PurgeTopic 0..=0 => undelete::purge [each Delete Topic | Cluster];
     StartScrub 0..=0 => scrub::start [Alter Cluster];
     DescribeScrub 0..=0 => scrub::describe [Describe Cluster];
+    DescribeBalancer 0..=0 => balancer::describe [Describe Cluster];
+    StartBalancer 0..=0 => balancer::start [Alter Cluster];
+    AlterBrokerFlag 0..=0 => balancer::alter_flag [Alter Cluster];
+    AlterReplicationFactor 0..=0 => balancer::alter_factor [Alter Cluster];
+    AdoptTopics 0..=0 => balancer::adopt [Alter Cluster];
     DescribeEvents 0..=0 => events::describe [each Describe Topic | Group | Cluster];
     DescribeHealth 0..=0 => health::describe [open];
 };

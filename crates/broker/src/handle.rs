@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use ottla_link::{ControllerError, Link, MetadataCache, QuorumDescription};
-use ottla_metadata::{Command, CommandError, Image, Outcome};
+use ottla_metadata::{Command, CommandError, Image, Outcome, balancer};
 use ottla_records::BatchHeader;
 use ottla_storage::LogReader;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
@@ -371,6 +371,15 @@ impl BrokerHandle {
         deadline: Instant,
     ) -> Result<QuorumDescription, ControllerError> {
         self.shared.link.describe_quorum(deadline).await
+    }
+
+    /// See [`Link::call_balancer`].
+    pub async fn call_balancer(
+        &self,
+        request: &balancer::Request,
+        deadline: Instant,
+    ) -> Result<balancer::Status, ControllerError> {
+        self.shared.link.call_balancer(request, deadline).await
     }
 
     pub fn active_controller(&self) -> Option<BrokerId> {

@@ -323,6 +323,7 @@ mod tests {
                 in_controlled_shutdown: false,
                 offline_directories: Vec::new(),
                 no_space: false,
+                flags: Default::default(),
                 default_flush_mode: FlushMode::Ack,
                 directory_epoch: Default::default(),
             }),

@@ -3,6 +3,9 @@
 //! Leaders push records, so they enforce both sides of a throttle. A follower's rate is divided
 //! equally among the brokers that lead its throttled, out-of-sync replicas.
 //!
+//! The replicas that the balancer adds have a rate of their own, on both sides, which no config of
+//! the operator's changes. What is appended meanwhile is not counted, so that a move always ends.
+//!
 //! # Invariant
 //! Traffic to a member of the ISR is neither delayed nor counted.
 
@@ -16,7 +19,7 @@ use parking_lot::Mutex;
 
 use ottla_access::{Burst, RateMeter};
 use ottla_config::{ThrottledReplicas, TopicConfig};
-use ottla_metadata::{ConfigResource, Image};
+use ottla_metadata::{Changed, ConfigResource, Image};
 use ottla_types::{BrokerId, MonotonicMs, PartitionId};
 
 use crate::settings::Settings;
@@ -43,13 +46,32 @@ struct State {
     image_index: u64,
     /// The limits on each throttled replica.
     limits: BTreeMap<FollowerReplica, Vec<Limit>>,
-    meters: BTreeMap<BrokerId, RateMeter>,
+    meters: BTreeMap<(BrokerId, Origin), RateMeter>,
+    /// The partitions of the whole cluster that the balancer is moving.
+    balancing: BTreeSet<PartitionId>,
+    /// The growth of each log that the balancer copies from this broker.
+    growth: BTreeMap<FollowerReplica, Growth>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    Operator,
+    Balancer,
+}
+
+#[derive(Default)]
+struct Growth {
+    /// The size of the log at the last read.
+    log_bytes: Option<usize>,
+    /// The appended bytes that no read has been exempted for yet.
+    credit: f64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 struct Limit {
     /// The broker whose rate this is: the leader or the follower.
     broker: BrokerId,
+    origin: Origin,
     bytes_per_second: usize,
 }
 
@@ -65,25 +87,45 @@ pub(crate) enum Grant {
 
 impl ReplicationThrottle {
     /// Recomputes the limits, unless another shard has already applied this image.
-    pub(crate) fn configure(&self, settings: &Settings, local: BrokerId) {
+    pub(crate) fn configure(&self, settings: &Settings, changed: &Changed, local: BrokerId) {
         let image = &settings.image;
-        let mut state = self.0.lock();
-        if std::mem::replace(&mut state.image_index, image.index) != image.index {
-            state.limits = limits(settings, local);
-            if state.limits.is_empty() {
-                state.meters.clear();
-            }
+        let state = &mut *self.0.lock();
+        if image.index < state.image_index || (image.index == state.image_index && !changed.all) {
+            return;
+        }
+        state.image_index = image.index;
+        state.limits = limits(settings, local);
+        if changed.all {
+            let moving = image.partitions().filter(|(_, record)| record.balancing);
+            state.balancing = moving.map(|(id, _)| id).collect();
+        }
+        let is_balancing = |id: &PartitionId| image.partition(*id).is_some_and(|it| it.balancing);
+        state.balancing.retain(is_balancing);
+        (state.balancing).extend(changed.partitions.iter().copied().filter(is_balancing));
+        let mut growth = std::mem::take(&mut state.growth);
+        for (replica, limits) in balancer_limits(image, &state.balancing, local) {
+            state.limits.entry(replica).or_default().extend(limits);
+            (state.growth).insert(replica, growth.remove(&replica).unwrap_or_default());
+        }
+        if state.limits.is_empty() {
+            state.meters.clear();
         }
     }
 
-    /// Requests permission to read up to `bytes` for a follower outside the ISR.
+    /// Requests permission to read up to `bytes` of a log of `log_bytes`, for a follower outside the
+    /// ISR.
     pub(crate) fn reserve(
         &self,
         replica: FollowerReplica,
         now: MonotonicMs,
+        log_bytes: usize,
         bytes: usize,
     ) -> Grant {
         let mut state = self.0.lock();
+        if let Some(growth) = state.growth.get_mut(&replica) {
+            let earlier = growth.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
+            growth.credit += log_bytes.saturating_sub(earlier) as f64;
+        }
         let limits = state.limits.get(&replica).into_iter().flatten();
         let Some(rate) = limits.map(|limit| limit.bytes_per_second).min() else {
             return Grant::Unlimited;
@@ -91,7 +133,7 @@ impl ReplicationThrottle {
         if state.record(replica, now, 0.0) {
             return Grant::Wait;
         }
-        let bytes = bytes.min(rate / READS_PER_SECOND).max(1);
+        let bytes = bytes.min(log_bytes).min(rate / READS_PER_SECOND).max(1);
         state.record(replica, now, bytes as f64);
         Grant::Reserved(bytes)
     }
@@ -113,15 +155,20 @@ impl ReplicationThrottle {
 impl State {
     /// Charges `bytes` to a replica's limits, and returns whether any of them is exceeded.
     fn record(&mut self, replica: FollowerReplica, now: MonotonicMs, bytes: f64) -> bool {
-        let mut exceeded = false;
+        let (mut exceeded, mut exempt, mut has_credit) = (false, 0.0, false);
+        if let Some(growth) = self.growth.get_mut(&replica) {
+            (has_credit, exempt) = (growth.credit > 0.0, bytes.clamp(0.0, growth.credit));
+            growth.credit -= exempt;
+        }
         for limit in self.limits.get(&replica).into_iter().flatten() {
-            let meter = self.meters.entry(limit.broker).or_default();
+            let is_move = limit.origin == Origin::Balancer;
+            let meter = self.meters.entry((limit.broker, limit.origin)).or_default();
             meter.record(
                 Duration::from_millis(now.0),
                 limit.bytes_per_second as f64,
-                bytes,
+                if is_move { bytes - exempt } else { bytes },
             );
-            exceeded |= !meter.delay(BURST).is_zero();
+            exceeded |= !(meter.delay(BURST).is_zero() || (is_move && has_credit));
         }
         exceeded
     }
@@ -134,6 +181,7 @@ fn limits(settings: &Settings, local: BrokerId) -> BTreeMap<FollowerReplica, Vec
     let mut add = |replica, broker, bytes_per_second| {
         limits.entry(replica).or_default().push(Limit {
             broker,
+            origin: Origin::Operator,
             bytes_per_second,
         });
     };
@@ -163,6 +211,41 @@ fn limits(settings: &Settings, local: BrokerId) -> BTreeMap<FollowerReplica, Vec
         }
     }
     limits
+}
+
+/// Returns the limits on the replicas that the balancer copies from `local`. A partition that cannot
+/// accept writes without its new replica has none.
+fn balancer_limits(
+    image: &Image,
+    balancing: &BTreeSet<PartitionId>,
+    local: BrokerId,
+) -> Vec<(FollowerReplica, [Limit; 2])> {
+    let (mut own, mut leaders) = (Vec::new(), BTreeMap::<BrokerId, BTreeSet<BrokerId>>::new());
+    for &id in balancing {
+        if let (Some(record), Some(topic)) = (image.partition(id), image.topic_name(id.topic_id))
+            && let Some(leader) = record.leader
+            && record.isr.len() >= image.min_insync_replicas(topic, record.replication_factor())
+        {
+            let adding = record.adding_replicas.iter();
+            for &follower in adding.filter(|it| !record.isr.contains(it)) {
+                leaders.entry(follower).or_default().insert(leader);
+                own.extend((leader == local).then_some((id, follower)));
+            }
+        }
+    }
+    let rate = usize::try_from(image.balancer_settings().bytes_per_second).unwrap_or(usize::MAX);
+    let limit = |broker, shares| Limit {
+        broker,
+        origin: Origin::Balancer,
+        bytes_per_second: rate.div_ceil(shares),
+    };
+    let limits = |replica @ (_, follower): FollowerReplica| {
+        (
+            replica,
+            [limit(local, 1), limit(follower, leaders[&follower].len())],
+        )
+    };
+    own.into_iter().map(limits).collect()
 }
 
 /// Returns a broker's throttled rate in bytes per second, if one is set.
@@ -228,3 +311,6 @@ fn listed_replicas(settings: &Settings, side: Side) -> Vec<(FollowerReplica, Bro
     }
     replicas
 }
+
+#[cfg(test)]
+mod tests;

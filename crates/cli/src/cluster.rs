@@ -1,5 +1,6 @@
 //! `ottla cluster`: brokers, quorum, disks, versions and features.
 
+mod balance;
 mod brokers;
 mod debug_check;
 mod events;
@@ -24,11 +25,11 @@ Examples:
   ottla cluster describe
   ottla cluster describe-quorum -o json
   ottla cluster events --since 10m
+  ottla cluster balance --dry-run
   ottla cluster log-dirs --broker 1
   ottla cluster api-versions --broker 2
   ottla cluster features
   ottla cluster upgrade --dry-run
-  ottla cluster unregister-broker 4
   ottla cluster debug-check --topic orders
   ottla cluster id";
 
@@ -54,6 +55,8 @@ enum ClusterCommand {
     DescribeQuorum,
     /// Show the history of failures, elections, rebalances and administrative changes
     Events(events::EventsArguments),
+    /// Show, start or pause the moves that repair and level the cluster (Ottla only)
+    Balance(balance::BalanceArguments),
     /// Show log directories and their disk usage
     LogDirs(brokers::LogDirsArguments),
     /// Show the API versions that each broker supports
@@ -84,6 +87,7 @@ pub(crate) async fn run(arguments: ClusterArguments) -> Outcome {
         ClusterCommand::Describe => brokers::describe(&session).await,
         ClusterCommand::DescribeQuorum => quorum::describe(&session).await,
         ClusterCommand::Events(arguments) => events::run(&session, arguments).await,
+        ClusterCommand::Balance(arguments) => balance::run(&session, arguments).await,
         ClusterCommand::LogDirs(arguments) => brokers::log_dirs(&session, &arguments).await,
         ClusterCommand::ApiVersions(arguments) => brokers::api_versions(&session, &arguments).await,
         ClusterCommand::Features(arguments) => features::run(&session, arguments).await,

@@ -41,6 +41,8 @@ const NEEDS: [Needs; 4] = [
         ("transaction abort", "alter"), ("scrub", "alter"), ("stray import", "alter"),
         ("stray purge", "alter"), ("quorum add", "alter"), ("quorum remove", "alter"),
         ("cluster upgrade", "alter"), ("cluster features", "alter"), ("cluster unregister", "alter"),
+        ("broker", "alter"), ("topic alter", "alter"), ("cluster balance pause", "alter_configs"),
+        ("cluster balance resume", "alter_configs"), ("cluster balance", "alter"),
     ]),
 ];
 

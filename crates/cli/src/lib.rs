@@ -11,8 +11,10 @@
 
 mod acl;
 mod arguments;
+mod balancer;
 mod batching;
 mod bench;
+mod broker;
 mod chaos;
 mod clock;
 mod cluster;

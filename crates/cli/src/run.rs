@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::{
-    acl, bench, chaos, cluster, config, consume, dump_log,
+    acl, bench, broker, chaos, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
     group, healthcheck, produce, quorum, quota, schema, scrub, stray, topic, transaction, user,
 };
@@ -27,6 +27,8 @@ pub enum Command {
     Config(config::ConfigArguments),
     /// Inspect brokers, the controller quorum, log directories and features
     Cluster(cluster::ClusterArguments),
+    /// Decommission a broker, or put it into maintenance (Ottla only)
+    Broker(broker::BrokerArguments),
     /// Describe the controller quorum, add and remove voters, or recover a lost quorum
     Quorum(quorum::QuorumArguments),
     /// List, register, check and delete schemas in the schema registry
@@ -88,6 +90,7 @@ fn execute(command: Command) -> Outcome {
             Command::Transaction(arguments) => transaction::run(arguments).await,
             Command::Config(arguments) => config::run(arguments).await,
             Command::Cluster(arguments) => cluster::run(arguments).await,
+            Command::Broker(arguments) => broker::run(arguments).await,
             Command::Quorum(arguments) => quorum::run(arguments).await,
             Command::Schema(arguments) => schema::run(arguments).await,
             Command::User(arguments) => user::run(arguments).await,

@@ -64,7 +64,7 @@ enum TopicCommand {
     /// Remove a deleted topic's files now, so that it cannot be undeleted
     #[command(after_help = undelete::PURGE_EXAMPLES)]
     Purge(undelete::PurgeArguments),
-    /// Increase the partition count of topics
+    /// Increase the partition count of topics, or change their replication factor
     Alter(alter::AlterArguments),
     /// Show one partition's leader, ISR, offsets and replica logs
     DescribePartition(partition::PartitionArguments),

@@ -50,6 +50,7 @@ pub use quotas::QuotaEntity;
 pub use replica_log::ReplicaLog;
 pub use replicas::PartitionDescription;
 pub use reset::{PlannedReset, ResetTarget};
+pub use service::BalancerScope;
 pub use share_offsets::ShareOffset;
 pub use topics::NewTopic;
 pub use transactions::{TransactionDescription, TransactionListing};

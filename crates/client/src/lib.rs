@@ -42,14 +42,14 @@ mod offsets;
 mod producer;
 
 pub use admin::{
-    Admin, AdminError, AlterConfig, ApiRange, BlockingTransaction, BrokerError, BrokerVersions,
-    ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym, EVENT_KINDS,
-    ElectionType, EventFilter, EventHistory, FeatureRange, FeatureUpdate, FetchedBatches,
-    FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir, LogDirReplica,
-    MemberToRemove, NewTopic, PartitionDescription, PlannedReset, ProducerState, QuorumDescription,
-    QuorumReplica, QuotaEntity, Reassignment, ReplicaLog, ResetTarget, ShareOffset,
-    TransactionDescription, TransactionListing, UpgradeType, VoterEndpoint, limit_events,
-    summarize_events,
+    Admin, AdminError, AlterConfig, ApiRange, BalancerScope, BlockingTransaction, BrokerError,
+    BrokerVersions, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym,
+    EVENT_KINDS, ElectionType, EventFilter, EventHistory, FeatureRange, FeatureUpdate,
+    FetchedBatches, FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir,
+    LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset, ProducerState,
+    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog, ResetTarget,
+    ShareOffset, TransactionDescription, TransactionListing, UpgradeType, VoterEndpoint,
+    limit_events, summarize_events,
 };
 pub use cluster::TopicError;
 pub use config::{ClientConfig, LocalBroker};
@@ -71,7 +71,8 @@ pub use ottla_wire::{
     ErrorCode,
     forwarding::Identity,
     messages::{
-        DescribeScrubResponse as ScrubStatus, describe_events_response::ClusterEvent,
+        DescribeBalancerResponse as BalancerStatus, DescribeScrubResponse as ScrubStatus,
+        describe_balancer_response::BalancedPartition, describe_events_response::ClusterEvent,
         describe_scrub_response::DamagedReplica, list_deleted_topics_response::DeletedTopic,
         list_strays_response::StrayPartition,
     },

@@ -98,7 +98,9 @@ pub fn check_broker_config(
         "max.connections.per.ip.overrides" => {
             parse_overrides_per_ip(value).map_or_else(|reason| reject(&reason), |_| Ok(()))
         }
-        "ottla.partitions.max" if scope == BrokerScope::One => {
+        _ if scope == BrokerScope::One
+            && (name == "ottla.partitions.max" || name.starts_with("ottla.balancer.")) =>
+        {
             reject("cannot be set per broker: set it for all brokers")
         }
         UNCLEAN_ELECTION if scope == BrokerScope::One => {
@@ -201,7 +203,6 @@ mod tests {
                 ("log.retention.ms", "x"),
                 ("num.io.threads", "0"),
                 ("listeners", "PLAINTEXT://:1"),
-                ("cordoned.log.dirs", "*"),
                 ("ssl.keystore.type", "PEM"),
                 ("ottla.shards", "2"),
                 ("log.cleanup.policy", "purge"),

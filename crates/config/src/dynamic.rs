@@ -3,7 +3,7 @@
 //! A key that Ottla implements takes effect immediately. The exceptions decide who may connect and
 //! how; ignoring them would leave access open, so a change is rejected.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use ottla_security::{ListenerSecurity, Properties, SecurityProtocol, SettingError};
 
@@ -34,7 +34,7 @@ impl ConfigKey {
             // These two are used only at startup, before the metadata is known.
             (_, Effect::None, _)
             | (.., "config.providers" | "num.recovery.threads.per.data.dir") => Update::Ignored,
-            (Dynamic::ClusterWide, ..) => Update::Live,
+            (Dynamic::ClusterWide, ..) | (.., CORDONED_LOG_DIRS) => Update::Live,
             (.., name) if name.starts_with("ssl.") && name != "ssl.client.auth" => Update::Tls,
             _ => Update::Restart,
         }
@@ -89,6 +89,13 @@ impl ServerConfig {
         })
     }
 
+    /// Returns whether `cordoned.log.dirs` covers a log directory, given the broker's dynamic configs.
+    pub fn is_cordoned(&self, dynamic: Option<&BTreeMap<String, String>>, dir: &Path) -> bool {
+        let list = self.layers(dynamic, None).value(CORDONED_LOG_DIRS);
+        let mut entries = list.iter().flat_map(|list| list.split(',')).map(str::trim);
+        entries.any(|entry| entry == "*" || Path::new(entry) == dir)
+    }
+
     /// Returns [`ServerConfig::security_properties`], overridden by the broker's dynamic TLS configs.
     pub fn tls_properties(&self, dynamic_broker: &BTreeMap<String, String>) -> Properties {
         let statics = self.statics.iter();
@@ -141,6 +148,7 @@ impl ServerConfig {
     }
 }
 
+pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 fn is_for_listener(name: &str, listener: &str) -> bool {

@@ -61,7 +61,7 @@ pub use describe::{
     ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic, list_base,
 };
 pub use docs::configuration_markdown;
-pub use dynamic::Update;
+pub use dynamic::{CORDONED_LOG_DIRS, Update};
 pub use error::{ConfigError, ConfigErrors};
 pub use group::{GroupSettings, check_group_config};
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};

@@ -4,6 +4,7 @@
 //! for the rows on the current page. Data that is not read through the user's admin client must be
 //! checked against the user's ACLs here.
 
+mod balancer;
 mod brokers;
 mod chart;
 mod deleted_topics;
@@ -34,6 +35,7 @@ pub(crate) fn routes() -> Router<Console> {
     Router::new()
         .route("/", get(overview::show))
         .route("/brokers", get(brokers::list))
+        .route("/brokers/balancer", get(balancer::show))
         .route("/brokers/{id}", get(brokers::show))
         .route("/brokers/{id}/configs", get(brokers::configs))
         .route("/topics", get(topics::list))

@@ -32,6 +32,8 @@ pub(crate) enum Update {
 struct Applied {
     state: ClusterState,
     index: u64,
+    /// Increases whenever the state changes, which not every entry does.
+    revision: u64,
     changes: Changes,
     counts: PartitionCounts,
 }
@@ -52,6 +54,7 @@ impl Cluster {
         let applied = Applied {
             state: ClusterState::default(),
             index: 0,
+            revision: 0,
             changes: Changes::default(),
             counts: PartitionCounts::default(),
         };
@@ -79,6 +82,7 @@ impl Cluster {
             applied.counts.record(record);
         }
         if !decided.records.is_empty() {
+            applied.revision += 1;
             applied
                 .changes
                 .push(index, Bytes::from(Record::encode_all(&decided.records)));
@@ -112,6 +116,7 @@ impl Cluster {
             applied.counts = PartitionCounts::of(state.image());
             applied.changes = Changes::starting_at(index);
             applied.state = state;
+            applied.revision += 1;
             applied.index = index;
         }
         self.publish(index);
@@ -130,6 +135,10 @@ impl Cluster {
 
     pub(crate) fn index(&self) -> u64 {
         *self.index.borrow()
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.applied.read().revision
     }
 
     /// Returns the records or snapshot that bring a broker at index `from` up to date.

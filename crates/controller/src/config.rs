@@ -115,7 +115,7 @@ impl ControllerConfig {
             is_session_adaptive: false,
             session_grace: Duration::from_millis(250),
             auto_leader_rebalance: true,
-            leader_imbalance_check_interval: Duration::from_secs(300),
+            leader_imbalance_check_interval: Duration::from_secs(5),
             initial_cluster_configs: BTreeMap::new(),
             file_configs: BTreeMap::new(),
             quorum: QuorumTiming::default(),

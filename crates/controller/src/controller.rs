@@ -21,7 +21,7 @@ use ottla_metadata::{COMMAND_BYTES_MAX, sessions::Limits};
 use ottla_rpc::{controller::controller_server::ControllerServer, raft::raft_server::RaftServer};
 
 use crate::{
-    balance::Balance,
+    balancer::BalancerHub,
     cluster::Cluster,
     config::ControllerConfig,
     contact::Contact,
@@ -31,6 +31,7 @@ use crate::{
     leadership::Leadership,
     listener::{ControllerListener, Incoming, accept_all},
     peers::{MESSAGE_BYTES_MAX, Peers},
+    preferred::PreferredLeaders,
     raft::{Probe, Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
     service::{ControllerService, proposal_permits},
     sessions::SessionHub,
@@ -318,7 +319,12 @@ fn wire(
         peers.clone(),
         limits,
     ));
-    let balance = Arc::new(Balance {
+    let balancer = Arc::new(BalancerHub::new(
+        quorum.clone(),
+        cluster.clone(),
+        sessions.clone(),
+    ));
+    let preferred = Arc::new(PreferredLeaders {
         quorum: quorum.clone(),
         cluster: cluster.clone(),
         sessions: sessions.clone(),
@@ -339,11 +345,12 @@ fn wire(
         shutdown: leadership_token.clone(),
     };
     let (publish, active) = watch::channel(None);
-    let (hub, members) = (sessions.clone(), formation.clone());
+    let (hub, members, mover) = (sessions.clone(), formation.clone(), balancer.clone());
     tasks.spawn(leadership.run(publish, move |active, period| {
         hub.begin(&active, period);
         period.spawn(members.clone().reconcile(active.ended.clone()));
-        period.spawn(balance.clone().run(active));
+        mover.begin(&active, period);
+        period.spawn(preferred.clone().run(active));
     }));
 
     let rejections = Arc::new(AtomicU64::new(0));
@@ -364,6 +371,7 @@ fn wire(
         cluster: cluster.clone(),
         peers,
         sessions: sessions.clone(),
+        balancer: balancer.clone(),
         active: active.clone(),
         formation,
         voter_request: Arc::new(tokio::sync::Semaphore::new(1)),
@@ -379,6 +387,7 @@ fn wire(
         quorum: quorum.clone(),
         cluster,
         sessions,
+        balancer,
         active: active.clone(),
         activations,
         rejections,

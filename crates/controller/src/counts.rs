@@ -54,6 +54,7 @@ impl PartitionCounts {
             | Record::Topic { .. }
             | Record::Broker(_)
             | Record::RemoveBroker { .. }
+            | Record::Decommissioned { .. }
             | Record::Config { .. }
             | Record::ScramUser(..)
             | Record::ScramDecoyKey(_)

@@ -14,6 +14,7 @@ use ottla_types::BrokerId;
 use uuid::Uuid;
 
 use crate::{
+    balancer::{BalancerHub, BalancerMetrics},
     cluster::Cluster,
     contact::Contact,
     leadership::ActiveWatch,
@@ -29,6 +30,7 @@ pub struct ControllerHandle {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) sessions: Arc<SessionHub>,
+    pub(crate) balancer: Arc<BalancerHub>,
     pub(crate) contact: Arc<Contact>,
     pub(crate) active: ActiveWatch,
     pub(crate) activations: Arc<AtomicU64>,
@@ -83,6 +85,7 @@ pub struct ControllerMetrics {
     pub broker_fencings: u64,
     /// The number of requests rejected for a wrong cluster id or quorum formation id.
     pub refused_requests: u64,
+    pub balancer: BalancerMetrics,
 }
 
 impl ControllerHandle {
@@ -201,6 +204,7 @@ impl ControllerHandle {
             activations: self.activations.load(Ordering::Relaxed),
             broker_fencings: self.sessions.fencings(),
             refused_requests: self.rejections.load(Ordering::Relaxed),
+            balancer: self.balancer.metrics(),
             ..ControllerMetrics::default()
         };
         self.cluster.read(|image, counts| {

@@ -8,9 +8,9 @@
 //! Start at [`Controller::start`]. Only `raft` uses openraft. `cluster` holds the applied state;
 //! `election` and `contact` time raft elections; `formation` manages the voters; `leadership`
 //! activates the controller; `sessions` tracks brokers; `service` handles their requests;
-//! `recovery` rebuilds a lost quorum from one stopped controller.
+//! `balancer` moves replicas; `recovery` rebuilds a lost quorum from one stopped controller.
 
-mod balance;
+mod balancer;
 mod changes;
 mod clock;
 mod cluster;
@@ -26,6 +26,7 @@ mod leadership;
 mod level;
 mod listener;
 mod peers;
+mod preferred;
 mod raft;
 mod recovery;
 mod relation;
@@ -36,6 +37,7 @@ mod sessions;
 #[cfg(test)]
 mod cluster_tests;
 
+pub use balancer::BalancerMetrics;
 pub use config::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 pub use controller::{Controller, STORE_DIRECTORY, StartError};
 pub use handle::{ControllerHandle, ControllerMetrics};

@@ -19,18 +19,19 @@ use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Request, Response, Status, Streaming};
 
-use ottla_metadata::CommandError;
+use ottla_metadata::{CommandError, balancer};
 use ottla_rpc::{
     controller::{
-        DescribeQuorumReply, DescribeQuorumRequest, ExecuteReply, ExecuteRequest, Heartbeat,
-        HeartbeatReply, LeaderHint, MetadataUpdate, QuorumReplica, SubscribeRequest,
-        controller_server,
+        BalancerReply, BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest, ExecuteReply,
+        ExecuteRequest, Heartbeat, HeartbeatReply, LeaderHint, MetadataUpdate, QuorumReplica,
+        SubscribeRequest, balancer_reply, controller_server,
     },
     convert,
 };
 use ottla_types::BrokerId;
 
 use crate::{
+    balancer::BalancerHub,
     cluster::Cluster,
     formation::Formation,
     leadership::{Active, ActiveWatch},
@@ -50,6 +51,7 @@ pub(crate) struct ControllerService {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) sessions: Arc<SessionHub>,
+    pub(crate) balancer: Arc<BalancerHub>,
     pub(crate) active: ActiveWatch,
     pub(crate) formation: Arc<Formation>,
     /// One permit, held from the validation of a voter or level change until it is committed.
@@ -207,6 +209,22 @@ impl controller_server::Controller for ControllerService {
         Ok(Response::new(
             self.open_subscription(active, request.from_index),
         ))
+    }
+
+    async fn balancer(
+        &self,
+        request: Request<BalancerRequest>,
+    ) -> Result<Response<BalancerReply>, Status> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster_id)?;
+        let request = balancer::Request::decode(&request.request)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let result = match self.active().await {
+            Some(_) => (self.balancer.call(request).await)
+                .map(|status| balancer_reply::Result::Status(status.encode().into())),
+            None => Some(balancer_reply::Result::NotActive(self.hint())),
+        };
+        Ok(Response::new(BalancerReply { result }))
     }
 
     async fn describe_quorum(

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_metadata::{BrokerRecord, Image, PartitionRecord, Record, TopicImage};
+use ottla_metadata::{BrokerFlag, BrokerRecord, Image, PartitionRecord, Record, TopicImage};
 use ottla_types::{BrokerId, PartitionIndex};
 
 use crate::{Event, Events, Kind, Severity, Subject, event::topic_bytes};
@@ -33,6 +33,8 @@ enum Change {
     Online,
     LeftIsr(BrokerId),
     JoinedIsr(BrokerId),
+    Copying(BrokerId),
+    Removed(BrokerId),
 }
 
 #[derive(Default)]
@@ -77,6 +79,13 @@ fn derive(update: &Update<'_>, is_late: bool) -> Vec<Event> {
                     let message = format!("broker {id} {what}");
                     events.push(Event::of_node(Kind::Node, severity, id.get(), message));
                 }
+            }
+            Record::Decommissioned { broker_id, .. } => {
+                let (id, message) = (
+                    broker_id.get(),
+                    format!("broker {broker_id} was decommissioned"),
+                );
+                events.push(Event::of_node(Kind::Node, Severity::Info, id, message));
             }
             Record::Partition { id, state } => {
                 if let Some(topic) = update.before.topics.get(&id.topic_id)
@@ -133,6 +142,18 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
         (true, false) if is_same_epoch => add(Info, "can write to its disk again"),
         _ => {}
     }
+    for flag in old.flags.symmetric_difference(&new.flags) {
+        match (flag, new.has(*flag)) {
+            (BrokerFlag::Lost, true) => add(Warning, "is lost: its replicas are rebuilt elsewhere"),
+            (BrokerFlag::Lost, false) => {}
+            (BrokerFlag::Maintenance, true) => add(Info, "is in maintenance"),
+            (BrokerFlag::Maintenance, false) => add(Info, "is no longer in maintenance"),
+            (BrokerFlag::Decommissioning, true) => add(Info, "is being decommissioned"),
+            (BrokerFlag::Decommissioning, false) => add(Info, "is no longer being decommissioned"),
+            (BrokerFlag::Cordoned, true) => add(Info, "is cordoned"),
+            (BrokerFlag::Cordoned, false) => add(Info, "is no longer cordoned"),
+        }
+    }
     if old.fenced && !new.fenced {
         add(Info, "is up");
     }
@@ -147,11 +168,26 @@ fn partition_changes(old: &PartitionRecord, new: &PartitionRecord) -> impl Itera
         (None, Some(_)) => Some(Change::Online),
         _ => None,
     };
-    let left = old.isr.iter().filter(|id| !new.isr.contains(id));
+    // A replica that the balancer has moved away is no cause for a warning.
+    let is_moved = |id: &&BrokerId| old.balancing && !new.replicas.contains(id);
+    let left = old
+        .isr
+        .iter()
+        .filter(move |id| !new.isr.contains(id) && !is_moved(id));
+    let added = new.adding_replicas.iter();
+    let added = added.filter(|id| new.balancing && !old.replicas.contains(id));
     let joined = new.isr.iter().filter(|id| !old.isr.contains(id));
     (leader.into_iter())
         .chain(left.copied().map(Change::LeftIsr))
         .chain(joined.copied().map(Change::JoinedIsr))
+        .chain(added.copied().map(Change::Copying))
+        .chain(
+            old.replicas
+                .iter()
+                .filter(is_moved)
+                .copied()
+                .map(Change::Removed),
+        )
 }
 
 impl<'a> Affected<'a> {
@@ -181,6 +217,14 @@ fn partition_event((change, affected): (Change, Affected<'_>)) -> Event {
             (Kind::Leader, Info, Some(id), message)
         }
         Change::Online => (Kind::Leader, Info, None, format!("online again on {to}")),
+        Change::Copying(id) => {
+            let message = format!("the balancer is copying a replica to broker {id}");
+            (Kind::Isr, Info, Some(id), message)
+        }
+        Change::Removed(id) => {
+            let message = format!("the balancer removed the replica on broker {id}");
+            (Kind::Isr, Info, Some(id), message)
+        }
         Change::LeftIsr(id) => (
             Kind::Isr,
             Warning,

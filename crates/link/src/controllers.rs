@@ -18,11 +18,12 @@ use tokio::{
 use tonic::{Response, Status, transport::Channel};
 use tracing::debug;
 
-use ottla_metadata::{COMMAND_BYTES_MAX, Command, ControllerAddress, Image, Outcome};
+use ottla_metadata::{COMMAND_BYTES_MAX, Command, ControllerAddress, Image, Outcome, balancer};
 use ottla_rpc::{
     controller::{
-        DescribeQuorumReply, DescribeQuorumRequest, ExecuteRequest, LeaderHint,
-        QuorumReplica as WireReplica, controller_client::ControllerClient, execute_reply,
+        BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest, ExecuteRequest, LeaderHint,
+        QuorumReplica as WireReplica, balancer_reply, controller_client::ControllerClient,
+        execute_reply,
     },
     convert,
 };
@@ -302,6 +303,35 @@ impl Controllers {
                 Attempt::NotApplied => sleep(BACKOFF_MIN.min(left)).await,
             }
         }
+    }
+
+    /// Sends an encoded request to the balancer, retrying until the deadline.
+    pub(crate) async fn call_balancer(
+        &self,
+        request: Bytes,
+        deadline: Instant,
+    ) -> Result<balancer::Status, ControllerError> {
+        while let (Some((_, address)), Some(left)) = (self.target(), time_left(deadline)) {
+            let request = BalancerRequest {
+                cluster_id: self.cluster_id(),
+                request: request.clone(),
+            };
+            let reply = self.call(
+                &address,
+                left.min(ATTEMPT_TIMEOUT),
+                |mut client| async move { client.balancer(request).await },
+            );
+            match reply.await.ok().and_then(|reply| reply.result) {
+                Some(balancer_reply::Result::Status(status)) => {
+                    let status = balancer::Status::decode(&status);
+                    return status.map_err(|error| ControllerError::Unavailable(error.to_string()));
+                }
+                Some(balancer_reply::Result::NotActive(hint)) => self.follow_hint(&address, &hint),
+                None => {}
+            }
+            sleep(BACKOFF_MAX.min(left)).await;
+        }
+        Err(ControllerError::TimedOut)
     }
 
     /// Returns the state of the quorum if the controller at `address` is active.

@@ -8,6 +8,7 @@
 
 mod access;
 mod alter_partition;
+mod balance;
 mod brokers;
 mod cluster;
 mod configs;
@@ -180,7 +181,8 @@ impl<'a> Draft<'a> {
                 broker_epoch,
                 partitions,
             } => self.remove_stale_leaders(*broker_id, *broker_epoch, partitions, live),
-            Command::UnregisterBroker { broker_id } => self.unregister_broker(*broker_id),
+            Command::UnregisterBroker { broker_id } => self.unregister_broker(*broker_id, live),
+            Command::Balance(command) => self.balance(command, live),
             Command::CreateTopics {
                 topics,
                 validate_only,

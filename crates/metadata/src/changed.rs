@@ -28,6 +28,7 @@ impl Changed {
                 Record::RemoveBroker { .. } => (changed.brokers, changed.configs) = (true, true),
                 Record::Config { .. } | Record::InternalTopic { .. } => changed.configs = true,
                 Record::Cluster { .. }
+                | Record::Decommissioned { .. }
                 | Record::History(_)
                 | Record::Quorum(_)
                 | Record::Topic { .. }

@@ -3,6 +3,7 @@
 //! A command is validated when it is applied, against the committed state. Non-deterministic
 //! inputs, such as new ids and seeds, are part of the command.
 
+mod balance;
 mod imports;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,7 @@ use crate::{
     Endpoint, IntactLogs, InternalTopicSpec, LogEnd, MissedMarker, PartitionRecord,
     QuotaAlteration,
 };
+pub use balance::{BalanceCommand, PlannedMove};
 pub use imports::{ImportTarget, StraySource};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -120,7 +122,7 @@ pub enum Command {
         /// The partitions, each with the epoch of the leader that lacks the records.
         partitions: Vec<(PartitionId, LeaderEpoch)>,
     },
-    /// Removes the registration of a fenced broker that holds no replicas.
+    /// Removes the registration of a fenced broker, or decommissions it if it holds replicas.
     UnregisterBroker {
         broker_id: BrokerId,
     },
@@ -172,6 +174,7 @@ pub enum Command {
         partitions: Vec<AlterPartition>,
     },
     Quorum(crate::QuorumCommand),
+    Balance(BalanceCommand),
     /// Creates ACLs. Each succeeds or fails independently.
     CreateAcls(Vec<Acl>),
     /// Deletes the ACLs that any of the filters selects.

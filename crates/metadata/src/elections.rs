@@ -20,7 +20,7 @@ mod lengths;
 
 use self::lengths::{complete_logs, longest_first, longest_logs};
 use crate::settings::TopicRules;
-use crate::{BrokerRecord, Image, PartitionRecord, TopicImage};
+use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord, TopicImage};
 
 /// The brokers that are available for leader elections.
 #[derive(Debug, Default)]
@@ -29,6 +29,8 @@ pub(crate) struct Electable {
     pub(crate) brokers: BTreeSet<BrokerId>,
     /// Brokers with a full disk, which are elected only as a last resort (P-23).
     pub(crate) full: BTreeSet<BrokerId>,
+    /// Brokers in maintenance, which are elected only before those with a full disk.
+    pub(crate) in_maintenance: BTreeSet<BrokerId>,
     /// Brokers in service without a heartbeat stream. They will soon reconnect or be fenced.
     pub(crate) disconnected: BTreeSet<BrokerId>,
 }
@@ -41,23 +43,26 @@ impl Electable {
             if broker.no_space {
                 electable.full.insert(broker.broker_id);
             }
+            if broker.has(BrokerFlag::Maintenance) {
+                electable.in_maintenance.insert(broker.broker_id);
+            }
         }
         electable
     }
 
-    fn has_space(&self, broker: BrokerId) -> bool {
-        self.brokers.contains(&broker) && !self.full.contains(&broker)
+    /// Returns how unfit a broker is to lead: zero for most, and highest with a full disk.
+    pub(crate) fn handicap(&self, broker: BrokerId) -> u8 {
+        match self.full.contains(&broker) {
+            true => 2,
+            false => self.in_maintenance.contains(&broker).into(),
+        }
     }
 
-    /// Returns the first electable broker in `members`, preferring those with free disk space.
+    /// Returns the first of the fittest electable brokers in `members`.
     pub(crate) fn first_of(&self, members: &[BrokerId]) -> Option<BrokerId> {
-        self.first_with_space(members)
-            .or_else(|| members.iter().copied().find(|id| self.brokers.contains(id)))
-    }
-
-    fn first_with_space(&self, members: &[BrokerId]) -> Option<BrokerId> {
         let members = in_order(members);
-        members.iter().copied().find(|id| self.has_space(*id))
+        let electable = members.iter().filter(|id| self.brokers.contains(id));
+        electable.copied().min_by_key(|id| self.handicap(*id))
     }
 }
 
@@ -430,12 +435,11 @@ fn lead_uncleanly(record: &mut PartitionRecord, leader: BrokerId) {
     record.last_unclean_epoch = Some(record.leader_epoch.next());
 }
 
-/// Moves the leadership from a full disk to an ISR member with free space, if there is one (P-23).
-pub(crate) fn move_leader_off_full_disk(record: &mut PartitionRecord, electable: &Electable) {
-    if record
-        .leader
-        .is_some_and(|leader| electable.full.contains(&leader))
-        && let Some(successor) = electable.first_with_space(&record.isr)
+/// Moves the leadership from a full disk (P-23) or a broker in maintenance to a fitter ISR member.
+pub(crate) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &Electable) {
+    if let Some(leader) = record.leader
+        && let Some(successor) = electable.first_of(&record.isr)
+        && electable.handicap(successor) < electable.handicap(leader)
     {
         lead(record, successor);
     }

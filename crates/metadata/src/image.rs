@@ -73,6 +73,9 @@ pub struct Image {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub internal_topics: Arc<BTreeMap<String, InternalTopic>>,
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
+    /// The log directories of decommissioned brokers (P-57).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub decommissioned: Arc<BTreeMap<Uuid, BrokerId>>,
     #[serde(default, skip_serializing_if = "Acls::is_empty")]
     pub acls: Acls,
     #[serde(default, skip_serializing_if = "Quotas::is_empty")]
@@ -170,6 +173,11 @@ impl Image {
             Record::RemoveBroker { broker_id } => {
                 self.brokers.remove(broker_id);
             }
+            Record::Decommissioned {
+                broker_id,
+                directory_ids,
+            } => Arc::make_mut(&mut self.decommissioned)
+                .extend(directory_ids.iter().map(|id| (*id, *broker_id))),
             Record::Config {
                 resource,
                 key,

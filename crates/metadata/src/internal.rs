@@ -81,7 +81,8 @@ impl Image {
     /// Returns whether the topic is internal and could have more than `replicas` replicas today.
     pub(crate) fn is_below_wanted_replicas(&self, topic: &str, replicas: usize) -> bool {
         let internal = self.internal_topics.get(topic);
-        internal.is_some_and(|topic| replicas < self.wanted_replicas(topic).min(self.brokers.len()))
+        internal
+            .is_some_and(|topic| replicas < self.wanted_replicas(topic).min(self.staying_brokers()))
     }
 
     fn stored_configs(&self, topic: &str) -> Option<&Configs> {

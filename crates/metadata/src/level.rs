@@ -66,6 +66,7 @@ impl Command {
     pub fn since(&self) -> Level {
         match self {
             Command::Quorum(command) => command.since(),
+            Command::Balance(..) => Level::V2,
             Command::Barrier
             | Command::AlterScram { .. }
             | Command::Bootstrap { .. }
@@ -117,6 +118,9 @@ impl Record {
     /// Like [`Command::since`].
     pub fn since(&self) -> Level {
         match self {
+            Record::Decommissioned { .. } => Level::V2,
+            Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
+            Record::Partition { state, .. } if state.has_balancer_fields() => Level::V2,
             Record::Cluster { .. }
             | Record::History(..)
             | Record::Quorum(..)

@@ -12,6 +12,7 @@
 //! Start at [`ClusterState::apply`]. The leader election rules are in `elections.rs`.
 
 mod apply;
+pub mod balancer;
 mod catch_up;
 mod changed;
 pub mod clock;
@@ -42,9 +43,9 @@ pub use catch_up::{Backlog, CatchUp};
 pub use changed::Changed;
 pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{
-    AlterConfigOp, AlterPartition, Command, ConfigAlteration, CreatePartitions, CreateTopic,
-    CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, ImportTarget, LogReport, Outcome,
-    Reassignment, Registration, StraySource, TopicRef,
+    AlterConfigOp, AlterPartition, BalanceCommand, Command, ConfigAlteration, CreatePartitions,
+    CreateTopic, CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, ImportTarget, LogReport,
+    Outcome, PlannedMove, Reassignment, Registration, StraySource, TopicRef,
 };
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};
@@ -53,8 +54,8 @@ pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
 pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
 pub use record::{
-    AbsentLog, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, InternalTopic, LogEnd,
-    PartitionRecord, QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
+    AbsentLog, BrokerFlag, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, InternalTopic,
+    LogEnd, PartitionRecord, QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
 };
 pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker};
 pub use scram::ScramChange;

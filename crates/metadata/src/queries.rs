@@ -8,17 +8,27 @@ use uuid::Uuid;
 
 use crate::quorum::ERA_BITS;
 use crate::{
-    BrokerRecord, Deletion, Image, PartitionRecord, QuotaAlteration, Record, RetainedTopic,
+    BrokerFlag, BrokerRecord, Deletion, Image, PartitionRecord, QuotaAlteration, Record,
+    RetainedTopic,
 };
 
 impl Image {
-    /// Returns the placement of new replicas on the registered brokers, of which `active` may lead.
+    /// Returns the placement of new replicas on the brokers that accept them, of which `active` may
+    /// lead.
     pub(crate) fn striping(&self, active: &BTreeSet<BrokerId>) -> Striping<'_> {
-        let sites = self.brokers.values().map(|broker| Site {
+        let brokers = self.brokers.values().filter(|it| it.refusal().is_none());
+        let sites = brokers.map(|broker| Site {
             broker: broker.broker_id,
             rack: broker.rack.as_deref(),
         });
         Striping::new(&Vec::from_iter(sites), active)
+    }
+
+    /// Counts the registered brokers that are not being decommissioned.
+    pub(crate) fn staying_brokers(&self) -> usize {
+        let all = self.brokers.values();
+        all.filter(|it| !it.has(BrokerFlag::Decommissioning))
+            .count()
     }
 
     /// Applies metadata records and advances the image to `index`.
@@ -74,6 +84,12 @@ impl Image {
         }
         for broker in self.brokers.values() {
             records.push(Record::Broker(broker.as_ref().clone()));
+        }
+        for (&directory_id, &broker_id) in self.decommissioned.iter() {
+            records.push(Record::Decommissioned {
+                broker_id,
+                directory_ids: vec![directory_id],
+            });
         }
         for topic_id in self.deleted_topics.iter() {
             records.push(Record::RemoveTopic { topic_id });

@@ -13,9 +13,11 @@
 
 use ottla_types::BrokerId;
 
-use crate::PartitionRecord;
-use crate::elections::{Electable, clear_elr_at_min_isr, elect, lead, sort_by_assignment};
+use crate::elections::{
+    Electable, bump_epochs, clear_elr_at_min_isr, elect, lead, sort_by_assignment,
+};
 use crate::settings::TopicRules;
+use crate::{Image, PartitionRecord, PlannedMove};
 
 impl PartitionRecord {
     pub fn is_reassigning(&self) -> bool {
@@ -37,6 +39,15 @@ impl PartitionRecord {
     pub fn wants_leader(&self) -> bool {
         let leader = self.leader.as_ref();
         leader.is_none_or(|leader| self.removing_replicas.contains(leader))
+    }
+
+    /// Returns the number of replicas once every change that was asked for is complete.
+    pub fn final_replication_factor(&self) -> usize {
+        let target = self
+            .replicas
+            .len()
+            .saturating_sub(self.removing_replicas.len());
+        self.wanted_replicas.map_or(target, usize::from)
     }
 
     /// Returns the replication factor that caps `min.insync.replicas`. During a reassignment it is
@@ -105,6 +116,7 @@ pub(crate) fn cancel(
     record.adding_replicas.clear();
     record.removing_replicas.clear();
     restrict(record, originals);
+    forget_finished_move(record);
     let min_isr = rules.min_isr_of(record);
     clear_elr_at_min_isr(record, min_isr);
     elect(record, electable, min_isr, rules.unclean_leader_election);
@@ -137,10 +149,92 @@ pub(crate) fn complete(record: &mut PartitionRecord, electable: &Electable, rule
     record.adding_replicas.clear();
     record.removing_replicas.clear();
     restrict(record, target);
+    forget_finished_move(record);
     record.elr.clear();
     if record.leader != Some(leader) {
         lead(record, leader);
     }
+}
+
+/// Clears what the balancer keeps only until the replicas are in place.
+pub(crate) fn forget_finished_move(record: &mut PartitionRecord) {
+    if !record.is_reassigning() {
+        let factor = record.replicas.len();
+        record.balancing = false;
+        record
+            .wanted_replicas
+            .take_if(|wanted| usize::from(*wanted) == factor);
+    }
+}
+
+impl Image {
+    /// Returns a partition's state after a move of the balancer, or `None` if the move is outdated,
+    /// invalid or unsafe.
+    pub(crate) fn after_move(
+        &self,
+        step: &PlannedMove,
+        electable: &Electable,
+    ) -> Option<PartitionRecord> {
+        let before = self.partition(step.id);
+        let before = before.filter(|it| it.partition_epoch == step.partition_epoch)?;
+        let target = step.replicas.as_deref();
+        if target.is_some_and(|target| self.check_target(before, target).is_err()) {
+            return None;
+        }
+        let rules = self.topic_rules(self.topic_name(step.id.topic_id)?);
+        bump_epochs(before, balanced(before, target, electable, &rules)?)
+    }
+
+    /// Validates a target replica list. Fenced brokers are allowed; the reassignment waits for them.
+    pub(crate) fn check_target(
+        &self,
+        before: &PartitionRecord,
+        target: &[BrokerId],
+    ) -> Result<(), String> {
+        if target.is_empty() {
+            return Err("the list of replicas is empty".to_owned());
+        }
+        for (at, id) in target.iter().enumerate() {
+            let broker = self.broker(*id);
+            let broker = broker.ok_or_else(|| format!("broker {id} is not registered"))?;
+            if target[..at].contains(id) {
+                return Err(format!("broker {id} is named more than once"));
+            }
+            if let Some(refusal) = broker.refusal().filter(|_| !before.replicas.contains(id)) {
+                return Err(refusal);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Starts a move of the balancer, or without a `target` cancels a reassignment. Returns `None` if
+/// there is no leader, or if the replicas that remain would have fewer in-sync ones, other than by a
+/// lower replication factor (P-56).
+pub(crate) fn balanced(
+    before: &PartitionRecord,
+    target: Option<&[BrokerId]>,
+    electable: &Electable,
+    rules: &TopicRules,
+) -> Option<PartitionRecord> {
+    before.leader?;
+    let (mut after, originals) = (before.clone(), before.original_replicas());
+    let kept = target.unwrap_or(&originals);
+    // Added replicas count, because the reassignment completes only once they are in sync.
+    let in_sync = |id: &&BrokerId| before.isr.contains(id) || !originals.contains(id);
+    if kept.iter().filter(in_sync).count() < before.isr.len().min(kept.len()) {
+        return None;
+    }
+    match target {
+        Some(target) => {
+            begin(&mut after, target, electable, rules);
+            after.balancing = true;
+            complete(&mut after, electable, rules);
+            forget_finished_move(&mut after);
+        }
+        None => cancel(&mut after, electable, rules).ok()?,
+    }
+    Some(after)
 }
 
 /// Returns whether keeping only the replicas in `kept` could lose committed records.

@@ -64,6 +64,11 @@ pub enum Record {
     RemoveBroker {
         broker_id: BrokerId,
     },
+    /// The log directories of a decommissioned broker, which may not register again (P-57).
+    Decommissioned {
+        broker_id: BrokerId,
+        directory_ids: Vec<Uuid>,
+    },
     /// A dynamic config was set, or removed with `None`.
     Config {
         resource: ConfigResource,
@@ -139,6 +144,16 @@ pub struct PartitionRecord {
     /// have. Its replication factor then does not rise by itself (P-38).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replicas_pinned: bool,
+    /// Whether the balancer may move the replicas to level the cluster. It may not if a client
+    /// chose them, or if they were placed before level 2.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub managed: bool,
+    /// Whether the balancer started the reassignment in progress, so that its throttle applies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub balancing: bool,
+    /// The replication factor that an operator asked for, until the partition has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wanted_replicas: Option<u16>,
     /// Whether the partition was undeleted, so that no ISR member may start with an empty log (P-39).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undeleted: bool,
@@ -256,6 +271,22 @@ pub struct BrokerRecord {
     pub default_flush_mode: FlushMode,
     /// The broker epoch that the log directory is known to have persisted.
     pub directory_epoch: DirectoryEpoch,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub flags: BTreeSet<BrokerFlag>,
+}
+
+/// A condition of a broker that placement and elections respect. It outlasts restarts, but not the
+/// replacement of all its disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum BrokerFlag {
+    /// It leads only if no other replica can, and is not declared lost.
+    Maintenance,
+    /// Its replicas move away. It is removed once it has none and has stopped.
+    Decommissioning,
+    /// It has been down for `ottla.balancer.repair.delay.ms`. Ends when it is unfenced.
+    Lost,
+    /// `cordoned.log.dirs` covers all its working directories (KIP-1066). The broker sets this.
+    Cordoned,
 }
 
 /// The broker epoch stored in a log directory, which identifies an older copy of that directory
@@ -277,6 +308,44 @@ impl BrokerRecord {
     /// has no failed disk.
     pub fn in_service(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown && self.offline_directories.is_empty()
+    }
+
+    pub fn has(&self, flag: BrokerFlag) -> bool {
+        self.flags.contains(&flag)
+    }
+
+    /// Returns the words that describe the broker to an operator; none if it is simply up.
+    pub fn conditions(&self) -> Vec<&'static str> {
+        let flags = self.flags.iter().map(|flag| match flag {
+            BrokerFlag::Maintenance => "maintenance",
+            BrokerFlag::Decommissioning => "decommissioning",
+            BrokerFlag::Lost => "lost",
+            BrokerFlag::Cordoned => "cordoned",
+        });
+        let down = (!self.in_service()).then_some("down");
+        let full = self.no_space.then_some("full");
+        down.into_iter().chain(full).chain(flags).collect()
+    }
+
+    /// Returns whether the broker's replicas are to be rebuilt on other brokers.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.has(BrokerFlag::Decommissioning)
+            || (self.has(BrokerFlag::Lost) && !self.has(BrokerFlag::Maintenance))
+    }
+
+    /// Returns whether the broker or its storage is down, and no operator has announced that.
+    pub(crate) fn may_be_lost(&self) -> bool {
+        (self.fenced || !self.offline_directories.is_empty()) && !self.has(BrokerFlag::Maintenance)
+    }
+
+    /// Returns why the broker may not be assigned another replica.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let id = self.broker_id;
+        if self.has(BrokerFlag::Decommissioning) {
+            return Some(format!("broker {id} is being decommissioned"));
+        }
+        (self.has(BrokerFlag::Cordoned))
+            .then(|| format!("all log directories of broker {id} are cordoned"))
     }
 }
 
@@ -325,6 +394,10 @@ pub struct InternalTopic {
 }
 
 impl PartitionRecord {
+    pub(crate) fn has_balancer_fields(&self) -> bool {
+        self.managed || self.balancing || self.wanted_replicas.is_some()
+    }
+
     /// Returns whether the replica is in the ISR or ELR, and so has all committed records.
     pub fn is_complete_on(&self, broker_id: BrokerId) -> bool {
         self.isr.contains(&broker_id) || self.elr.contains(&broker_id)

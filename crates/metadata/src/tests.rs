@@ -1,6 +1,7 @@
 //! Scenario tests and random command sequences, with the invariants checked after every command.
 
 mod admin;
+mod balancer;
 mod brokers;
 mod clock;
 mod configs;

@@ -7,6 +7,7 @@ mod http;
 mod registry;
 mod staleness;
 mod state;
+mod usage;
 
 use std::{sync::Arc, time::Duration};
 
@@ -235,9 +236,11 @@ impl Node {
         groups: GroupsHandle,
         control: &Handle,
     ) -> Monitor {
+        let reporting = usage::report(broker.clone(), Arc::clone(&self.config));
         let monitor = Monitor::new(broker, groups, control.clone());
         let interval = Duration::from_millis(self.config.metrics.sample_interval_ms);
         let sampling = monitor.clone().run(interval);
+        let sampling = async { tokio::join!(sampling, reporting) };
         self.tasks.spawn_on(
             self.shutdown.clone().run_until_cancelled_owned(sampling),
             control,

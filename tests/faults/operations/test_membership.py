@@ -40,12 +40,6 @@ def roll(cluster: OttlaProcesses, *nodes: int) -> None:
         cluster.restart(node)
 
 
-def spread(operator: Operator, options: str) -> None:
-    plan = operator.cluster.directory / "plan.json"
-    plan.write_text(operator.run(f"topic reassign plan orders {options}"))
-    operator.run(f"topic reassign execute --file {plan} --wait 1m")
-
-
 def test_replacing_a_disk(binary: Path, cluster: OttlaProcesses) -> None:
     operator = Operator(binary, cluster)
     topics.create(cluster.bootstrap, "orders", 3)
@@ -76,23 +70,23 @@ def test_replacing_a_node_under_a_new_id(binary: Path, cluster: OttlaProcesses) 
     cluster.start_node(4)
     roll(cluster, 1, 2)
     cluster.wait_ready(4)
-    spread(operator, "--brokers 1,2,4")
-    operator.run("cluster unregister-broker 3")
+    operator.run("broker decommission 3 --wait")
     until("the old voter is removed", 150, lambda: set(voters(cluster)) == {1, 2, 4}, poll_s=1)
+    until("the old broker is removed", 30, lambda: not operator.json("cluster describe")["fenced_brokers"], poll_s=1)
 
     assert replicas.unequal(cluster, "orders") == []
     assert operator.read("orders") == written
 
 
 def test_adding_a_broker(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> None:
-    cluster = start_cluster(brokers=1)
+    # Both brokers use one disk, which may be nearly full.
+    cluster = start_cluster({"ottla.balancer.disk.percent.max": "100"}, brokers=1)
     operator = Operator(binary, cluster)
     operator.run("topic create orders -p 4")
     written = operator.write("orders", "before")
 
-    configure(cluster, add=[2], roles=("broker",))
-    cluster.restart(2)
-    spread(operator, "--brokers 1,2")
+    cluster.add_broker(2, {})
+    operator.run("cluster balance --wait")
 
     until("the moved logs are deleted", 20, lambda: len(list(cluster.data_dir(1).glob("orders*"))) == 2)
     assert operator.read("orders") == written
@@ -116,7 +110,8 @@ def test_adding_a_rack(binary: Path, start_cluster: Callable[..., OttlaProcesses
     assert Counter(node for nodes in targets for node in nodes) == dict.fromkeys(racks, 4)
     assert Counter(nodes[0] for nodes in targets) == dict.fromkeys(racks, 2)
 
-    spread(operator, "")
+    (cluster.directory / "plan.json").write_text(json.dumps(plan))
+    operator.run(f"topic reassign execute --file {cluster.directory / 'plan.json'} --wait 1m")
     again = "topic reassign plan orders"
     until("a second plan to move nothing", 10, lambda: json.loads(operator.run(again)) == plan)
 
@@ -133,7 +128,7 @@ def test_growing_from_one_node_to_three(binary: Path, start_cluster: Callable[..
     cluster.restart(3)
     roll(cluster, 1)
     until("three voters", 60, lambda: set(voters(cluster)) == {1, 2, 3})
-    spread(operator, "--brokers 1,2,3 -r 3")
+    operator.run("topic alter orders -r 3 --wait")
 
     assert replicas.unequal(cluster, "orders") == []
     cluster.kill(1)

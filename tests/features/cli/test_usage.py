@@ -20,7 +20,8 @@ COMMANDS = (
     "group remove-member", "config list", "config describe", "config set", "config unset", "config append",
     "config subtract", "cluster describe", "cluster describe-quorum", "cluster log-dirs", "cluster api-versions",
     "cluster features", "cluster upgrade", "cluster unregister-broker", "cluster id", "cluster health", "bench",
-    "dump-log", "quorum describe", "quorum add", "quorum remove", "quorum recover",
+    "dump-log", "quorum describe", "quorum add", "quorum remove", "quorum recover", "cluster balance",
+    "broker decommission", "broker maintenance",
 )
 
 

@@ -75,7 +75,8 @@ def test_every_dynamic_key_is_accepted_and_described(requests: ConfigRequests) -
             elif key.startswith(_STORES) or (mode, resource) == ("per-broker", _ALL):
                 code = _INVALID_REQUEST
             else:
-                code = _ONLY_FOR_ALL.get(key, 0) if resource == _ONE else 0
+                refusal = _INVALID_REQUEST if key.startswith("ottla.balancer.") else _ONLY_FOR_ALL.get(key, 0)
+                code = refusal if resource == _ONE else 0
             change = [(resource, [(prefix + key, SET, value)])]
             if code:
                 assert requests.alter_incrementally(change) == [code], change

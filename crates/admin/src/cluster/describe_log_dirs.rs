@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_broker::{LogDirInfo, ReplicaRole, ReplicaStatus};
 use ottla_gateway::RequestContext;
-use ottla_metadata::Image;
+use ottla_metadata::{ConfigResource, Image};
 use ottla_translate::lookup;
 use ottla_types::{PartitionId, PartitionIndex};
 use ottla_wire::{
@@ -23,9 +23,11 @@ pub(crate) async fn handle(
 ) -> DescribeLogDirsResponse {
     let image = cx.image();
     let bytes = |bytes: Option<u64>| bytes.map_or(-1, |n| i64::try_from(n).unwrap_or(i64::MAX));
+    let dynamic = image.configs_of(&ConfigResource::Broker(cx.broker().broker_id()));
     let row = |(number, dir): (usize, LogDirInfo)| {
         let row = DescribeLogDirsResult::default()
             .with_log_dir(dir.path.display().to_string().into())
+            .with_is_cordoned(cx.config().server.is_cordoned(dynamic, &dir.path))
             .with_total_bytes(bytes(dir.total_bytes))
             .with_usable_bytes(bytes(dir.usable_bytes));
         if dir.failed {

@@ -3,11 +3,12 @@
 //! The gateway validates values and the controller applies them. Each resource succeeds or fails
 //! independently, and the changes to one resource are atomic.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use ottla_access::{Operation, Resource};
 use ottla_config::{
-    BrokerScope, Update, check_broker_config, check_group_config, check_topic_config,
+    BrokerScope, CORDONED_LOG_DIRS, Update, check_broker_config, check_group_config,
+    check_topic_config,
 };
 use ottla_gateway::RequestContext;
 use ottla_metadata::{
@@ -17,7 +18,7 @@ use ottla_translate::{
     Rejection, denial, error_code, find_duplicates, reject,
     share_config::{DEAD_LETTER_TOPICS, dead_letter_routes, record_owners},
 };
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -27,7 +28,7 @@ use ottla_wire::{
 };
 
 use super::resource;
-use crate::controller_call::{Call, execute, missing_result};
+use crate::controller_call::{Call, execute, item_result, missing_result};
 
 pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
     match kind {
@@ -115,9 +116,26 @@ pub(super) fn check(
         }
     };
     let image = cx.image();
+    if key == CORDONED_LOG_DIRS || key.starts_with("ottla.balancer.") {
+        item_result(image.require_level(Level::V2))?;
+    }
+    if key == CORDONED_LOG_DIRS {
+        check_cordoned(cx, value)?;
+    }
     let cluster_default = image.configs_of(&ConfigResource::ClusterDefault);
     check_broker_config(key, value, scope, cluster_default, &cx.config().server)
         .map_err(|error| (error_code::alter_broker(&error), error.to_string()))
+}
+
+fn check_cordoned(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
+    let dirs = cx.broker().log_dirs();
+    let is_known =
+        |entry: &str| entry.is_empty() || dirs.iter().any(|it| it.path == Path::new(entry));
+    if value.trim() == "*" || value.split(',').map(str::trim).all(is_known) {
+        return Ok(());
+    }
+    let reason = format!("{CORDONED_LOG_DIRS}: must be * or a list of entries of log.dirs");
+    reject(ErrorCode::InvalidRequest, reason)
 }
 
 /// The brokers copy dead letters on behalf of whoever configures them, so that client needs READ on

@@ -19,11 +19,9 @@ impl Partition {
             Grant::Unlimited
         } else {
             let log_bytes = usize::try_from(self.log.as_ref()?.size_bytes()).unwrap_or(usize::MAX);
-            env.peers.throttle.reserve(
-                (self.id, follower),
-                env.clock.now(),
-                log_bytes.min(CHUNK_BYTES),
-            )
+            env.peers
+                .throttle
+                .reserve((self.id, follower), env.clock.now(), log_bytes, CHUNK_BYTES)
         };
         match session.grant {
             Grant::Unlimited => Some(CHUNK_BYTES),

@@ -89,6 +89,7 @@ pub(super) mod tests {
             in_controlled_shutdown: false,
             offline_directories: Vec::new(),
             no_space: false,
+            flags: Default::default(),
             default_flush_mode: Default::default(),
             directory_epoch: Default::default(),
         }));

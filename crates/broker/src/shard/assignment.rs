@@ -18,7 +18,7 @@ impl Shard {
         self.image = Arc::clone(&image);
         let before = std::mem::replace(&mut self.settings, Arc::clone(&settings));
         let throttle = &self.env.peers.throttle;
-        throttle.configure(&self.settings, self.env.config.broker_id);
+        throttle.configure(&self.settings, changed, self.env.config.broker_id);
         if changed.all || changed.configs {
             self.env.cleaner.configure(self.settings.cleaner);
         }

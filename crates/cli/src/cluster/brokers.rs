@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_client::{BrokerId, LogDir, Node, NodeStatus, RequestError};
+use ottla_client::{BalancerScope, BrokerId, LogDir, Node, NodeStatus, RequestError};
 use serde::Serialize;
 
 use crate::{
@@ -273,7 +273,7 @@ pub(crate) async fn api_versions(session: &Session, arguments: &ApiVersionsArgum
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  ottla cluster unregister-broker 4\n\nThe broker must be \
-    shut down, and its partitions moved away first: `ottla topic reassign`."
+    shut down. In Ottla, prefer `ottla broker decommission`, which says what it cannot move."
 )]
 pub(crate) struct UnregisterArguments {
     /// Id of the broker to unregister
@@ -289,11 +289,16 @@ pub(crate) async fn unregister(session: &Session, arguments: &UnregisterArgument
         arguments.broker
     ))?;
     let result = session.admin.unregister_broker(arguments.broker).await;
+    let status = session
+        .admin
+        .describe_balancer(BalancerScope::Broker(arguments.broker))
+        .await;
+    let mut brokers = status.iter().flat_map(|status| &status.brokers);
+    let done = match brokers.any(|it| it.id == arguments.broker.get()) {
+        true => "is being decommissioned, because it has replicas",
+        false => "unregistered",
+    };
     let mut report = Report::new(session.format);
-    report.add(
-        format!("broker {}", arguments.broker),
-        "unregistered",
-        result,
-    );
+    report.add(format!("broker {}", arguments.broker), done, result);
     report.end()
 }

@@ -1,38 +1,61 @@
-//! `topic alter`: increases a topic's partition count.
+//! `topic alter`: increases a topic's partition count, or changes its replication factor.
 
 use std::collections::BTreeMap;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
+use ottla_client::BalancerScope;
 
-use crate::{failure::Outcome, output::Report, session::Session};
+use super::select;
+use crate::{
+    balancer::follow, confirm::Confirm, failure::Outcome, output::Report, session::Session,
+};
 
 const EXAMPLES: &str = "\
 Examples:
   ottla topic alter orders --partitions 12
   ottla topic alter orders --partitions 12 --dry-run
+  ottla topic alter orders -r 3 --wait
 
 Adding partitions changes which partition a key maps to. To change configs, use \
-`ottla config set`; to change replicas, use `ottla topic reassign`.";
+`ottla config set`; to choose the brokers yourself, use `ottla topic reassign`.";
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, group(ArgGroup::new("change").required(true)))]
 pub(crate) struct AlterArguments {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
     /// New total number of partitions; must exceed the current number
-    #[arg(long, short = 'p', value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
-    partitions: i32,
+    #[arg(long, short = 'p', group = "change", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// New replication factor, which the balancer brings about (Ottla only)
+    #[arg(long, short = 'r', group = "change", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Wait until every partition has the new replication factor
+    #[arg(long, conflicts_with_all = ["partitions", "dry_run"])]
+    wait: bool,
     /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(crate) async fn run(session: &Session, arguments: &AlterArguments) -> Outcome {
+    let Some(count) = arguments.partitions else {
+        return replicate(
+            session,
+            arguments,
+            arguments.replication_factor.unwrap_or(1),
+        )
+        .await;
+    };
     let counts: BTreeMap<String, i32> = arguments
         .names
         .iter()
-        .map(|name| (name.clone(), arguments.partitions))
+        .map(|name| (name.clone(), count))
         .collect();
     let results = session
         .admin
@@ -40,11 +63,45 @@ pub(crate) async fn run(session: &Session, arguments: &AlterArguments) -> Outcom
         .await?;
     let mut report = Report::new(session.format);
     let done = match arguments.dry_run {
-        true => format!("would have {} partitions", arguments.partitions),
-        false => format!("has {} partitions", arguments.partitions),
+        true => format!("would have {count} partitions"),
+        false => format!("has {count} partitions"),
     };
     for (name, result) in results {
         report.add(name, done.clone(), result);
+    }
+    report.end()
+}
+
+async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -> Outcome {
+    let names = Vec::from_iter(arguments.names.iter().map(String::as_str));
+    let topics = select::named(session, &names).await?;
+    let partitions = select::from_metadata(&topics).into_values();
+    let shrinking = partitions.filter(|it| it.replicas.len() > factor.unsigned_abs().into());
+    if let count @ 1.. = shrinking.count()
+        && !arguments.dry_run
+    {
+        let action = format!("keep only {factor} replicas of {count} partitions");
+        arguments.confirm.ask(&action)?;
+    }
+    let mut results = Vec::new();
+    for name in &names {
+        let altering = session
+            .admin
+            .alter_replication_factor(name, factor, arguments.dry_run);
+        results.push(altering.await.map_err(Into::into));
+    }
+    let verb = match (arguments.dry_run, arguments.wait) {
+        (true, _) => "would get",
+        (false, true) => "has",
+        (false, false) => "is getting",
+    };
+    let mut report = Report::new(session.format);
+    for (name, mut result) in names.into_iter().zip(results) {
+        if result.is_ok() && !arguments.dry_run {
+            let followed = follow(session, BalancerScope::Topic(name), arguments.wait).await;
+            result = followed.map(drop);
+        }
+        report.add(name, format!("{verb} replication factor {factor}"), result);
     }
     report.end()
 }

@@ -1,4 +1,4 @@
-//! Ottla's admin service: stray partitions, deleted topics and scrubs (ADR 37).
+//! Ottla's admin service: stray partitions, deleted topics, scrubs and the balancer (ADR 37).
 //!
 //! Other brokers fail these calls with [`RequestError::NotOttla`](crate::RequestError::NotOttla).
 
@@ -8,8 +8,10 @@ use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
     messages::{
-        CheckDeletedTopicRequest, DescribeScrubRequest, DescribeScrubResponse, ImportStraysRequest,
-        ListDeletedTopicsRequest, ListStraysRequest, PurgeStraysRequest, PurgeTopicRequest,
+        AdoptTopicsRequest, AlterBrokerFlagRequest, AlterReplicationFactorRequest,
+        CheckDeletedTopicRequest, DescribeBalancerRequest, DescribeBalancerResponse,
+        DescribeScrubRequest, DescribeScrubResponse, ImportStraysRequest, ListDeletedTopicsRequest,
+        ListStraysRequest, PurgeStraysRequest, PurgeTopicRequest, StartBalancerRequest,
         StartScrubRequest, UndeleteTopicRequest,
         import_strays_request::{ImportConfig, StrayImport},
         list_deleted_topics_response::DeletedTopic,
@@ -153,5 +155,90 @@ impl Admin {
     ) -> Result<DescribeScrubResponse, AdminError> {
         let request = DescribeScrubRequest::default();
         call!(self, broker, request)
+    }
+}
+
+/// The partitions that [`Admin::describe_balancer`] reports on.
+#[derive(Clone, Copy, Debug)]
+pub enum BalancerScope<'a> {
+    /// All of them.
+    Cluster,
+    /// Those that keep this broker from being drained, or from giving up its leaders.
+    Broker(BrokerId),
+    /// Those of this topic that are being reassigned or have to be.
+    Topic(&'a str),
+}
+
+/// The balancer's calls need `ottla.version` 2. Changes return once they are stored, before
+/// anything has moved.
+impl Admin {
+    /// Returns the load of the brokers, and the partitions that move, would move or are blocked.
+    pub async fn describe_balancer(
+        &self,
+        scope: BalancerScope<'_>,
+    ) -> Result<DescribeBalancerResponse, AdminError> {
+        let request = DescribeBalancerRequest::default().with_timeout_ms(self.timeout_ms());
+        let request = match scope {
+            BalancerScope::Cluster => request,
+            BalancerScope::Broker(broker) => request.with_broker(broker.get()),
+            BalancerScope::Topic(topic) => request.with_topic(Some(topic.to_owned().into())),
+        };
+        call!(self, any Always, request)
+    }
+
+    /// Lets leveling start without waiting for `ottla.balancer.delay.ms`.
+    pub async fn start_balancer(&self) -> Result<(), AdminError> {
+        let request = StartBalancerRequest::default().with_timeout_ms(self.timeout_ms());
+        call!(self, any Always, request).map(drop)
+    }
+
+    /// Begins or cancels a decommission.
+    ///
+    /// # Errors
+    /// The broker is unknown, or too few brokers would remain.
+    pub async fn set_decommissioning(&self, broker: BrokerId, on: bool) -> Result<(), AdminError> {
+        self.alter_broker_flag(broker, "decommissioning", on).await
+    }
+
+    /// Begins or ends maintenance. The leaderships that can move have moved when this returns.
+    pub async fn set_maintenance(&self, broker: BrokerId, on: bool) -> Result<(), AdminError> {
+        self.alter_broker_flag(broker, "maintenance", on).await
+    }
+
+    async fn alter_broker_flag(
+        &self,
+        broker: BrokerId,
+        flag: &str,
+        on: bool,
+    ) -> Result<(), AdminError> {
+        let request = AlterBrokerFlagRequest::default()
+            .with_timeout_ms(self.timeout_ms())
+            .with_broker(broker.get())
+            .with_flag(flag.to_owned().into())
+            .with_enable(on);
+        call!(self, any Always, request).map(drop)
+    }
+
+    /// Has the balancer add or remove replicas until each partition of the topic has `factor`.
+    pub async fn alter_replication_factor(
+        &self,
+        topic: &str,
+        factor: i16,
+        validate_only: bool,
+    ) -> Result<(), AdminError> {
+        let request = AlterReplicationFactorRequest::default()
+            .with_timeout_ms(self.timeout_ms())
+            .with_topic(topic.to_owned().into())
+            .with_replication_factor(factor)
+            .with_validate_only(validate_only);
+        call!(self, any Always, request).map(drop)
+    }
+
+    /// Lets the balancer move the partitions of these topics, or of all if none is named.
+    pub async fn adopt_topics(&self, topics: &[String]) -> Result<(), AdminError> {
+        let request = AdoptTopicsRequest::default()
+            .with_timeout_ms(self.timeout_ms())
+            .with_topics(topics.iter().cloned().map(Into::into).collect());
+        call!(self, any Always, request).map(drop)
     }
 }

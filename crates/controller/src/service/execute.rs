@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use ottla_metadata::{Command, CommandError, ConfigResource, Outcome};
+use ottla_metadata::{BalanceCommand, Command, CommandError, ConfigResource, Outcome};
 use ottla_rpc::controller::{Applied, execute_reply};
 use ottla_types::Level;
 
@@ -116,11 +116,12 @@ fn unavailable(reason: &str) -> execute_reply::Result {
     execute_reply::Result::Unavailable(reason.to_owned())
 }
 
-/// Returns whether only a controller may propose the command: bootstrap, activation and static
-/// controller configs.
+/// Returns whether only a controller may propose the command: bootstrap, activation, the
+/// balancer's decisions and static controller configs.
 fn only_for_controllers(command: &Command) -> bool {
     match command {
         Command::Bootstrap { .. } | Command::Activate { .. } => true,
+        Command::Balance(BalanceCommand::Move(_) | BalanceCommand::Remove(_)) => true,
         Command::AlterConfigs { alterations, .. } => alterations
             .iter()
             .any(|alteration| alteration.resource == ConfigResource::ControllerFile),
@@ -146,6 +147,7 @@ fn is_admin_change(command: &Command) -> bool {
             | Command::ElectLeaders { .. }
             | Command::AlterPartitionReassignments { .. }
             | Command::UnregisterBroker { .. }
+            | Command::Balance(_)
             | Command::UpdateFeatures { .. }
             | Command::FenceBroker { .. }
     )

@@ -128,6 +128,7 @@ impl Cluster {
                 in_controlled_shutdown: false,
                 offline_directories: Vec::new(),
                 no_space: false,
+                flags: Default::default(),
                 default_flush_mode: ottla_types::FlushMode::Ack,
                 directory_epoch: Default::default(),
             })

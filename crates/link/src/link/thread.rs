@@ -8,7 +8,7 @@ use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use ottla_metadata::{Command, Outcome};
+use ottla_metadata::{Command, Outcome, balancer};
 use ottla_types::MonotonicMs;
 
 use super::{Link, session, subscription};
@@ -90,6 +90,20 @@ impl Link {
     ) -> Result<QuorumDescription, ControllerError> {
         let inner = self.inner.clone();
         self.spawn(async move { inner.controllers.describe_quorum(deadline).await })
+            .await
+    }
+
+    /// Calls the balancer of the active controller, which exists from `ottla.version` 2 on.
+    ///
+    /// # Errors
+    /// No active controller responded before the deadline.
+    pub async fn call_balancer(
+        &self,
+        request: &balancer::Request,
+        deadline: Instant,
+    ) -> Result<balancer::Status, ControllerError> {
+        let (inner, request) = (self.inner.clone(), request.encode().into());
+        self.spawn(async move { inner.controllers.call_balancer(request, deadline).await })
             .await
     }
 

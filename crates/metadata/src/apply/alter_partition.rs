@@ -7,7 +7,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use super::Draft;
-use crate::elections::{bump_epochs, electable, move_leader_off_full_disk, replace_isr};
+use crate::elections::{bump_epochs, electable, move_leader_to_fitter, replace_isr};
 use crate::reassignment::complete;
 use crate::{AlterPartition, AlterPartitionError, CommandError, Outcome, PartitionRecord, Record};
 
@@ -62,7 +62,7 @@ impl Draft<'_> {
         after.reported_logs.clear();
         let electable = electable(self.image, live);
         complete(&mut after, &electable, &rules);
-        move_leader_off_full_disk(&mut after, &electable);
+        move_leader_to_fitter(&mut after, &electable);
         let state = bump_epochs(before, after).unwrap_or_else(|| PartitionRecord {
             // Bump the partition epoch even if the ISR is unchanged. This fences an earlier
             // proposal whose outcome the leader does not know.

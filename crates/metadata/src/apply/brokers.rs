@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerEpoch, BrokerId, FlushMode};
+use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level};
 use uuid::Uuid;
 
 use super::Draft;
@@ -17,7 +17,9 @@ use crate::elections::{
     leave_missing, leave_unclean, update_partitions, update_partitions_with_id,
 };
 use crate::reassignment::complete;
-use crate::{BrokerRecord, CommandError, DirectoryEpoch, Outcome, Record, Registration};
+use crate::{
+    BrokerFlag, BrokerRecord, CommandError, DirectoryEpoch, Outcome, Record, Registration,
+};
 
 /// The state in which a restarted broker found its data.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,7 +75,17 @@ impl Draft<'_> {
                 .min(Some(broker_epoch)),
             ..registration.directory_epoch
         };
+        let mut flags = former
+            .as_ref()
+            .map(|it| it.flags.clone())
+            .unwrap_or_default();
+        let directories = &registration.directory_ids;
+        if (former.as_ref()).is_some_and(|it| !share_a_directory(&it.directory_ids, directories)) {
+            // What an operator asked of a node does not apply to its replacement.
+            flags.retain(|flag| *flag == BrokerFlag::Lost);
+        }
         self.emit(Record::Broker(BrokerRecord {
+            flags,
             broker_id,
             epoch: broker_epoch,
             incarnation: registration.incarnation,
@@ -135,6 +147,13 @@ impl Draft<'_> {
             && recorded.is_some_and(|epoch| !self.image.quorum.descends_from_issuer(epoch))
         {
             return Err(CommandError::OtherRecovery);
+        }
+        let mut directories = registration.directory_ids.iter();
+        if let Some(id) = directories.find_map(|it| self.image.decommissioned.get(it)) {
+            return Err(CommandError::PolicyViolation(format!(
+                "broker {id} was decommissioned, and its log directory is out of date: to add this \
+                 node to the cluster again, start it with empty log directories"
+            )));
         }
         if registration.broker_id.get() < 0 {
             let reason = format!("broker id {} is negative", registration.broker_id);
@@ -256,6 +275,7 @@ impl Draft<'_> {
         if broker.fenced {
             let mut unfenced = broker.clone();
             unfenced.fenced = false;
+            unfenced.flags.remove(&BrokerFlag::Lost);
             unfenced.directory_epoch.stale = false;
             // Only a ready broker is known to have persisted its epoch. Expecting it earlier would
             // make a crash during registration look like a restored directory.
@@ -308,8 +328,13 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Unregisters a broker that is fenced and holds no replicas (C-7).
-    pub(super) fn unregister_broker(&mut self, broker_id: BrokerId) -> Outcome {
+    /// Unregisters a broker that is fenced and holds no replicas (C-7). Kafka also accepts one with
+    /// replicas, which is decommissioned instead.
+    pub(super) fn unregister_broker(
+        &mut self,
+        broker_id: BrokerId,
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
         let Some(broker) = self.image.broker(broker_id) else {
             return Outcome::Refused(CommandError::BrokerNotRegistered(broker_id));
         };
@@ -318,10 +343,17 @@ impl Draft<'_> {
             return Outcome::Refused(CommandError::InvalidRequest(reason));
         }
         let replicas = self.image.partitions_of(broker_id).count();
+        if replicas > 0 && self.image.level() >= Level::V2 {
+            self.set_flag(broker_id, BrokerFlag::Decommissioning, true, live);
+            return Outcome::Done;
+        }
         if replicas > 0 {
             let reason =
                 format!("broker {broker_id} still holds replicas of {replicas} partitions");
             return Outcome::Refused(CommandError::InvalidRequest(reason));
+        }
+        if broker.has(BrokerFlag::Decommissioning) {
+            self.retire(broker_id, broker.directory_ids.clone());
         }
         self.emit(Record::RemoveBroker { broker_id });
         self.unpin_internal_topics();

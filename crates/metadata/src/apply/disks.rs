@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::Draft;
 use crate::elections::{
-    bump_epochs, elect, electable, leave_failed, move_leader_off_full_disk, update_partitions,
+    bump_epochs, elect, electable, leave_failed, move_leader_to_fitter, update_partitions,
 };
 use crate::{BrokerRecord, CommandError, LogReport, Outcome, PartitionRecord, Record, ReportedLog};
 
@@ -86,7 +86,7 @@ impl Draft<'_> {
         let changed = update_partitions(
             self.image,
             |record| record.leader.is_some() && record.isr.contains(&broker_id),
-            |_, _, record| move_leader_off_full_disk(record, &electable),
+            |_, _, record| move_leader_to_fitter(record, &electable),
         );
         self.emit_partitions(changed);
         Outcome::Done

@@ -7,7 +7,7 @@ use ottla_types::{BrokerId, PartitionId, PartitionIndex};
 use super::Draft;
 use crate::elections::{Electable, bump_epochs, elect, electable, lead};
 use crate::reassignment::complete;
-use crate::{CommandError, ElectLeaders, ElectionKind, Outcome, PartitionRecord, Record};
+use crate::{CommandError, ElectLeaders, ElectionKind, Image, Outcome, PartitionRecord, Record};
 
 /// A requested topic name and partition, with the partition id if it exists.
 type RequestedPartition = (String, PartitionIndex, Option<PartitionId>);
@@ -109,8 +109,33 @@ impl Draft<'_> {
     }
 }
 
+impl Image {
+    /// Returns the partitions in which a preferred election may change something: those without a
+    /// leader and, with `give_back`, those whose preferred replica can take over.
+    pub fn due_elections(&self, live: &BTreeSet<BrokerId>, give_back: bool) -> Vec<PartitionId> {
+        let electable = electable(self, live);
+        let is_due = |record: &PartitionRecord| {
+            record.leader.is_none()
+                || (give_back && electable.preferred_successor(record).is_some())
+        };
+        let due = self.partitions().filter(|(_, record)| is_due(record));
+        due.map(|(id, _)| id).collect()
+    }
+}
+
+impl Electable {
+    fn preferred_successor(&self, record: &PartitionRecord) -> Option<BrokerId> {
+        record.replicas.first().copied().filter(|id| {
+            record.leader != Some(*id)
+                && record.isr.contains(id)
+                && self.brokers.contains(id)
+                && self.handicap(*id) <= record.leader.map_or(0, |it| self.handicap(it))
+        })
+    }
+}
+
 /// Elects the preferred replica if it is in sync and in service, unless that would move the
-/// leadership from a disk with free space to a full one.
+/// leadership to a full disk or a broker in maintenance.
 fn prefer(
     before: &PartitionRecord,
     after: &mut PartitionRecord,
@@ -123,15 +148,7 @@ fn prefer(
     if after.leader == preferred {
         return Ok(());
     }
-    let leader_is_full = after
-        .leader
-        .is_some_and(|leader| electable.full.contains(&leader));
-    let fit = |id: &BrokerId| {
-        after.isr.contains(id)
-            && electable.brokers.contains(id)
-            && (leader_is_full || !electable.full.contains(id))
-    };
-    match preferred.filter(fit) {
+    match electable.preferred_successor(after) {
         Some(preferred) => {
             lead(after, preferred);
             Ok(())

@@ -112,11 +112,12 @@ impl Draft<'_> {
             let Some(topic) = image.topic(name) else {
                 continue;
             };
-            let wanted = image.wanted_replicas(internal).min(image.brokers.len());
+            let wanted = image.wanted_replicas(internal).min(image.staying_brokers());
             let may_grow = |record: &PartitionRecord| {
                 record.replicas.len() < wanted
                     && record.leader.is_some()
                     && !record.replicas_pinned
+                    && record.wanted_replicas.is_none()
                     && !record.is_reassigning()
             };
             if !topic.partitions.values().any(|it| may_grow(it)) {
@@ -156,7 +157,7 @@ impl Draft<'_> {
                 .filter(|_| before.replicas_pinned)?;
             let mut after = before.clone();
             after.replicas_pinned =
-                image.is_below_wanted_replicas(name, before.target_replicas().len());
+                image.is_below_wanted_replicas(name, before.final_replication_factor());
             Some((id, bump_epochs(before, after)?))
         };
         let changed = image.partitions().filter_map(unpin).collect();

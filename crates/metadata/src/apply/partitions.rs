@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
 
 use super::topics::check_capacity;
 use super::{Draft, Occurrences};
 use crate::elections::{Electable, startable};
-use crate::{CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record};
+use crate::{
+    BrokerRecord, CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record,
+};
 
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
@@ -78,6 +80,10 @@ impl<'a> Assignments<'a> {
                 "an assignment names broker {unknown}, which is not registered"
             ));
         }
+        let mut brokers = replicas.iter().filter_map(|id| self.image.broker(*id));
+        if let Some(refusal) = brokers.find_map(BrokerRecord::refusal) {
+            return invalid(refusal);
+        }
         let factor = *self.replication_factor.get_or_insert(replicas.len());
         if factor != replicas.len() {
             let given = replicas.len();
@@ -139,7 +145,7 @@ impl Draft<'_> {
             .partitions
             .values()
             .next()
-            .map_or(1, |first| first.target_replicas().len());
+            .map_or(1, |first| first.final_replication_factor());
         if request.count <= present {
             return Err(CommandError::InvalidPartitions(format!(
                 "topic {:?} has {present} partitions; the new count {} must be higher",
@@ -150,7 +156,7 @@ impl Draft<'_> {
         let startable = startable(self.image, live);
         let placed = if request.assignments.is_empty() {
             let placement = self.image.striping(&startable.brokers);
-            check_capacity(&placement, replicas)?;
+            check_capacity(self.image, &placement, replicas)?;
             // Offset the round-robin placement by the number of existing partitions.
             let seed = request
                 .seed
@@ -169,7 +175,8 @@ impl Draft<'_> {
             return Err(CommandError::InvalidReplicaAssignment(reason));
         };
         self.admit_partitions(&owner, added)?;
-        self.emit_new_partitions(topic_id, present, placed, &startable);
+        let is_automatic = request.assignments.is_empty();
+        self.emit_new_partitions(topic_id, present, placed, is_automatic, &startable);
         Ok(())
     }
 
@@ -179,6 +186,7 @@ impl Draft<'_> {
         topic_id: TopicId,
         first: i32,
         placed: Vec<Vec<BrokerId>>,
+        is_automatic: bool,
         startable: &Electable,
     ) {
         for (partition, replicas) in (first..).zip(placed) {
@@ -187,6 +195,7 @@ impl Draft<'_> {
                 partition: PartitionIndex(partition),
             };
             let mut state = new_partition(replicas, startable);
+            state.managed = is_automatic && self.image.level() >= Level::V2;
             let name = self.image.topic_name(topic_id).unwrap_or_default();
             state.replicas_pinned = self
                 .image

@@ -54,39 +54,22 @@ impl Draft<'_> {
         match &request.replicas {
             None => cancel(&mut after, electable, &rules).map_err(cancel_error)?,
             Some(target) => {
-                self.check_target(target)?;
+                let checked = self.image.check_target(before, target);
+                checked.map_err(CommandError::InvalidReplicaAssignment)?;
                 if !factor_may_change {
                     check_factor(before, target)?;
                 }
                 begin(&mut after, target, electable, &rules);
+                (after.managed, after.balancing, after.wanted_replicas) = (false, false, None);
             }
         }
-        let replicas = after.target_replicas().len();
+        let replicas = after.final_replication_factor();
         after.replicas_pinned = self
             .image
             .is_below_wanted_replicas(&request.topic, replicas);
         complete(&mut after, electable, &rules);
         if let Some(state) = bump_epochs(before, after) {
             self.emit(Record::Partition { id, state });
-        }
-        Ok(())
-    }
-
-    /// Validates a target replica list. Fenced brokers are allowed; the reassignment waits for
-    /// them.
-    fn check_target(&self, target: &[BrokerId]) -> Result<(), CommandError> {
-        let invalid = |reason: String| Err(CommandError::InvalidReplicaAssignment(reason));
-        if target.is_empty() {
-            return invalid("the list of replicas is empty".to_owned());
-        }
-        let mut seen = BTreeSet::new();
-        for broker in target {
-            if !self.image.brokers.contains_key(broker) {
-                return invalid(format!("broker {broker} is not registered"));
-            }
-            if !seen.insert(broker) {
-                return invalid(format!("broker {broker} is named more than once"));
-            }
         }
         Ok(())
     }

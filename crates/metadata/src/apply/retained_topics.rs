@@ -12,10 +12,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ottla_types::{BrokerEpoch, BrokerId, FlushMode, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level, PartitionId, PartitionIndex, TopicId};
 
 use super::{Draft, topic_names::MetricNames};
 use crate::elections::{Electable, absent, electable, lead};
+use crate::reassignment::forget_finished_move;
 use crate::{
     BrokerRecord, CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs, MissedMarker,
     Outcome, PartitionRecord, Record, Registration, RetainedTopic,
@@ -175,6 +176,11 @@ impl Draft<'_> {
         state.partition_epoch = state.partition_epoch.next();
         let is_registered = |id: &BrokerId| self.image.brokers.contains_key(id);
         if !state.replicas.iter().all(is_registered) {
+            if self.image.level() >= Level::V2 {
+                // The balancer replaces the replicas of the brokers that have left.
+                let factor = state.final_replication_factor();
+                state.wanted_replicas = factor.min(self.image.staying_brokers()).try_into().ok();
+            }
             state.replicas.retain(is_registered);
             state.refilling.retain(is_registered);
             state.last_known_elr.retain(is_registered);
@@ -184,6 +190,7 @@ impl Draft<'_> {
                 .retain(|log| is_registered(&log.broker_id));
             state.adding_replicas.clear();
             state.removing_replicas.clear();
+            forget_finished_move(state);
         }
     }
 

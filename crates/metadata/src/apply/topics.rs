@@ -12,7 +12,7 @@ use super::topic_names::{CLUSTER_METADATA, MetricNames};
 use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::{Electable, startable};
 use crate::{
-    CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Outcome,
+    CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Image, Outcome,
     Record, TopicRef,
 };
 
@@ -75,7 +75,8 @@ impl Draft<'_> {
             name: topic.name.clone(),
             owner: topic.owner.clone(),
         });
-        self.emit_new_partitions(topic.topic_id, 0, placed, &startable);
+        let is_automatic = topic.assignments.is_empty();
+        self.emit_new_partitions(topic.topic_id, 0, placed, is_automatic, &startable);
         for (key, value) in &configs {
             self.emit(Record::Config {
                 resource: ConfigResource::Topic(topic.name.clone()),
@@ -159,11 +160,11 @@ impl Draft<'_> {
                 let wanted = internal.map_or(REPLICATION_FACTOR, |topic| {
                     self.image.wanted_replicas(topic)
                 });
-                wanted.min(placement.capacity()).max(1)
+                wanted.min(self.image.staying_brokers()).max(1)
             }
             Some(factor) => check_replication_factor(factor)?,
         };
-        check_capacity(&placement, replicas)?;
+        check_capacity(self.image, &placement, replicas)?;
         Ok(placement.place(topic.seed, count, replicas))
     }
 
@@ -243,14 +244,17 @@ fn check_replication_factor(factor: i16) -> Result<usize, CommandError> {
 
 /// Rejects a placement that has too few brokers or no broker that can lead.
 pub(super) fn check_capacity(
+    image: &Image,
     placement: &Striping<'_>,
     replicas: usize,
 ) -> Result<(), CommandError> {
     let available = placement.capacity();
     if replicas > available {
-        let reason = format!(
+        let mut reason = format!(
             "replication factor {replicas} is larger than the number of brokers: {available}"
         );
+        let refusals = image.brokers.values().filter_map(|it| it.refusal());
+        reason.extend(refusals.map(|refusal| format!("; {refusal}")));
         return Err(CommandError::InvalidReplicationFactor(reason));
     }
     if !placement.can_lead() {

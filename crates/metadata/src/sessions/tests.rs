@@ -38,6 +38,7 @@ fn broker(id: i32, epoch: i64, fenced: bool) -> BrokerRecord {
         in_controlled_shutdown: false,
         offline_directories: Vec::new(),
         no_space: false,
+        flags: Default::default(),
         default_flush_mode: ottla_types::FlushMode::Ack,
         directory_epoch: Default::default(),
     }

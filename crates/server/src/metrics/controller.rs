@@ -27,6 +27,18 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
             "Milliseconds for which the applied state has been behind the log.";
         counter "ottla_controller_broker_fencings_total" = stats.broker_fencings,
             "Brokers fenced by this controller.";
+        gauge "ottla_balancer_moving_partitions" = stats.balancer.totals.moving,
+            "Partitions that are being reassigned; 0 on a standby controller.";
+        gauge "ottla_balancer_planned_partitions" = stats.balancer.totals.planned,
+            "Partitions that the balancer will move as soon as its limits allow.";
+        gauge "ottla_balancer_blocked_partitions" = stats.balancer.totals.blocked,
+            "Partitions that need a repair, a drain or another change, and cannot have it.";
+        gauge "ottla_balancer_pending_bytes" = stats.balancer.totals.bytes,
+            "Size of the replicas that the moving and planned partitions add.";
+        counter "ottla_balancer_moves_total" = stats.balancer.moves,
+            "Moves and cancellations proposed by this controller's balancer.";
+        counter "ottla_balancer_rounds_total" = stats.balancer.rounds,
+            "Times that this controller's balancer has planned.";
         gauge "ottla_controller_stale_store" = u64::from(stats.stale_store),
             "1 while this controller's store is an older copy that has not caught up (C-15).";
         counter "ottla_controller_log_reversions_total" = stats.log_reversions,

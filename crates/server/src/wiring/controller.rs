@@ -9,7 +9,16 @@ use ottla_controller::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 /// replicas (KIP-966) require all controllers to use the same `min.insync.replicas`.
 const FORMATION_KEYS: [&str; 1] = ["min.insync.replicas"];
 /// Static configs whose value on the active controller applies to the whole cluster.
-const FILE_KEYS: [&str; 2] = ["ottla.partitions.max", "unclean.leader.election.enable"];
+const FILE_KEYS: [&str; 8] = [
+    "ottla.balancer.bytes.per.second",
+    "ottla.balancer.delay.ms",
+    "ottla.balancer.disk.percent.max",
+    "ottla.balancer.enable",
+    "ottla.balancer.moves.max",
+    "ottla.balancer.repair.delay.ms",
+    "ottla.partitions.max",
+    "unclean.leader.election.enable",
+];
 
 pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
     let voters = server.quorum.voters().iter().map(|voter| Voter {

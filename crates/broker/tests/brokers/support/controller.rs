@@ -16,8 +16,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use ottla_metadata::{BrokerRecord, ClusterState, Command, Image, Outcome, Record};
 use ottla_rpc::controller::{
-    Applied, DescribeQuorumReply, DescribeQuorumRequest, ExecuteReply, ExecuteRequest, Heartbeat,
-    HeartbeatAccepted, HeartbeatReply, MetadataUpdate, SubscribeRequest,
+    Applied, BalancerReply, BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest,
+    ExecuteReply, ExecuteRequest, Heartbeat, HeartbeatAccepted, HeartbeatReply, MetadataUpdate,
+    SubscribeRequest,
     controller_server::{Controller, ControllerServer},
     execute_reply, heartbeat_reply,
 };
@@ -298,6 +299,13 @@ impl Controller for FakeController {
             },
         );
         Ok(Response::new(Box::pin(updates)))
+    }
+
+    async fn balancer(
+        &self,
+        _: Request<BalancerRequest>,
+    ) -> Result<Response<BalancerReply>, Status> {
+        Err(Status::unimplemented("not in the fake"))
     }
 
     async fn describe_quorum(

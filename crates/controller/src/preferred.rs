@@ -1,16 +1,20 @@
 //! Elects preferred leaders, and leaders for offline partitions, every
 //! `leader.imbalance.check.interval.seconds`.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::time::MissedTickBehavior;
 
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, Image};
+use ottla_types::BrokerId;
 
 use crate::{cluster::Cluster, leadership::Active, raft::Quorum, sessions::SessionHub};
 
+/// With more due elections than this, the command names no partition and so covers all.
+const NAMED_MAX: usize = 10_000;
+
 /// Proposes elections of preferred leaders while this controller is active.
-pub(crate) struct Balance {
+pub(crate) struct PreferredLeaders {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) sessions: Arc<SessionHub>,
@@ -20,11 +24,12 @@ pub(crate) struct Balance {
     pub(crate) preferred: bool,
 }
 
-impl Balance {
+impl PreferredLeaders {
     pub(crate) async fn run(self: Arc<Self>, active: Arc<Active>) {
         let mut ticks = tokio::time::interval(self.interval.max(Duration::from_secs(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.reset();
+        let mut settled = None;
         loop {
             tokio::select! {
                 () = active.ended.cancelled() => return,
@@ -33,53 +38,54 @@ impl Balance {
             let needed = self.cluster.read(|_, counts| {
                 counts.offline() > 0 || (self.preferred && counts.imbalanced() > 0)
             });
-            if needed {
-                self.elect(&active).await;
+            // With the same metadata and brokers, an election would have the same result.
+            let inputs = Some((self.cluster.revision(), self.sessions.live()));
+            if needed && settled != inputs && self.elect(&active).await {
+                settled = inputs;
             }
         }
     }
 
-    async fn elect(&self, active: &Active) {
-        let request = self.cluster.read(|image, _| request(image, self.preferred));
-        let command = Command::ElectLeaders { request };
-        let proposal = active
-            .ended
-            .run_until_cancelled(self.quorum.propose(command, self.sessions.live()))
-            .await;
+    /// Returns false if the elections must be proposed again.
+    async fn elect(&self, active: &Active) -> bool {
+        let live = self.sessions.live();
+        let build = |image: &Image, _: &_| request(image, &live, self.preferred);
+        let Some(request) = self.cluster.read(build) else {
+            return true;
+        };
+        let proposing = self.quorum.propose(Command::ElectLeaders { request }, live);
+        let proposal = active.ended.run_until_cancelled(proposing).await;
         if let Some(Err(error)) = proposal {
             tracing::info!(%error, "preferred leaders were not elected");
+            return false;
         }
+        true
     }
 }
 
-/// Builds an election request for all partitions or, with automatic rebalancing disabled, for the
-/// leaderless ones only.
-fn request(image: &Image, preferred: bool) -> ElectLeaders {
-    let leaderless = || {
-        let all = image.partitions();
-        let leaderless = all.filter(|(_, record)| record.leader.is_none());
-        let named = leaderless.filter_map(|(id, _)| {
-            let topic = image.topic_name(id.topic_id)?;
-            Some((topic.to_owned(), id.partition))
-        });
-        named.collect()
-    };
-    ElectLeaders {
+/// Builds a request for the elections that are due, if there are any.
+fn request(image: &Image, live: &BTreeSet<BrokerId>, preferred: bool) -> Option<ElectLeaders> {
+    let due = image.due_elections(live, preferred);
+    let named = due.iter().filter_map(|id| {
+        let topic = image.topic_name(id.topic_id)?;
+        Some((topic.to_owned(), id.partition))
+    });
+    (!due.is_empty()).then(|| ElectLeaders {
         kind: ElectionKind::Preferred,
-        partitions: (!preferred).then(leaderless),
-    }
+        partitions: (!preferred || due.len() <= NAMED_MAX).then(|| named.collect()),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use ottla_metadata::{PartitionRecord, Record};
-    use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
+    use ottla_types::{PartitionId, PartitionIndex, TopicId};
     use uuid::Uuid;
 
     use super::*;
 
     #[test]
-    fn without_rebalancing_only_partitions_without_a_leader_are_named() {
+    fn a_partition_whose_preferred_replica_cannot_lead_is_not_named() {
         let mut image = Image::default();
         let topic_id = TopicId::new(Uuid::from_u128(1)).unwrap();
         let name = "t".to_owned();
@@ -101,8 +107,10 @@ mod tests {
             };
             image.apply(&Record::Partition { id, state });
         }
-        assert_eq!(request(&image, true).partitions, None);
         let leaderless = vec![("t".to_owned(), PartitionIndex(0))];
-        assert_eq!(request(&image, false).partitions, Some(leaderless));
+        for preferred in [false, true] {
+            let request = request(&image, &BTreeSet::new(), preferred).unwrap();
+            assert_eq!(request.partitions.as_ref(), Some(&leaderless));
+        }
     }
 }

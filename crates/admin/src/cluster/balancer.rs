@@ -1,0 +1,183 @@
+//! DescribeBalancer, StartBalancer, AlterBrokerFlag, AlterReplicationFactor and AdoptTopics (ADR 45).
+
+use ottla_gateway::RequestContext;
+use ottla_metadata::{
+    BalanceCommand, BrokerFlag, Command, CommandError, Image,
+    balancer::{BrokerBalance, MoveState, PartitionBalance, Request, Scope, Status},
+};
+use ottla_translate::{Rejection, error_code, reject};
+use ottla_types::{BrokerId, Level, TopicId};
+use ottla_wire::{
+    ErrorCode,
+    messages::{
+        AdoptTopicsRequest, AdoptTopicsResponse, AlterBrokerFlagRequest, AlterBrokerFlagResponse,
+        AlterReplicationFactorRequest, AlterReplicationFactorResponse, DescribeBalancerRequest,
+        DescribeBalancerResponse, StartBalancerRequest, StartBalancerResponse,
+        describe_balancer_response::{BalancedBroker, BalancedPartition},
+    },
+};
+
+use crate::{
+    audit::audit,
+    controller_call::{Call, done, execute, item_result, missing_result},
+};
+
+pub(crate) async fn describe(
+    cx: &RequestContext,
+    request: DescribeBalancerRequest,
+) -> Result<DescribeBalancerResponse, Rejection> {
+    let scope = match (&request.topic, request.broker) {
+        (Some(name), _) => Scope::Topic(topic_id(&cx.image(), name)?),
+        (None, ..0) => Scope::Cluster,
+        (None, id) => Scope::Broker(BrokerId(id)),
+    };
+    let status = call(cx, Request::Describe(scope), request.timeout_ms).await?;
+    let (image, totals) = (cx.image(), status.totals);
+    let partitions = status.partitions.into_iter();
+    Ok(DescribeBalancerResponse::default()
+        .with_waiting(status.waiting.map(Into::into))
+        .with_paused(status.is_paused)
+        .with_blocked(totals.blocked.cast_signed())
+        .with_moving(totals.moving.cast_signed())
+        .with_planned(totals.planned.cast_signed())
+        .with_copy_bytes(totals.bytes.cast_signed())
+        .with_unmanaged(totals.unmanaged.cast_signed())
+        .with_brokers(status.brokers.into_iter().map(broker_row).collect())
+        .with_partitions(
+            partitions
+                .filter_map(|it| partition_row(&image, it))
+                .collect(),
+        ))
+}
+
+fn broker_row(broker: BrokerBalance) -> BalancedBroker {
+    let percent = broker.disk_percent.and_then(|it| it.try_into().ok());
+    BalancedBroker::default()
+        .with_id(broker.broker_id.get())
+        .with_rack(broker.rack.map(Into::into))
+        .with_conditions(broker.conditions.into_iter().map(Into::into).collect())
+        .with_replicas(broker.replicas.cast_signed())
+        .with_leaders(broker.leaders.cast_signed())
+        .with_size_bytes(broker.bytes.cast_signed())
+        .with_disk_percent(percent.unwrap_or(-1))
+}
+
+fn partition_row(image: &Image, row: PartitionBalance) -> Option<BalancedPartition> {
+    let ids = |ids: Vec<BrokerId>| ids.into_iter().map(BrokerId::get).collect();
+    let state = match row.state {
+        MoveState::Blocked => "blocked",
+        MoveState::Moving => "moving",
+        MoveState::Planned => "planned",
+    };
+    Some(
+        BalancedPartition::default()
+            .with_topic(image.topic_name(row.id.topic_id)?.to_owned().into())
+            .with_partition(row.id.partition.get())
+            .with_state(state.to_owned().into())
+            .with_replicas(ids(row.replicas))
+            .with_target(ids(row.target))
+            .with_copy_bytes(row.bytes.cast_signed())
+            .with_reason(row.reason.into()),
+    )
+}
+
+pub(crate) async fn start(
+    cx: &RequestContext,
+    request: StartBalancerRequest,
+) -> Result<StartBalancerResponse, Rejection> {
+    let entry = audit(cx, "start the balancer".to_owned());
+    let result = call(cx, Request::Start, request.timeout_ms).await;
+    entry.finish(result.as_ref().err().map(|(code, _)| *code));
+    result.map(|_| StartBalancerResponse::default())
+}
+
+pub(crate) async fn alter_flag(
+    cx: &RequestContext,
+    request: AlterBrokerFlagRequest,
+) -> Result<AlterBrokerFlagResponse, Rejection> {
+    let flag = match request.flag.as_str() {
+        "maintenance" => BrokerFlag::Maintenance,
+        "decommissioning" => BrokerFlag::Decommissioning,
+        _ => return reject(ErrorCode::InvalidRequest, "unknown flag"),
+    };
+    let command = BalanceCommand::SetFlag {
+        broker_id: BrokerId(request.broker),
+        flag,
+        is_set: request.enable,
+    };
+    submit(cx, command, request.timeout_ms, false).await?;
+    Ok(AlterBrokerFlagResponse::default())
+}
+
+pub(crate) async fn alter_factor(
+    cx: &RequestContext,
+    request: AlterReplicationFactorRequest,
+) -> Result<AlterReplicationFactorResponse, Rejection> {
+    let Ok(factor) = request.replication_factor.try_into() else {
+        let reason = "the replication factor is negative";
+        return reject(ErrorCode::InvalidReplicationFactor, reason);
+    };
+    let command = BalanceCommand::SetReplicationFactor {
+        topic_id: topic_id(&cx.image(), &request.topic)?,
+        factor,
+        validate_only: request.validate_only,
+    };
+    submit(cx, command, request.timeout_ms, request.validate_only).await?;
+    Ok(AlterReplicationFactorResponse::default())
+}
+
+pub(crate) async fn adopt(
+    cx: &RequestContext,
+    request: AdoptTopicsRequest,
+) -> Result<AdoptTopicsResponse, Rejection> {
+    let image = cx.image();
+    let named = request.topics.iter().map(|name| topic_id(&image, name));
+    let mut topics: Vec<_> = named.collect::<Result<_, _>>()?;
+    if topics.is_empty() {
+        topics.extend(image.topics.keys());
+    }
+    topics.sort_unstable();
+    topics.dedup();
+    submit(cx, BalanceCommand::Adopt(topics), request.timeout_ms, false).await?;
+    Ok(AdoptTopicsResponse::default())
+}
+
+fn topic_id(image: &Image, name: &str) -> Result<TopicId, Rejection> {
+    match (image.topic(name), ottla_types::validate_topic_name(name)) {
+        (Some(topic), _) => Ok(topic.topic_id),
+        (None, Err(reason)) => reject(ErrorCode::InvalidTopicException, reason),
+        (None, Ok(())) => {
+            let (code, reason) = (
+                ErrorCode::UnknownTopicOrPartition,
+                format!("no topic {name}"),
+            );
+            reject(code, reason)
+        }
+    }
+}
+
+async fn call(cx: &RequestContext, request: Request, timeout_ms: i32) -> Result<Status, Rejection> {
+    item_result(cx.image().require_level(Level::V2))?;
+    let deadline = cx.controller_deadline(timeout_ms);
+    let call = cx.broker().call_balancer(&request, deadline);
+    let status = cx.call_controller(deadline, call).await;
+    status.map_err(|error| (error_code::controller(&error), error.to_string()))
+}
+
+async fn submit(
+    cx: &RequestContext,
+    command: BalanceCommand,
+    timeout_ms: i32,
+    validate_only: bool,
+) -> Result<(), Rejection> {
+    let call = Call {
+        command: Command::Balance(command),
+        items: 1,
+        deadline: cx.controller_deadline(timeout_ms),
+        validate_only,
+    };
+    let results = execute(cx, call, |it| {
+        done(it).map(|()| vec![Ok::<_, CommandError>(())])
+    });
+    results.await.pop().unwrap_or_else(missing_result)
+}

@@ -1,0 +1,209 @@
+//! Shows the balancer's status, and waits for its moves.
+
+use std::time::Duration;
+
+use ottla_client::{AdminError, BalancedPartition, BalancerScope, BalancerStatus};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    arguments::Format,
+    failure::{Failure, Outcome},
+    items::or_dash,
+    output::{Columns, print, print_json},
+    session::Session,
+    text::{one_line, show_bytes},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a wait outlasts blocked partitions or a silent cluster, since a restart causes both.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The number of partitions that a table lists.
+const ROWS_MAX: usize = 50;
+
+/// Fails if a partition in `scope` is blocked. With `wait`, returns only when none is left to move.
+pub(crate) async fn follow(
+    session: &Session,
+    scope: BalancerScope<'_>,
+    wait: bool,
+) -> Outcome<BalancerStatus> {
+    let mut status = session.admin.describe_balancer(scope).await?;
+    check(&status)?;
+    let (mut shown, mut progressed_at) = (String::new(), Instant::now());
+    while wait && status.blocked + status.moving + status.planned > 0 {
+        let line = summary(&status);
+        if line != shown {
+            eprintln!("{line}");
+            shown = line;
+        }
+        sleep(POLL_INTERVAL).await;
+        let is_overdue = progressed_at.elapsed() > PATIENCE;
+        match session.admin.describe_balancer(scope).await {
+            Ok(next) => status = next,
+            Err(AdminError::Rejected(error)) if !error.code.is_retriable() => {
+                return Err(error.into());
+            }
+            Err(error) if is_overdue => return Err(error.into()),
+            Err(_) => continue,
+        }
+        let is_held = status.paused && matches!(scope, BalancerScope::Cluster);
+        if status.moving > 0 || (status.blocked == 0 && !is_held) {
+            progressed_at = Instant::now();
+        } else if is_overdue {
+            check(&status)?;
+            return Err(paused());
+        }
+    }
+    Ok(status)
+}
+
+pub(crate) fn paused() -> Failure {
+    Failure::failed("the balancer is paused").hint("`ottla cluster balance resume` continues")
+}
+
+/// Names each blocked partition, and fails if there is one.
+fn check(status: &BalancerStatus) -> Outcome {
+    if status.blocked == 0 {
+        return Ok(());
+    }
+    let blocked = status
+        .partitions
+        .iter()
+        .filter(|it| &*it.state == "blocked");
+    for row in blocked.take(ROWS_MAX) {
+        let line = format!("{}-{}: {}", row.topic, row.partition, row.reason);
+        eprintln!("ottla: {}", one_line(&line));
+    }
+    Err(Failure::failed(format!("{} partitions are blocked", status.blocked)).hint(
+        "the request stays in effect and continues when it can: see `ottla cluster balance --dry-run`",
+    ))
+}
+
+fn summary(status: &BalancerStatus) -> String {
+    let (moving, planned, blocked) = (status.moving, status.planned, status.blocked);
+    let bytes = show_bytes(status.copy_bytes.unsigned_abs());
+    match (moving + planned + blocked, &status.waiting) {
+        (0, _) => "nothing to move".to_owned(),
+        (_, waiting) => {
+            let waiting = waiting.as_ref().filter(|_| moving == 0 && planned > 0);
+            let waiting = waiting.map(|it| format!("; {}", one_line(it)));
+            format!(
+                "{moving} partitions moving, {planned} planned, {blocked} blocked; {bytes} to copy{}",
+                waiting.unwrap_or_default()
+            )
+        }
+    }
+}
+
+pub(crate) fn show(session: &Session, status: &BalancerStatus) -> Outcome {
+    if session.format == Format::Json {
+        return print_json(&to_json(status));
+    }
+    let mut columns = Columns::new(&[
+        "BROKER#",
+        "RACK",
+        "STATE",
+        "REPLICAS#",
+        "LEADERS#",
+        "SIZE#",
+        "DISK#",
+    ]);
+    for broker in &status.brokers {
+        let conditions = Vec::from_iter(broker.conditions.iter().map(|it| it.as_str())).join(", ");
+        let percent = (broker.disk_percent >= 0).then(|| format!("{}%", broker.disk_percent));
+        columns.row([
+            broker.id.to_string(),
+            or_dash(broker.rack.as_ref()),
+            if conditions.is_empty() {
+                "up".to_owned()
+            } else {
+                conditions
+            },
+            broker.replicas.to_string(),
+            broker.leaders.to_string(),
+            show_bytes(broker.size_bytes.unsigned_abs()),
+            or_dash(percent),
+        ]);
+    }
+    let mut text = columns.text();
+    if !status.partitions.is_empty() {
+        text += &format!("\n{}", partitions(&status.partitions));
+    }
+    text += &format!("\n{}\n", summary(status));
+    if status.paused {
+        text += "the balancer is paused: `ottla cluster balance resume` continues\n";
+    }
+    if status.unmanaged > 0 {
+        text += &format!(
+            "{} partitions keep their assignment until `ottla cluster balance adopt`\n",
+            status.unmanaged
+        );
+    }
+    print(&text)
+}
+
+fn partitions(rows: &[BalancedPartition]) -> String {
+    let mut columns = Columns::new(&[
+        "TOPIC",
+        "PARTITION#",
+        "STATE",
+        "FROM",
+        "TO",
+        "COPY#",
+        "REASON",
+    ]);
+    let ids = |ids: &[i32]| Vec::from_iter(ids.iter().map(i32::to_string)).join(",");
+    for row in rows.iter().take(ROWS_MAX) {
+        columns.row([
+            row.topic.to_string(),
+            row.partition.to_string(),
+            row.state.to_string(),
+            ids(&row.replicas),
+            ids(&row.target),
+            show_bytes(row.copy_bytes.unsigned_abs()),
+            row.reason.to_string(),
+        ]);
+    }
+    let more = if rows.len() > ROWS_MAX {
+        "(-o json lists more)\n"
+    } else {
+        ""
+    };
+    columns.text() + more
+}
+
+fn to_json(status: &BalancerStatus) -> serde_json::Value {
+    let brokers = status.brokers.iter().map(|it| {
+        json!({
+            "id": it.id,
+            "rack": it.rack.as_deref(),
+            "conditions": Vec::from_iter(it.conditions.iter().map(|it| it.as_str())),
+            "replicas": it.replicas,
+            "leaders": it.leaders,
+            "size_bytes": it.size_bytes,
+            "disk_percent": (it.disk_percent >= 0).then_some(it.disk_percent),
+        })
+    });
+    let partitions = status.partitions.iter().map(|it| {
+        json!({
+            "topic": it.topic.as_str(),
+            "partition": it.partition,
+            "state": it.state.as_str(),
+            "replicas": it.replicas,
+            "target": it.target,
+            "copy_bytes": it.copy_bytes,
+            "reason": it.reason.as_str(),
+        })
+    });
+    json!({
+        "paused": status.paused,
+        "waiting": status.waiting.as_deref(),
+        "blocked": status.blocked,
+        "moving": status.moving,
+        "planned": status.planned,
+        "copy_bytes": status.copy_bytes,
+        "unmanaged": status.unmanaged,
+        "brokers": Vec::from_iter(brokers),
+        "partitions": Vec::from_iter(partitions),
+    })
+}

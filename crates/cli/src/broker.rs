@@ -1,0 +1,142 @@
+//! `ottla broker`: decommission and maintenance.
+
+use clap::{Args, Subcommand, ValueEnum};
+use ottla_client::{BalancerScope, BalancerStatus, BrokerId};
+
+use crate::{
+    arguments::{Common, EXIT_CODES},
+    balancer::follow,
+    confirm::Confirm,
+    failure::{Failure, Outcome},
+    items::parse_broker,
+    output::Report,
+    session::Session,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ottla broker decommission 4 --wait
+  ottla broker decommission 4 --cancel
+  ottla broker maintenance 2 on
+
+`ottla cluster describe` lists the brokers, and `ottla cluster balance --dry-run` shows their state.";
+
+/// Arguments of `ottla broker`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+pub struct BrokerArguments {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: BrokerCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum BrokerCommand {
+    /// Move all replicas off a broker, and remove it from the cluster once it has stopped
+    #[command(after_help = EXAMPLES)]
+    Decommission(DecommissionArguments),
+    /// Move leadership off a broker, and do not rebuild its replicas while it is down
+    #[command(after_help = EXAMPLES)]
+    Maintenance {
+        /// Id of the broker
+        #[arg(value_name = "ID", value_parser = parse_broker)]
+        broker: BrokerId,
+        /// Whether maintenance begins or ends
+        #[arg(value_enum)]
+        mode: Mode,
+    },
+}
+
+#[derive(Debug, Args)]
+struct DecommissionArguments {
+    /// Id of the broker, which may be running or dead
+    #[arg(value_name = "ID", value_parser = parse_broker)]
+    broker: BrokerId,
+    /// Wait until the broker has no replicas and can be stopped
+    #[arg(long)]
+    wait: bool,
+    /// Keep the broker, and cancel the moves that are under way
+    #[arg(long, conflicts_with = "wait")]
+    cancel: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Mode {
+    On,
+    Off,
+}
+
+pub(crate) async fn run(arguments: BrokerArguments) -> Outcome {
+    let session = Session::open(&arguments.common).await?;
+    let (broker, result) = match arguments.command {
+        BrokerCommand::Decommission(it) => (it.broker, decommission(&session, &it).await),
+        BrokerCommand::Maintenance { broker, mode } => {
+            (broker, maintenance(&session, broker, mode).await)
+        }
+    };
+    let mut report = Report::new(session.format);
+    let done = result.clone().unwrap_or_default();
+    report.add(format!("broker {broker}"), done, result.map(drop));
+    report.end()
+}
+
+async fn decommission(session: &Session, arguments: &DecommissionArguments) -> Outcome<String> {
+    let broker = arguments.broker;
+    if arguments.cancel {
+        session.admin.set_decommissioning(broker, false).await?;
+        return Ok("stays in the cluster".to_owned());
+    }
+    let action = format!("move all replicas off broker {broker} and remove it from the cluster");
+    arguments.confirm.ask(&action)?;
+    session.admin.set_decommissioning(broker, true).await?;
+    let status = follow(session, BalancerScope::Broker(broker), arguments.wait).await?;
+    let Some(row) = status.brokers.iter().find(|it| it.id == broker.get()) else {
+        return Ok("is decommissioned".to_owned());
+    };
+    let is = |condition: &str| row.conditions.iter().any(|it| it.as_str() == condition);
+    warn_of_last_in_rack(&status, broker);
+    let state = match (is("decommissioning"), is("drained")) {
+        (false, _) => return Err(Failure::failed("the decommission was cancelled")),
+        (true, false) if arguments.wait => return Err(Failure::failed("it still has replicas")),
+        (true, false) => format!("is being drained: {} replicas are left", row.replicas),
+        (true, true) if is("down") => "is drained".to_owned(),
+        (true, true) => "is drained and can be stopped".to_owned(),
+    };
+    Ok(match is("voter") {
+        true => format!("{state}; it stays registered until `ottla quorum remove {broker}`"),
+        false => state,
+    })
+}
+
+fn warn_of_last_in_rack(status: &BalancerStatus, broker: BrokerId) {
+    let own = status.brokers.iter().find(|it| it.id == broker.get());
+    let Some(rack) = own.and_then(|it| it.rack.as_ref()) else {
+        return;
+    };
+    let mut mates = status
+        .brokers
+        .iter()
+        .filter(|it| it.rack.as_ref() == Some(rack));
+    let leaves = |condition: &str| ["decommissioning", "lost"].contains(&condition);
+    if mates.all(|mate| mate.conditions.iter().any(|it| leaves(it))) {
+        let rack = crate::text::one_line(rack);
+        eprintln!(
+            "ottla: warning: no broker stays in rack {rack}, so replicas may have to share a rack"
+        );
+    }
+}
+
+async fn maintenance(session: &Session, broker: BrokerId, mode: Mode) -> Outcome<String> {
+    session
+        .admin
+        .set_maintenance(broker, mode == Mode::On)
+        .await?;
+    if mode == Mode::Off {
+        return Ok("is not in maintenance".to_owned());
+    }
+    follow(session, BalancerScope::Broker(broker), false).await?;
+    Ok("is in maintenance".to_owned())
+}

@@ -1,0 +1,97 @@
+//! `cluster balance`: shows, starts, pauses and resumes the balancer.
+
+use clap::{Args, Subcommand};
+use ottla_client::{AlterConfig, BalancerScope, ConfigChange, ConfigResource};
+
+use crate::{
+    balancer::{follow, paused, show},
+    failure::{Failure, Outcome},
+    output::Report,
+    session::Session,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ottla cluster balance --dry-run
+  ottla cluster balance --wait
+  ottla cluster balance pause
+  ottla cluster balance adopt orders
+
+The balancer runs by itself. Without --dry-run, this command only ends its wait for \
+ottla.balancer.delay.ms.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct BalanceArguments {
+    #[command(subcommand)]
+    command: Option<BalanceCommand>,
+    /// Only show the brokers' load, and what the balancer does and would do
+    #[arg(long)]
+    dry_run: bool,
+    /// Wait until nothing is left to move
+    #[arg(long, conflicts_with = "dry_run")]
+    wait: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum BalanceCommand {
+    /// Start no more moves for repair and leveling; decommissions go on
+    #[command(after_help = EXAMPLES)]
+    Pause,
+    /// Continue after a pause
+    #[command(after_help = EXAMPLES)]
+    Resume,
+    /// Let the balancer move partitions that were assigned by hand or before an upgrade
+    #[command(after_help = EXAMPLES)]
+    Adopt {
+        /// Names of the topics
+        #[arg(value_name = "TOPIC", required_unless_present = "all")]
+        topics: Vec<String>,
+        /// Adopt all topics
+        #[arg(long, conflicts_with = "topics")]
+        all: bool,
+    },
+}
+
+pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outcome {
+    let (admin, scope) = (&session.admin, BalancerScope::Cluster);
+    let (done, result) = match arguments.command {
+        Some(_) if arguments.dry_run || arguments.wait => {
+            let reason = "--dry-run and --wait do not apply to pause, resume and adopt";
+            return Err(Failure::usage(reason));
+        }
+        Some(BalanceCommand::Pause) => ("is paused", enable(session, false).await),
+        Some(BalanceCommand::Resume) => ("is running", enable(session, true).await),
+        Some(BalanceCommand::Adopt { topics, .. }) => {
+            let adopted = admin.adopt_topics(&topics).await;
+            ("has adopted the topics", adopted.map_err(Into::into))
+        }
+        None => {
+            let status = admin.describe_balancer(scope).await?;
+            if arguments.dry_run {
+                return show(session, &status);
+            } else if status.paused {
+                return Err(paused());
+            }
+            admin.start_balancer().await?;
+            return show(session, &follow(session, scope, arguments.wait).await?);
+        }
+    };
+    let mut report = Report::new(session.format);
+    report.add("the balancer", done, result);
+    report.end()
+}
+
+async fn enable(session: &Session, is_enabled: bool) -> Outcome {
+    // Apache Kafka would store the unknown key.
+    session
+        .admin
+        .describe_balancer(BalancerScope::Cluster)
+        .await?;
+    let change = ConfigChange::Set(is_enabled.to_string());
+    let changes = AlterConfig::from([("ottla.balancer.enable".to_owned(), change)]);
+    Ok(session
+        .admin
+        .alter_configs(&ConfigResource::BrokerDefaults, &changes, false)
+        .await?)
+}

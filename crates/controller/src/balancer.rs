@@ -1,0 +1,211 @@
+//! Drives the [`Balancer`] on the active controller: runs a round when its inputs have changed,
+//! proposes the resulting commands, and responds to the brokers.
+//!
+//! # Invariants
+//! * Rounds run on a blocking thread, and take a bounded share of one core.
+//! * A status reflects every change that was committed before it was requested.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep_until},
+};
+use tokio_util::task::TaskTracker;
+
+use ottla_metadata::{
+    BalanceCommand, Command,
+    balancer::{Balancer, Request, Round, Scope, Status, Survey, Totals},
+};
+
+use crate::{cluster::Cluster, leadership::Active, raft::Quorum, sessions::SessionHub};
+
+/// The least pause after a round, and the same as a multiple of the time that it took.
+type Pace = (Duration, u32);
+const AFTER_REQUEST: Pace = (Duration::from_millis(20), 4);
+const AFTER_CHANGE: Pace = (Duration::from_millis(250), 10);
+const AFTER_USAGE: Pace = (Duration::from_secs(5), 200);
+/// The number of calls that may be queued, and that may wait for a round.
+const CALLS_MAX: usize = 256;
+
+type Call = (Request, oneshot::Sender<Status>);
+
+pub(crate) struct BalancerHub {
+    quorum: Arc<Quorum>,
+    cluster: Arc<Cluster>,
+    sessions: Arc<SessionHub>,
+    calls: Mutex<Option<mpsc::Sender<Call>>>,
+    metrics: Mutex<BalancerMetrics>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BalancerMetrics {
+    /// As of the last round, without the moves that may not start yet; zero on a standby.
+    pub totals: Totals,
+    pub rounds: u64,
+    /// The moves and cancellations that this process has proposed.
+    pub moves: u64,
+}
+
+/// The state of one activation.
+#[derive(Default)]
+struct Driver {
+    balancer: Balancer,
+    /// The calls that wait for the next round.
+    waiting: Vec<(Scope, oneshot::Sender<Status>)>,
+    /// The last survey with a preview, until the inputs change.
+    preview: Option<Survey>,
+    /// The revision of the metadata that needs no further round.
+    revision: Option<u64>,
+    has_new_usage: bool,
+    recheck_at: Option<Duration>,
+}
+
+impl BalancerHub {
+    pub(crate) fn new(
+        quorum: Arc<Quorum>,
+        cluster: Arc<Cluster>,
+        sessions: Arc<SessionHub>,
+    ) -> Self {
+        BalancerHub {
+            quorum,
+            cluster,
+            sessions,
+            calls: Mutex::default(),
+            metrics: Mutex::default(),
+        }
+    }
+
+    /// Starts a balancer. Call it before announcing that this controller is active.
+    pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskTracker) {
+        let (sender, calls) = mpsc::channel(CALLS_MAX);
+        *self.calls.lock() = Some(sender);
+        let (hub, active) = (self.clone(), active.clone());
+        tasks.spawn(async move {
+            let driving = hub.drive(active.since, calls);
+            active.ended.run_until_cancelled(driving).await;
+            hub.metrics.lock().totals = Totals::default();
+        });
+    }
+
+    /// Returns `None` if this controller is not active, or has too many calls.
+    pub(crate) async fn call(&self, request: Request) -> Option<Status> {
+        let (respond, response) = oneshot::channel();
+        let calls = self.calls.lock().clone()?;
+        calls.try_send((request, respond)).ok()?;
+        response.await.ok()
+    }
+
+    pub(crate) fn metrics(&self) -> BalancerMetrics {
+        *self.metrics.lock()
+    }
+
+    async fn drive(&self, since: Instant, mut calls: mpsc::Receiver<Call>) {
+        let (mut driver, mut index) = (Driver::default(), self.cluster.index_changes());
+        let (mut ended, mut cost) = (since, Duration::ZERO);
+        self.sessions.settled().await;
+        loop {
+            index.mark_unchanged();
+            let is_current = driver.revision == Some(self.cluster.revision());
+            let paced = |(least, factor): Pace| ended + least.max(cost * factor);
+            let recheck = driver.recheck_at.and_then(|at| since.checked_add(at));
+            let dues = [
+                (!driver.waiting.is_empty()).then(|| paced(AFTER_REQUEST)),
+                (!is_current).then(|| paced(AFTER_CHANGE)),
+                driver.has_new_usage.then(|| paced(AFTER_USAGE)),
+                recheck.map(|at| at.max(paced(AFTER_CHANGE))),
+            ];
+            let due = dues.into_iter().flatten().min();
+            tokio::select! {
+                biased;
+                () = sleep_until(due.unwrap_or(since)), if due.is_some() => {
+                    cost = self.round(&mut driver, since).await;
+                    ended = Instant::now();
+                }
+                Some(call) = calls.recv() => self.accept(&mut driver, call, since),
+                changed = index.changed(), if is_current => if changed.is_err() { return },
+            }
+        }
+    }
+
+    fn accept(&self, driver: &mut Driver, (request, respond): Call, since: Instant) {
+        let scope = match request {
+            Request::Report(usage) => {
+                if driver.balancer.report(usage) {
+                    driver.revision = None;
+                }
+                (driver.has_new_usage, driver.preview) = (true, None);
+                return drop(respond.send(Status::default()));
+            }
+            Request::Describe(scope) => scope,
+            Request::Start => {
+                let start = |image: &_, _: &_| driver.balancer.start_now(image, since.elapsed());
+                self.cluster.read(start);
+                driver.revision = None;
+                Scope::Cluster
+            }
+        };
+        let is_current = driver.revision == Some(self.cluster.revision());
+        match driver.preview.as_ref().filter(|_| is_current) {
+            Some(survey) => drop(respond.send(survey.status(scope))),
+            None if driver.waiting.len() < CALLS_MAX => driver.waiting.push((scope, respond)),
+            None => {}
+        }
+    }
+
+    /// Returns the time that planning took.
+    async fn round(&self, driver: &mut Driver, since: Instant) -> Duration {
+        let (began, revision) = (Instant::now(), self.cluster.revision());
+        let image = self.cluster.read(|image, _| image.clone());
+        let (live, preview) = (self.sessions.live(), !driver.waiting.is_empty());
+        let mut balancer = std::mem::take(&mut driver.balancer);
+        let planning = tokio::task::spawn_blocking(move || {
+            let round = balancer.round(&image, &live, began - since, preview);
+            (balancer, round)
+        });
+        let (balancer, round) = planning.await.unwrap_or_else(|error| {
+            tracing::error!(%error, "the balancer failed");
+            (Balancer::default(), Round::default())
+        });
+        let cost = began.elapsed();
+        for (scope, respond) in driver.waiting.drain(..) {
+            let _ = respond.send(round.survey.status(scope));
+        }
+        *driver = Driver {
+            // Another round follows a proposal even if it fails or has no effect.
+            revision: round.commands.is_empty().then_some(revision),
+            preview: preview.then_some(round.survey),
+            recheck_at: round.recheck_at,
+            balancer,
+            ..Driver::default()
+        };
+        {
+            let mut metrics = self.metrics.lock();
+            (metrics.totals, metrics.rounds) = (round.totals, metrics.rounds + 1);
+        }
+        for command in round.commands {
+            self.propose(command).await;
+        }
+        cost
+    }
+
+    async fn propose(&self, command: BalanceCommand) {
+        match &command {
+            BalanceCommand::Move(moves) => {
+                tracing::info!(partitions = moves.len(), "the balancer moves replicas");
+                self.metrics.lock().moves += moves.len() as u64;
+            }
+            command => tracing::info!(?command, "the balancer changes a broker"),
+        }
+        let live = self.sessions.live();
+        if let Err(error) = self
+            .quorum
+            .propose(Command::Balance(command), live.clone())
+            .await
+        {
+            tracing::info!(%error, "the balancer's command was not committed");
+        }
+        self.sessions.passed_over(&live);
+    }
+}

@@ -1,0 +1,214 @@
+//! Stores the intent that the balancer acts on, and starts its moves (ADR 45).
+//!
+//! # Invariants
+//! * A move applies only to the partition epoch for which it was planned.
+//! * A decommissioning or cordoned broker gets no new replica.
+//! * The directories of a decommissioned broker never register again (P-57).
+
+use std::collections::BTreeSet;
+
+use ottla_types::{BrokerId, PartitionId, TopicId};
+
+use super::Draft;
+use crate::elections::{bump_epochs, electable, move_leader_to_fitter, update_partitions};
+use crate::reassignment::{balanced, forget_finished_move};
+use crate::{
+    BalanceCommand, BrokerFlag, CommandError, ConfigResource, Outcome, PartitionRecord,
+    PlannedMove, Record,
+};
+
+/// The number of partitions that a refusal names.
+const NAMED_MAX: usize = 10;
+
+impl Draft<'_> {
+    pub(super) fn balance(
+        &mut self,
+        command: &BalanceCommand,
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
+        let result = match *command {
+            BalanceCommand::SetFlag {
+                broker_id,
+                flag,
+                is_set,
+            } => self.request_flag(broker_id, flag, is_set, live),
+            BalanceCommand::SetReplicationFactor {
+                topic_id,
+                factor,
+                validate_only,
+            } => self.set_replication_factor(topic_id, factor, validate_only),
+            BalanceCommand::Adopt(ref topics) => {
+                for topic_id in BTreeSet::from_iter(topics) {
+                    self.update_topic(*topic_id, |record| record.managed = true);
+                }
+                Ok(())
+            }
+            BalanceCommand::Move(ref moves) => {
+                self.start_moves(moves, live);
+                Ok(())
+            }
+            BalanceCommand::Remove(broker_id) => {
+                let broker = self.image.broker(broker_id);
+                if broker.is_some_and(|it| it.has(BrokerFlag::Decommissioning) && it.fenced) {
+                    return self.unregister_broker(broker_id, live);
+                }
+                Ok(())
+            }
+        };
+        result.map_or_else(Outcome::Refused, |()| Outcome::Done)
+    }
+
+    fn request_flag(
+        &mut self,
+        broker_id: BrokerId,
+        flag: BrokerFlag,
+        is_set: bool,
+        live: &BTreeSet<BrokerId>,
+    ) -> Result<(), CommandError> {
+        let Some(broker) = self.image.broker(broker_id) else {
+            let was_removed = self
+                .image
+                .decommissioned
+                .values()
+                .any(|id| *id == broker_id);
+            return match (flag, is_set, was_removed) {
+                (BrokerFlag::Decommissioning, true, true) => Ok(()),
+                _ => Err(CommandError::BrokerNotRegistered(broker_id)),
+            };
+        };
+        match flag {
+            _ if broker.has(flag) == is_set => return Ok(()),
+            BrokerFlag::Lost if is_set && !broker.may_be_lost() => return Ok(()),
+            BrokerFlag::Decommissioning if is_set => self.check_dispensable(broker_id)?,
+            _ => {}
+        }
+        self.set_flag(broker_id, flag, is_set, live);
+        Ok(())
+    }
+
+    pub(super) fn set_flag(
+        &mut self,
+        broker_id: BrokerId,
+        flag: BrokerFlag,
+        is_set: bool,
+        live: &BTreeSet<BrokerId>,
+    ) {
+        let Some(mut broker) = self.image.broker(broker_id).cloned() else {
+            return;
+        };
+        broker.flags.retain(|other| *other != flag);
+        broker.flags.extend(is_set.then_some(flag));
+        self.emit(Record::Broker(broker));
+        let electable = electable(self.image, live);
+        let changed = match (flag, is_set) {
+            (BrokerFlag::Maintenance, _) => update_partitions(
+                self.image,
+                |record| record.isr.contains(&broker_id),
+                |_, _, record| move_leader_to_fitter(record, &electable),
+            ),
+            (BrokerFlag::Decommissioning, false) => update_partitions(
+                self.image,
+                |record| record.balancing && record.removing_replicas.contains(&broker_id),
+                |_, rules, record| {
+                    if let Some(cancelled) = balanced(record, None, &electable, rules) {
+                        *record = cancelled;
+                    }
+                },
+            ),
+            _ => Vec::new(),
+        };
+        self.emit_partitions(changed);
+    }
+
+    /// Refuses to decommission a broker without which some partitions would have too few.
+    fn check_dispensable(&self, broker_id: BrokerId) -> Result<(), CommandError> {
+        let others = self.image.staying_brokers().saturating_sub(1);
+        let partitions = self.image.partitions();
+        let mut stranded = partitions.filter(|(_, it)| it.final_replication_factor() > others);
+        let describe = |(id, record): (PartitionId, &PartitionRecord)| {
+            let topic = self.image.topic_name(id.topic_id).unwrap_or_default();
+            let factor = record.final_replication_factor();
+            format!("{topic}-{} needs {factor}", id.partition)
+        };
+        let mut named = Vec::from_iter(stranded.by_ref().take(NAMED_MAX).map(describe));
+        if others == 0 {
+            named.insert(0, "the cluster needs one".to_owned());
+        } else if named.is_empty() {
+            return Ok(());
+        }
+        let more = stranded.count();
+        named.extend((more > 0).then(|| format!("and {more} more partitions")));
+        Err(CommandError::InvalidReplicationFactor(format!(
+            "without broker {broker_id}, {others} brokers would remain, but {}: add a broker or \
+             lower the replication factor first",
+            named.join(", ")
+        )))
+    }
+
+    fn set_replication_factor(
+        &mut self,
+        topic_id: TopicId,
+        factor: u16,
+        validate_only: bool,
+    ) -> Result<(), CommandError> {
+        let name = self.image.topic_name(topic_id);
+        let name = name.ok_or(CommandError::UnknownTopicOrPartition)?;
+        let brokers = self.image.staying_brokers();
+        if !(1..=brokers).contains(&factor.into()) {
+            return Err(CommandError::InvalidReplicationFactor(format!(
+                "replication factor {factor} is not between 1 and the number of brokers: {brokers}"
+            )));
+        }
+        let is_pinned = self.image.is_below_wanted_replicas(name, factor.into());
+        if !validate_only {
+            self.update_topic(topic_id, |record| {
+                record.wanted_replicas = Some(factor);
+                record.replicas_pinned = is_pinned;
+                forget_finished_move(record);
+            });
+        }
+        Ok(())
+    }
+
+    fn update_topic(&mut self, topic_id: TopicId, change: impl Fn(&mut PartitionRecord)) {
+        let topic = self.image.topics.get(&topic_id);
+        let partitions = topic.iter().flat_map(|topic| &topic.partitions);
+        let changed = partitions.filter_map(|(&partition, before)| {
+            let mut after = PartitionRecord::clone(before);
+            change(&mut after);
+            let id = PartitionId {
+                topic_id,
+                partition,
+            };
+            Some((id, bump_epochs(before, after)?))
+        });
+        self.emit_partitions(changed.collect());
+    }
+
+    fn start_moves(&mut self, moves: &[PlannedMove], live: &BTreeSet<BrokerId>) {
+        let electable = electable(self.image, live);
+        for step in moves {
+            if let Some(state) = self.image.after_move(step, &electable) {
+                self.emit(Record::Partition { id: step.id, state });
+            }
+        }
+    }
+
+    /// Bars the directories of a broker that is being removed, and drops its dynamic configs, which
+    /// a new broker with its id must not inherit.
+    pub(super) fn retire(&mut self, broker_id: BrokerId, directory_ids: Vec<uuid::Uuid>) {
+        self.emit(Record::Decommissioned {
+            broker_id,
+            directory_ids,
+        });
+        let resource = ConfigResource::Broker(broker_id);
+        let configs = self.image.configs_of(&resource).into_iter();
+        for key in Vec::from_iter(configs.flat_map(|it| it.keys().cloned())) {
+            self.emit(Record::Config {
+                resource: resource.clone(),
+                key,
+                value: None,
+            });
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Decides which replicas the active controller moves, and when (ADR 45).
+//!
+//! No plan is stored: each round plans from the metadata, in which moves in progress count as done,
+//! and starts as many as the limits allow. A new controller loses only timers, which start again.
+//!
+//! # Invariants
+//! * Optional moves start only while every broker that stays is in service and has reported its
+//!   usage.
+//! * A round on unchanged inputs, before [`Round::recheck_at`], decides nothing new.
+
+mod inputs;
+mod round;
+mod status;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
+
+pub use self::inputs::{BalancerSettings, ReplicaUsage, Usage};
+pub use self::status::{
+    BrokerBalance, MoveState, PartitionBalance, Request, Scope, Status, Survey, Totals,
+};
+use crate::{BalanceCommand, BrokerFlag, Image};
+
+/// How long all moves wait for the usage of a broker that has just come into service.
+const USAGE_WAIT: Duration = Duration::from_secs(10);
+/// A move is cancelled once a broker that it copies to has been down this long.
+const TARGET_WAIT: Duration = Duration::from_secs(30);
+/// A drained broker is removed this long after its fencing, by when a stopping one has exited.
+const REMOVAL_WAIT: Duration = Duration::from_secs(5);
+/// A partition makes at most this many optional moves in [`MOVE_WINDOW`].
+const OPTIONAL_MOVES_MAX: usize = 4;
+const MOVE_WINDOW: Duration = Duration::from_secs(24 * 3600);
+
+/// How long a moved partition's earlier size counts. Its old replicas may report their deletion
+/// before the new ones report their size.
+const SIZE_MEMORY: Duration = Duration::from_secs(600);
+
+/// The balancer of one activation of a controller. Times count from that activation.
+#[derive(Debug, Default)]
+pub struct Balancer {
+    usage: BTreeMap<BrokerId, Usage>,
+    /// Since when each broker has been down, or else up.
+    since: BTreeMap<BrokerId, (bool, Duration)>,
+    /// The brokers that stay, with their epochs and whether they were available.
+    members: Vec<(BrokerId, BrokerEpoch, bool)>,
+    /// When `members` last changed; `None` if an operator has asked not to wait.
+    changed_at: Option<Duration>,
+    /// Whether moves have begun, so that leveling continues to the narrower tolerance.
+    is_leveling: bool,
+    optional_moves: BTreeMap<PartitionId, Vec<Duration>>,
+    /// When each partition was last seen moving, with its size and write rate.
+    moved: BTreeMap<PartitionId, (Duration, (u64, u64))>,
+}
+
+#[derive(Debug, Default)]
+pub struct Round {
+    /// To be proposed in this order.
+    pub commands: Vec<BalanceCommand>,
+    pub survey: Survey,
+    /// The totals of the cluster, without the moves that may not start yet.
+    pub totals: Totals,
+    /// When a delay ends, so that another round is due even if nothing has changed.
+    pub recheck_at: Option<Duration>,
+}
+
+/// Why some moves may not start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Hold {
+    /// No move starts.
+    Starting(BrokerId),
+    /// Only decommissions and changes of the replication factor go on.
+    Paused,
+    Unavailable(BrokerId),
+    Maintenance(BrokerId),
+    NoUsage(BrokerId),
+    Delay,
+}
+
+impl Balancer {
+    /// Returns whether this is the first report of the broker's registration, which moves wait for.
+    pub fn report(&mut self, usage: Usage) -> bool {
+        let epoch = usage.broker_epoch;
+        let earlier = self.usage.insert(usage.broker_id, usage);
+        earlier.is_none_or(|earlier| earlier.broker_epoch != epoch)
+    }
+
+    /// Lets optional moves start without `ottla.balancer.delay.ms`, until a broker next changes.
+    pub fn start_now(&mut self, image: &Image, now: Duration) {
+        self.observe(image, now);
+        (self.changed_at, self.is_leveling) = (None, true);
+    }
+
+    fn observe(&mut self, image: &Image, now: Duration) {
+        self.since.retain(|id, _| image.brokers.contains_key(id));
+        self.usage.retain(|id, _| image.brokers.contains_key(id));
+        let mut members = Vec::new();
+        for (&id, broker) in &image.brokers {
+            let is_down = broker.may_be_lost();
+            let since = self.since.entry(id).or_insert((is_down, now));
+            if since.0 != is_down {
+                *since = (is_down, now);
+            }
+            if !broker.is_leaving() {
+                let is_available = broker.in_service() && !broker.has(BrokerFlag::Maintenance);
+                members.push((id, broker.epoch, is_available));
+            }
+        }
+        if self.members != members {
+            (self.members, self.changed_at) = (members, Some(now));
+        }
+        self.moved.retain(|_, (at, _)| now < *at + SIZE_MEMORY);
+        self.optional_moves.retain(|_, times| {
+            times.retain(|time| now < *time + MOVE_WINDOW);
+            !times.is_empty()
+        });
+    }
+
+    /// Returns the time at which the broker will have been in its present state for `wait`.
+    fn after(&self, id: BrokerId, wait: Duration) -> Duration {
+        let since = self.since.get(&id).map_or(Duration::ZERO, |it| it.1);
+        since.saturating_add(wait)
+    }
+
+    fn hold(&self, image: &Image, settings: &BalancerSettings, now: Duration) -> Option<Hold> {
+        let staying = || image.brokers.values().filter(|it| !it.is_leaving());
+        let unreported = staying().filter(|it| it.in_service() && self.usage_of(it).is_none());
+        let mut unreported = unreported.map(|broker| broker.broker_id);
+        let is_new = |id: &BrokerId| now < self.after(*id, USAGE_WAIT);
+        let resting = staying().find(|it| it.has(BrokerFlag::Maintenance));
+        let down = staying().find(|it| !it.in_service());
+        let end = self.changed_at.map(|at| at.saturating_add(settings.delay));
+        (unreported.clone().find(is_new).map(Hold::Starting))
+            .or((!settings.is_enabled).then_some(Hold::Paused))
+            .or(resting.map(|it| Hold::Maintenance(it.broker_id)))
+            .or(down.map(|it| Hold::Unavailable(it.broker_id)))
+            .or(unreported.next().map(Hold::NoUsage))
+            .or(end.filter(|end| now < *end).map(|_| Hold::Delay))
+    }
+
+    /// Returns the next time at which a delay ends.
+    fn next_deadline(&self, settings: &BalancerSettings, now: Duration) -> Option<Duration> {
+        let brokers = self.since.iter().flat_map(|(&id, &(is_down, _))| {
+            let waits = match is_down {
+                true => [REMOVAL_WAIT, TARGET_WAIT, settings.repair_delay],
+                false => [USAGE_WAIT; 3],
+            };
+            waits.map(|wait| self.after(id, wait))
+        });
+        let spent = self.optional_moves.values();
+        let spent = spent.filter(|times| times.len() >= OPTIONAL_MOVES_MAX);
+        let deadlines = brokers
+            .chain(self.changed_at.map(|at| at.saturating_add(settings.delay)))
+            .chain(spent.map(|times| times[0] + MOVE_WINDOW));
+        deadlines.filter(|at| *at > now).min()
+    }
+}

@@ -1,0 +1,139 @@
+//! The balancer's settings and the brokers' usage reports, and the planner's input made of them.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use ottla_placement::{Broker, BrokerState, Disk, Mobility, Partition, Site};
+use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
+
+use super::{Balancer, OPTIONAL_MOVES_MAX};
+use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
+
+/// Reported sizes are capped at this, so that no sum overflows.
+const REPLICA_BYTES_MAX: u64 = 1 << 44;
+
+/// The `ottla.balancer.*` configs in effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BalancerSettings {
+    pub is_enabled: bool,
+    pub repair_delay: Duration,
+    pub delay: Duration,
+    /// The number of replicas that one broker copies at a time.
+    pub moves_max: u64,
+    pub bytes_per_second: u64,
+    pub disk_percent_max: u64,
+}
+
+impl Image {
+    pub fn balancer_settings(&self) -> BalancerSettings {
+        let value = |key| self.cluster_wide(key).map(str::trim);
+        let number = |key, default| value(key).and_then(|it| it.parse().ok()).unwrap_or(default);
+        let enable = value("ottla.balancer.enable");
+        BalancerSettings {
+            is_enabled: !enable.is_some_and(|it| it.eq_ignore_ascii_case("false")),
+            repair_delay: Duration::from_millis(number("ottla.balancer.repair.delay.ms", 900_000)),
+            delay: Duration::from_millis(number("ottla.balancer.delay.ms", 300_000)),
+            moves_max: number("ottla.balancer.moves.max", 20),
+            bytes_per_second: number("ottla.balancer.bytes.per.second", 32 << 20),
+            disk_percent_max: number("ottla.balancer.disk.percent.max", 80),
+        }
+    }
+}
+
+/// One broker's disk space and replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Usage {
+    pub broker_id: BrokerId,
+    pub broker_epoch: BrokerEpoch,
+    /// The size of the log directories that have not failed; zero if unknown.
+    pub total_bytes: u64,
+    pub usable_bytes: u64,
+    /// The replicas that are not empty, sorted by topic and partition.
+    pub topics: Vec<(TopicId, Vec<ReplicaUsage>)>,
+}
+
+/// A partition, the size of its log, and the bytes that are appended to it per second.
+pub type ReplicaUsage = (PartitionIndex, u64, u64);
+
+impl Usage {
+    fn of(&self, id: PartitionId) -> Option<(u64, u64)> {
+        let at = self.topics.binary_search_by_key(&id.topic_id, |it| it.0);
+        let replicas = &self.topics[at.ok()?].1;
+        let at = replicas.binary_search_by_key(&id.partition, |it| it.0);
+        let (_, bytes, rate) = replicas[at.ok()?];
+        Some((bytes.min(REPLICA_BYTES_MAX), rate.min(u32::MAX.into())))
+    }
+
+    fn disk(&self) -> Option<Disk> {
+        let replicas = self.topics.iter().flat_map(|(_, replicas)| replicas);
+        let used = self.total_bytes.saturating_sub(self.usable_bytes);
+        (self.total_bytes > 0).then(|| Disk {
+            total_bytes: self.total_bytes,
+            other_bytes: replicas.fold(used, |rest, it| rest.saturating_sub(it.1)),
+        })
+    }
+}
+
+impl Balancer {
+    /// Returns the usage that a broker has reported in its current registration.
+    pub(super) fn usage_of(&self, broker: &BrokerRecord) -> Option<&Usage> {
+        let usage = self.usage.get(&broker.broker_id);
+        usage.filter(|usage| usage.broker_epoch == broker.epoch)
+    }
+
+    /// Without `repairs`, a lost broker keeps its replicas.
+    pub(super) fn brokers<'a>(&self, image: &'a Image, repairs: bool) -> Vec<Broker<'a>> {
+        let broker = |record: &'a BrokerRecord| Broker {
+            site: Site {
+                broker: record.broker_id,
+                rack: record.rack.as_deref(),
+            },
+            state: if record.has(BrokerFlag::Decommissioning) || (repairs && record.is_leaving()) {
+                BrokerState::Leaving
+            } else if record.in_service() && record.flags.is_empty() && !record.no_space {
+                BrokerState::Open
+            } else {
+                BrokerState::Closed
+            },
+            disk: self.usage_of(record).and_then(Usage::disk),
+        };
+        image.brokers.values().map(|it| broker(it)).collect()
+    }
+
+    pub(super) fn partition(
+        &self,
+        image: &Image,
+        id: PartitionId,
+        record: &PartitionRecord,
+    ) -> Partition {
+        let reports = record.replicas.iter();
+        let reports = reports.filter_map(|broker| self.usage.get(broker)?.of(id));
+        let reports = reports.chain(self.moved.get(&id).map(|(_, earlier)| *earlier));
+        // A replica that has been catching up is too small, and has been written too fast.
+        let usage = reports.reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)));
+        let (bytes, bytes_per_second) = usage.unwrap_or_default();
+        let replicas = record.target_replicas();
+        let lagging = replicas.iter().filter(|id| !record.isr.contains(id));
+        let lagging = Vec::from_iter(lagging.copied());
+        let leaves = |id: &BrokerId| image.broker(*id).is_some_and(BrokerRecord::is_leaving);
+        let moves = self.optional_moves.get(&id).map_or(0, Vec::len);
+        let is_settled = lagging.is_empty() && !record.is_reassigning();
+        // A reassignment that keeps a replica on a leaving broker may never complete.
+        let is_busy = record.is_reassigning() && !replicas.iter().any(leaves);
+        Partition {
+            mobility: if record.leader.is_none() || is_busy {
+                Mobility::Fixed
+            } else if record.managed && is_settled && moves < OPTIONAL_MOVES_MAX {
+                Mobility::Free
+            } else {
+                Mobility::IfRequired
+            },
+            replication_factor: record.final_replication_factor(),
+            replicas,
+            lagging,
+            bytes,
+            bytes_per_second,
+        }
+    }
+}

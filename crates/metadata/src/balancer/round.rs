@@ -1,0 +1,223 @@
+//! One round of the balancer: plans, and chooses the commands that may be proposed now.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use ottla_placement::{Goals, Move, Partition, Plan, Reason};
+use ottla_types::{BrokerId, Level, PartitionId};
+
+use super::{Balancer, BalancerSettings, Hold, REMOVAL_WAIT, Round, Scope, Survey, TARGET_WAIT};
+use crate::elections::{Electable, electable};
+use crate::{BalanceCommand, BrokerFlag, Image, PartitionRecord, PlannedMove};
+
+/// Leveling starts when two brokers differ by the first percentage of the mean, and continues to
+/// the second.
+const TOLERANCE_PERCENT: [u64; 2] = [10, 5];
+/// Bounds the size of a command, and the leaders that change at once.
+const MOVES_PER_ROUND_MAX: usize = 1_000;
+
+/// The metadata that one round works on.
+pub(super) struct View<'a> {
+    pub(super) image: &'a Image,
+    pub(super) records: Vec<(PartitionId, &'a PartitionRecord)>,
+    /// The planner's input for each of `records`.
+    pub(super) partitions: Vec<Partition>,
+    pub(super) electable: Electable,
+    settings: BalancerSettings,
+}
+
+impl Balancer {
+    /// Runs a round. `live` holds the brokers with a heartbeat stream. With `preview`, the survey
+    /// also has the moves that may not start yet.
+    pub fn round(
+        &mut self,
+        image: &Image,
+        live: &BTreeSet<BrokerId>,
+        now: Duration,
+        preview: bool,
+    ) -> Round {
+        if image.level() < Level::V2 {
+            return Round::default();
+        }
+        self.observe(image, now);
+        let settings = image.balancer_settings();
+        let records = Vec::from_iter(image.partitions());
+        let partition = |&(id, record): &_| self.partition(image, id, record);
+        let view = View {
+            partitions: records.iter().map(partition).collect(),
+            electable: electable(image, live),
+            image,
+            records,
+            settings,
+        };
+        for at in (0..view.records.len()).filter(|at| view.records[*at].1.is_reassigning()) {
+            self.remember_size(&view, at, now);
+        }
+        let hold = self.hold(image, &settings, now);
+        let plan = self.plan(&view, settings.is_enabled, hold.is_none());
+        let is_moving = view.records.iter().any(|(_, record)| record.balancing);
+        if is_moving || !plan.moves.is_empty() || hold.is_none() {
+            self.is_leveling = is_moving || !plan.moves.is_empty();
+        }
+        let mut moves = self.cancellations(&view, now);
+        if moves.is_empty() && !matches!(hold, Some(Hold::Starting(_))) {
+            moves = self.admit(&view, &plan.moves, is_moving, now);
+        }
+        let mut commands = self.broker_commands(&view, now);
+        commands.extend((!moves.is_empty()).then_some(BalanceCommand::Move(moves)));
+        let mut survey = Survey::new(self, &view, plan, hold);
+        let totals = survey.totals(Scope::Cluster);
+        if preview && hold.is_some() {
+            survey = Survey::new(self, &view, self.plan(&view, true, true), hold);
+        }
+        Round {
+            commands,
+            survey,
+            totals,
+            recheck_at: self.next_deadline(&settings, now),
+        }
+    }
+
+    fn remember_size(&mut self, view: &View<'_>, at: usize, now: Duration) {
+        let partition = &view.partitions[at];
+        if partition.bytes > 0 {
+            let usage = (partition.bytes, partition.bytes_per_second);
+            self.moved.insert(view.records[at].0, (now, usage));
+        }
+    }
+
+    fn plan(&self, view: &View<'_>, repairs: bool, optional: bool) -> Plan {
+        let brokers = self.brokers(view.image, repairs);
+        let within = |tolerance_percent| {
+            let goals = Goals {
+                optional,
+                tolerance_percent,
+                disk_percent_max: view.settings.disk_percent_max,
+            };
+            ottla_placement::plan(&brokers, &view.partitions, goals)
+        };
+        let [wide, narrow] = TOLERANCE_PERCENT;
+        let idle = (optional && !self.is_leveling).then(|| within(wide));
+        let balanced = idle.filter(|plan| plan.moves.is_empty());
+        balanced.unwrap_or_else(|| within(narrow))
+    }
+
+    /// Declares brokers lost, and removes those whose decommission is complete.
+    fn broker_commands(&self, view: &View<'_>, now: Duration) -> Vec<BalanceCommand> {
+        let (image, settings) = (view.image, &view.settings);
+        let commands = image.brokers.iter().filter_map(|(&broker_id, broker)| {
+            if broker.has(BrokerFlag::Decommissioning) {
+                // A node whose broker is refused exits, which would cost the quorum a voter.
+                let is_done = broker.fenced
+                    && now >= self.after(broker_id, REMOVAL_WAIT)
+                    && !image.quorum.voters.contains_key(&broker_id)
+                    && image.partitions_of(broker_id).next().is_none();
+                return is_done.then_some(BalanceCommand::Remove(broker_id));
+            }
+            let is_lost = settings.is_enabled
+                && broker.may_be_lost()
+                && !broker.has(BrokerFlag::Lost)
+                && now >= self.after(broker_id, settings.repair_delay);
+            is_lost.then_some(BalanceCommand::SetFlag {
+                broker_id,
+                flag: BrokerFlag::Lost,
+                is_set: true,
+            })
+        });
+        commands.collect()
+    }
+
+    /// Cancels the reassignments that wait for a broker which will not catch up. An operator's are
+    /// cancelled only if that broker is leaving.
+    fn cancellations(&self, view: &View<'_>, now: Duration) -> Vec<PlannedMove> {
+        let is_stuck = |record: &PartitionRecord| {
+            let pending = record.adding_replicas.iter();
+            let pending = pending.filter(|id| !record.isr.contains(id));
+            pending.filter_map(|id| view.image.broker(*id)).any(|it| {
+                let is_gone = it.may_be_lost() && now >= self.after(it.broker_id, TARGET_WAIT);
+                let is_unfit = is_gone || it.no_space || it.has(BrokerFlag::Maintenance);
+                it.has(BrokerFlag::Decommissioning)
+                    || (it.is_leaving() && view.settings.is_enabled)
+                    || (is_unfit && record.balancing)
+            })
+        };
+        let stuck = (0..view.records.len()).filter(|at| is_stuck(view.records[*at].1));
+        let moves = stuck.filter_map(|at| view.checked(at, None));
+        moves.take(MOVES_PER_ROUND_MAX).collect()
+    }
+
+    /// Returns the most urgent moves for which the receiving brokers have a free slot.
+    fn admit(
+        &mut self,
+        view: &View<'_>,
+        moves: &[Move],
+        is_moving: bool,
+        now: Duration,
+    ) -> Vec<PlannedMove> {
+        let mut copying = BTreeMap::<BrokerId, u64>::new();
+        for (_, record) in view.records.iter().filter(|(_, it)| it.balancing) {
+            for id in record
+                .adding_replicas
+                .iter()
+                .filter(|id| !record.isr.contains(id))
+            {
+                *copying.entry(*id).or_default() += 1;
+            }
+        }
+        // Leaders change last, because copies move leaders too.
+        let is_copying = is_moving || moves.iter().any(|it| it.reason < Reason::Leaders);
+        let moves = moves.iter();
+        let mut moves =
+            Vec::from_iter(moves.filter(|it| !is_copying || it.reason < Reason::Leaders));
+        moves.sort_by_key(|it| match it.reason.is_optional() {
+            true => (Some(it.reason), 0),
+            false => (None, view.records[it.partition].1.isr.len()),
+        });
+        let mut admitted = Vec::new();
+        for step in moves {
+            let (id, record) = view.records[step.partition];
+            let added = step
+                .replicas
+                .iter()
+                .filter(|it| !record.replicas.contains(it));
+            let has_slot = |id| {
+                copying
+                    .get(id)
+                    .is_none_or(|it| *it < view.settings.moves_max)
+            };
+            if admitted.len() < MOVES_PER_ROUND_MAX
+                && added.clone().all(has_slot)
+                && let Some(checked) = view.checked(step.partition, Some(step.replicas.clone()))
+            {
+                added.for_each(|id| *copying.entry(*id).or_default() += 1);
+                if step.reason.is_optional() {
+                    self.optional_moves.entry(id).or_default().push(now);
+                }
+                if step.reason < Reason::Leaders {
+                    self.remember_size(view, step.partition, now);
+                }
+                admitted.push(checked);
+            }
+        }
+        admitted
+    }
+}
+
+impl View<'_> {
+    /// Returns the move, unless the controllers would skip it.
+    pub(super) fn checked(
+        &self,
+        at: usize,
+        replicas: Option<Vec<BrokerId>>,
+    ) -> Option<PlannedMove> {
+        let (id, record) = self.records[at];
+        let step = PlannedMove {
+            id,
+            partition_epoch: record.partition_epoch,
+            replicas,
+        };
+        self.image.after_move(&step, &self.electable).map(|_| step)
+    }
+}

@@ -1,0 +1,347 @@
+//! What the balancer does, would do and cannot do, and the requests that brokers send to it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use ottla_placement::{Mobility, Obstacle, Plan, Reason};
+use ottla_types::{BrokerId, PartitionId, TopicId};
+
+use super::{Balancer, Hold, Usage, round::View};
+use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
+
+/// The number of partitions in each state that a status lists.
+const LISTED_MAX: usize = 1_000;
+
+/// A broker's call to the balancer of the active controller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// The response is an empty [`Status`].
+    Report(Usage),
+    Describe(Scope),
+    /// Like `Describe`, after [`Balancer::start_now`].
+    Start,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Scope {
+    Cluster,
+    /// The partitions that keep this broker from being drained, or from giving up its leaders.
+    Broker(BrokerId),
+    /// The changes of this topic's replication factor, and its moves in progress.
+    Topic(TopicId),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// Why some moves may not start.
+    pub waiting: Option<String>,
+    pub is_paused: bool,
+    pub brokers: Vec<BrokerBalance>,
+    pub totals: Totals,
+    /// The first partitions in each state.
+    pub partitions: Vec<PartitionBalance>,
+}
+
+/// Numbers of partitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Totals {
+    pub blocked: u64,
+    pub moving: u64,
+    pub planned: u64,
+    /// The bytes that the moving and planned partitions copy, including those already copied.
+    pub bytes: u64,
+    /// The partitions of the whole cluster that optional moves leave alone.
+    pub unmanaged: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerBalance {
+    pub broker_id: BrokerId,
+    pub rack: Option<String>,
+    /// See [`BrokerRecord::conditions`], to which this adds `drained` and `voter`.
+    pub conditions: Vec<String>,
+    pub replicas: u64,
+    pub leaders: u64,
+    pub bytes: u64,
+    pub disk_percent: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum MoveState {
+    Blocked,
+    Moving,
+    Planned,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionBalance {
+    pub id: PartitionId,
+    pub state: MoveState,
+    pub replicas: Vec<BrokerId>,
+    /// Empty if it is blocked.
+    pub target: Vec<BrokerId>,
+    /// The bytes to copy.
+    pub bytes: u64,
+    pub reason: String,
+}
+
+/// The findings of one round, from which a [`Status`] of any scope is made.
+#[derive(Debug, Default)]
+pub struct Survey {
+    hold: Option<Hold>,
+    is_paused: bool,
+    brokers: Vec<BrokerBalance>,
+    unmanaged: u64,
+    rows: Vec<Row>,
+}
+
+#[derive(Debug)]
+struct Row {
+    id: PartitionId,
+    replicas: Vec<BrokerId>,
+    target: Vec<BrokerId>,
+    bytes: u64,
+    cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    Planned(Reason),
+    Balancing,
+    Reassigning,
+    Obstacle(Obstacle),
+    Offline,
+    Unsafe,
+    BelowMinIsr,
+    NoSuccessor(BrokerId),
+}
+
+impl Survey {
+    pub(super) fn new(
+        balancer: &Balancer,
+        view: &View<'_>,
+        plan: Plan,
+        hold: Option<Hold>,
+    ) -> Self {
+        let mut rows = Vec::new();
+        let mut add = |at: usize, target: Vec<BrokerId>, cause| {
+            let (id, record) = view.records[at];
+            let replicas = record.original_replicas();
+            let copies = target.iter().filter(|id| !replicas.contains(id)).count();
+            rows.push(Row {
+                bytes: view.partitions[at].bytes * copies as u64,
+                id,
+                replicas,
+                target,
+                cause,
+            });
+        };
+        for (at, obstacle) in plan.blocked {
+            add(at, Vec::new(), Cause::Obstacle(obstacle));
+        }
+        for (at, (_, record)) in view.records.iter().enumerate() {
+            if let Some(cause) = standstill(view.image, record) {
+                add(at, Vec::new(), cause);
+            } else if record.is_reassigning() && record.leader.is_some() {
+                let cause = match record.balancing {
+                    true => Cause::Balancing,
+                    false => Cause::Reassigning,
+                };
+                add(at, record.target_replicas(), cause);
+            }
+        }
+        for step in plan.moves {
+            let is_sure = view.partitions[step.partition].mobility == Mobility::Free
+                && step.reason.is_optional();
+            if is_sure
+                || view
+                    .checked(step.partition, Some(step.replicas.clone()))
+                    .is_some()
+            {
+                add(step.partition, step.replicas, Cause::Planned(step.reason));
+            } else {
+                add(step.partition, Vec::new(), Cause::Unsafe);
+            }
+        }
+        Survey {
+            hold,
+            is_paused: !view.image.balancer_settings().is_enabled,
+            brokers: brokers(balancer, view),
+            unmanaged: view.records.iter().filter(|(_, it)| !it.managed).count() as u64,
+            rows,
+        }
+    }
+
+    pub fn totals(&self, scope: Scope) -> Totals {
+        let mut totals = Totals {
+            unmanaged: self.unmanaged,
+            ..Totals::default()
+        };
+        for row in self.rows_in(scope) {
+            totals.bytes += row.bytes;
+            *match row.cause.state() {
+                MoveState::Blocked => &mut totals.blocked,
+                MoveState::Moving => &mut totals.moving,
+                MoveState::Planned => &mut totals.planned,
+            } += 1;
+        }
+        totals
+    }
+
+    pub fn status(&self, scope: Scope) -> Status {
+        let listed = |state| {
+            let rows = self
+                .rows_in(scope)
+                .filter(move |it| it.cause.state() == state);
+            rows.take(LISTED_MAX).map(move |row| PartitionBalance {
+                id: row.id,
+                state,
+                replicas: row.replicas.clone(),
+                target: row.target.clone(),
+                bytes: row.bytes,
+                reason: row.cause.describe(),
+            })
+        };
+        let states = [MoveState::Blocked, MoveState::Moving, MoveState::Planned];
+        Status {
+            waiting: self.hold.map(Hold::describe),
+            is_paused: self.is_paused,
+            brokers: self.brokers.clone(),
+            totals: self.totals(scope),
+            partitions: states.into_iter().flat_map(listed).collect(),
+        }
+    }
+
+    fn rows_in(&self, scope: Scope) -> impl Iterator<Item = &Row> {
+        let is_draining = self.brokers.iter().any(|it| {
+            scope == Scope::Broker(it.broker_id)
+                && it.conditions.iter().any(|it| it == "decommissioning")
+        });
+        self.rows
+            .iter()
+            .filter(move |row| match (scope, row.cause) {
+                (Scope::Cluster, _) => true,
+                (Scope::Broker(id), Cause::NoSuccessor(leader)) => id == leader,
+                (Scope::Broker(id), _) => {
+                    is_draining && (row.replicas.contains(&id) || row.target.contains(&id))
+                }
+                (Scope::Topic(_), Cause::NoSuccessor(_)) => false,
+                (Scope::Topic(_), Cause::Planned(reason)) if reason.is_optional() => false,
+                (Scope::Topic(id), _) => row.id.topic_id == id,
+            })
+    }
+}
+
+/// Returns what keeps a partition from a change that the planner does not see.
+fn standstill(image: &Image, record: &PartitionRecord) -> Option<Cause> {
+    let Some(leader) = record.leader else {
+        let leaves = |id: &BrokerId| image.broker(*id).is_some_and(BrokerRecord::is_leaving);
+        let must_move = record.is_reassigning()
+            || record.wanted_replicas.is_some()
+            || record.replicas.iter().any(leaves);
+        return must_move.then_some(Cause::Offline);
+    };
+    if record.is_reassigning() {
+        let has_copied = record
+            .adding_replicas
+            .iter()
+            .all(|id| record.isr.contains(id));
+        return has_copied.then_some(Cause::BelowMinIsr);
+    }
+    let broker = image.broker(leader)?;
+    (broker.has(BrokerFlag::Maintenance) && !broker.is_leaving())
+        .then_some(Cause::NoSuccessor(leader))
+}
+
+fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
+    let mut loads = BTreeMap::<BrokerId, [u64; 3]>::new();
+    for ((_, record), partition) in view.records.iter().zip(&view.partitions) {
+        for &id in &record.replicas {
+            let [replicas, leaders, bytes] = loads.entry(id).or_default();
+            *replicas += 1;
+            *leaders += u64::from(record.leader == Some(id));
+            *bytes += partition.bytes;
+        }
+    }
+    let brokers = view.image.brokers.iter().map(|(&broker_id, broker)| {
+        let [replicas, leaders, bytes] = loads.get(&broker_id).copied().unwrap_or_default();
+        let mut conditions = broker.conditions();
+        if broker.has(BrokerFlag::Decommissioning) {
+            conditions.extend((replicas == 0).then_some("drained"));
+            let is_voter = view.image.quorum.voters.contains_key(&broker_id);
+            conditions.extend(is_voter.then_some("voter"));
+        }
+        let disk_percent = balancer.usage_of(broker).and_then(|usage| {
+            let used = usage.total_bytes.saturating_sub(usage.usable_bytes);
+            used.saturating_mul(100).checked_div(usage.total_bytes)
+        });
+        BrokerBalance {
+            broker_id,
+            rack: broker.rack.clone(),
+            conditions: conditions.into_iter().map(str::to_owned).collect(),
+            replicas,
+            leaders,
+            bytes,
+            disk_percent,
+        }
+    });
+    brokers.collect()
+}
+
+impl Cause {
+    fn state(self) -> MoveState {
+        match self {
+            Cause::Planned(_) => MoveState::Planned,
+            Cause::Balancing | Cause::Reassigning => MoveState::Moving,
+            Cause::Obstacle(_)
+            | Cause::Offline
+            | Cause::Unsafe
+            | Cause::BelowMinIsr
+            | Cause::NoSuccessor(_) => MoveState::Blocked,
+        }
+    }
+
+    fn describe(self) -> String {
+        String::from(match self {
+            Cause::Planned(Reason::Leaving(id)) => {
+                return format!("broker {id} is lost or decommissioning");
+            }
+            Cause::NoSuccessor(id) => {
+                return format!("broker {id} is in maintenance, but no other replica can lead");
+            }
+            Cause::Planned(Reason::ReplicationFactor) => "the replication factor changes",
+            Cause::Planned(Reason::Racks) => "replicas share a rack",
+            Cause::Planned(Reason::DiskSpace) => "a disk is above ottla.balancer.disk.percent.max",
+            Cause::Planned(Reason::Bytes) => "bytes are uneven",
+            Cause::Planned(Reason::Replicas) => "replica counts are uneven",
+            Cause::Planned(Reason::Leaders) => "leader counts are uneven",
+            Cause::Planned(Reason::Load) => "produce traffic is uneven",
+            Cause::Balancing => "started by the balancer",
+            Cause::Reassigning => "not started by the balancer",
+            Cause::Obstacle(Obstacle::NoBroker) => {
+                "no broker can take a replica: each has one, or is down, leaving, cordoned, full or \
+                 in maintenance"
+            }
+            Cause::Obstacle(Obstacle::NoSpace) => "no broker has enough free disk space",
+            Cause::Offline => "the partition has no leader to copy from",
+            Cause::BelowMinIsr => "too few of the target replicas are in sync to complete the move",
+            Cause::Unsafe => "the move would leave fewer in-sync replicas",
+        })
+    }
+}
+
+impl Hold {
+    fn describe(self) -> String {
+        match self {
+            Hold::Starting(id) => format!("all moves wait for the disk usage of broker {id}"),
+            Hold::Paused => "repair and leveling are paused".to_owned(),
+            Hold::Unavailable(id) => format!("leveling waits while broker {id} is down"),
+            Hold::Maintenance(id) => format!("leveling waits while broker {id} is in maintenance"),
+            Hold::NoUsage(id) => format!("leveling waits for the disk usage of broker {id}"),
+            Hold::Delay => "leveling waits for ottla.balancer.delay.ms after a change of \
+                               brokers or of the active controller"
+                .to_owned(),
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Keeps the controller's balancer informed of this broker: its disk space, the size and write rate
+//! of its replicas, and whether it is cordoned. Nothing is sent while nothing changes.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use ottla_broker::BrokerHandle;
+use ottla_config::ServerConfig;
+use ottla_metadata::{
+    BalanceCommand, BrokerFlag, BrokerRecord, Command, ConfigResource, Image,
+    balancer::{Request, Usage},
+};
+use ottla_types::{Level, PartitionId};
+
+/// The interval between samples is this, plus a millisecond for each replica.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A write rate is averaged over about this long, so that a burst moves no leader.
+const RATE_PERIOD_MS: u64 = 600_000;
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Free space counts as changed when it crosses one of this many steps of the total.
+const SPACE_STEPS: u64 = 200;
+
+/// The size and the write rate of each replica that is not empty.
+type Samples = BTreeMap<PartitionId, (u64, u64)>;
+
+pub(super) async fn report(broker: BrokerHandle, config: Arc<ServerConfig>) {
+    let mut images = broker.image_changes();
+    let (mut samples, mut sampled_at) = (Samples::new(), Instant::now());
+    let (mut sent, mut recipient, mut due) = (None::<Usage>, None, Instant::now());
+    loop {
+        images.mark_unchanged();
+        let image = broker.image();
+        let own = image.broker(broker.broker_id());
+        let own = own.filter(|it| Some(it.epoch) == broker.broker_epoch());
+        let own = own.filter(|_| image.level() >= Level::V2);
+        let mut is_done = match own {
+            Some(own) => declare_cordon(&broker, &config, &image, own).await,
+            None => true,
+        };
+        let serving = own.filter(|own| own.in_service());
+        let activation = image.history.position(image.index).map(|it| it.activation);
+        let current = serving.map(|own| (activation, own.epoch));
+        if let Some(own) = serving.filter(|_| current != recipient || Instant::now() >= due) {
+            let elapsed = std::mem::replace(&mut sampled_at, Instant::now()).elapsed();
+            let replicas = broker.all_replica_gauges();
+            due = sampled_at + INTERVAL + Duration::from_millis(replicas.len() as u64);
+            samples = advance(
+                &samples,
+                replicas.iter().map(|it| (it.id, it.size_bytes)),
+                elapsed,
+            );
+            let usage = usage(&broker, own, &samples);
+            if current != recipient || !sent.as_ref().is_some_and(|sent| is_alike(sent, &usage)) {
+                let request = Request::Report(usage.clone());
+                let result = broker
+                    .call_balancer(&request, Instant::now() + CALL_TIMEOUT)
+                    .await;
+                is_done &= result.is_ok();
+                (sent, recipient) = (Some(usage), current.filter(|_| result.is_ok()));
+            }
+        }
+        let is_serving = serving.is_some();
+        drop(image);
+        tokio::select! {
+            changed = images.changed(), if is_done => if changed.is_err() { return },
+            () = sleep_until(due), if is_done && is_serving => {}
+            () = sleep(RETRY_PAUSE), if !is_done => {}
+        }
+    }
+}
+
+/// Returns false if the flag is out of date and could not be changed.
+async fn declare_cordon(
+    broker: &BrokerHandle,
+    config: &ServerConfig,
+    image: &Image,
+    own: &BrokerRecord,
+) -> bool {
+    let (broker_id, flag) = (own.broker_id, BrokerFlag::Cordoned);
+    let dynamic = image.configs_of(&ConfigResource::Broker(broker_id));
+    let mut working = broker.log_dirs();
+    working.retain(|dir| !dir.failed);
+    let is_set = working
+        .iter()
+        .all(|dir| config.is_cordoned(dynamic, &dir.path));
+    if working.is_empty() || is_set == own.has(flag) {
+        return true;
+    }
+    let command = Command::Balance(BalanceCommand::SetFlag {
+        broker_id,
+        flag,
+        is_set,
+    });
+    let result = broker.execute(command, Instant::now() + CALL_TIMEOUT).await;
+    result.is_ok()
+}
+
+fn advance(
+    before: &Samples,
+    sizes: impl Iterator<Item = (PartitionId, u64)>,
+    elapsed: Duration,
+) -> Samples {
+    let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+    let sample = |(id, bytes): (PartitionId, u64)| {
+        let (earlier, rate) = before.get(&id).copied().unwrap_or((bytes, 0));
+        // A deletion hides what was appended meanwhile.
+        let rate = bytes.checked_sub(earlier).map_or(rate, |growth| {
+            (rate * RATE_PERIOD_MS + growth * 1_000) / RATE_PERIOD_MS.saturating_add(elapsed_ms)
+        });
+        (id, (bytes, rate))
+    };
+    sizes.filter(|(_, bytes)| *bytes > 0).map(sample).collect()
+}
+
+fn usage(broker: &BrokerHandle, own: &BrokerRecord, samples: &Samples) -> Usage {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    for (id, &(bytes, rate)) in samples {
+        // Rounded, so that the reports end soon after the writes.
+        let replica = (id.partition, bytes, rate & !0x3fff);
+        topics.entry(id.topic_id).or_default().push(replica);
+    }
+    let dirs = broker.log_dirs();
+    let working = || dirs.iter().filter(|dir| !dir.failed);
+    Usage {
+        broker_id: own.broker_id,
+        broker_epoch: own.epoch,
+        total_bytes: working().filter_map(|dir| dir.total_bytes).sum(),
+        usable_bytes: working().filter_map(|dir| dir.usable_bytes).sum(),
+        topics: topics.into_iter().collect(),
+    }
+}
+
+fn is_alike(one: &Usage, other: &Usage) -> bool {
+    let step = (one.total_bytes / SPACE_STEPS).max(1);
+    (one.total_bytes, &one.topics) == (other.total_bytes, &other.topics)
+        && one.usable_bytes.abs_diff(other.usable_bytes) < step
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::PartitionIndex;
+
+    use super::*;
+
+    #[test]
+    fn the_rate_follows_growth_and_ignores_retention() {
+        let id = PartitionId {
+            topic_id: "AAAAAAAAAAAAAAAAAAAACQ".parse().unwrap(),
+            partition: PartitionIndex(0),
+        };
+        let mut samples = Samples::new();
+        for step in 0..1_000 {
+            let bytes = 1 + step % 100 * 5_000_000;
+            samples = advance(&samples, [(id, bytes)].into_iter(), INTERVAL);
+        }
+        assert!(
+            (990_000..=1_000_000).contains(&samples[&id].1),
+            "{samples:?}"
+        );
+    }
+}
