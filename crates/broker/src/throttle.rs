@@ -130,10 +130,12 @@ impl ReplicationThrottle {
         let Some(rate) = limits.map(|limit| limit.bytes_per_second).min() else {
             return Grant::Unlimited;
         };
-        if state.record(replica, now, 0.0) {
+        let bytes = bytes.min(log_bytes).min(rate / READS_PER_SECOND).max(1);
+        let has_credit = (state.growth.get(&replica)).is_some_and(|it| it.credit >= bytes as f64);
+        let exceeded = state.record(replica, now, 0.0);
+        if exceeded.operator || (exceeded.balancer && !has_credit) {
             return Grant::Wait;
         }
-        let bytes = bytes.min(log_bytes).min(rate / READS_PER_SECOND).max(1);
         state.record(replica, now, bytes as f64);
         Grant::Reserved(bytes)
     }
@@ -152,12 +154,19 @@ impl ReplicationThrottle {
     }
 }
 
+/// Whose limits on a replica are exceeded.
+#[derive(Default)]
+struct Exceeded {
+    operator: bool,
+    balancer: bool,
+}
+
 impl State {
-    /// Charges `bytes` to a replica's limits, and returns whether any of them is exceeded.
-    fn record(&mut self, replica: FollowerReplica, now: MonotonicMs, bytes: f64) -> bool {
-        let (mut exceeded, mut exempt, mut has_credit) = (false, 0.0, false);
+    /// Charges `bytes` to a replica's limits.
+    fn record(&mut self, replica: FollowerReplica, now: MonotonicMs, bytes: f64) -> Exceeded {
+        let (mut exceeded, mut exempt) = (Exceeded::default(), 0.0);
         if let Some(growth) = self.growth.get_mut(&replica) {
-            (has_credit, exempt) = (growth.credit > 0.0, bytes.clamp(0.0, growth.credit));
+            exempt = bytes.clamp(0.0, growth.credit);
             growth.credit -= exempt;
         }
         for limit in self.limits.get(&replica).into_iter().flatten() {
@@ -168,7 +177,9 @@ impl State {
                 limit.bytes_per_second as f64,
                 if is_move { bytes - exempt } else { bytes },
             );
-            exceeded |= !(meter.delay(BURST).is_zero() || (is_move && has_credit));
+            let is_exceeded = !meter.delay(BURST).is_zero();
+            exceeded.balancer |= is_exceeded && is_move;
+            exceeded.operator |= is_exceeded && !is_move;
         }
         exceeded
     }

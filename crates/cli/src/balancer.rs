@@ -46,19 +46,16 @@ pub(crate) async fn follow(
             Err(error) if is_overdue => return Err(error.into()),
             Err(_) => continue,
         }
-        let is_held = status.paused && matches!(scope, BalancerScope::Cluster);
-        if status.moving > 0 || (status.blocked == 0 && !is_held) {
+        let is_held = status.waiting.is_some() && matches!(scope, BalancerScope::Cluster);
+        if status.moving > 0 || (status.blocked == 0 && !(is_held && status.planned > 0)) {
             progressed_at = Instant::now();
         } else if is_overdue {
             check(&status)?;
-            return Err(paused());
+            let reason = status.waiting.as_deref().unwrap_or_default();
+            return Err(Failure::failed(one_line(reason)));
         }
     }
     Ok(status)
-}
-
-pub(crate) fn paused() -> Failure {
-    Failure::failed("the balancer is paused").hint("`ottla cluster balance resume` continues")
 }
 
 /// Names each blocked partition, and fails if there is one.

@@ -98,6 +98,11 @@ async fn decommission(session: &Session, arguments: &DecommissionArguments) -> O
     };
     let is = |condition: &str| row.conditions.iter().any(|it| it.as_str() == condition);
     warn_of_last_in_rack(&status, broker);
+    if is("has deleted topics") {
+        eprintln!(
+            "ottla: warning: the logs of deleted topics are not moved, so undelete what you need first"
+        );
+    }
     let state = match (is("decommissioning"), is("drained")) {
         (false, _) => return Err(Failure::failed("the decommission was cancelled")),
         (true, false) if arguments.wait => return Err(Failure::failed("it still has replicas")),

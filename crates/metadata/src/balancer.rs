@@ -20,7 +20,7 @@ pub use self::inputs::{BalancerSettings, ReplicaUsage, Usage};
 pub use self::status::{
     BrokerBalance, MoveState, PartitionBalance, Request, Scope, Status, Survey, Totals,
 };
-use crate::{BalanceCommand, BrokerFlag, Image};
+use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image};
 
 /// How long all moves wait for the usage of a broker that has just come into service.
 const USAGE_WAIT: Duration = Duration::from_secs(10);
@@ -46,6 +46,8 @@ pub struct Balancer {
     members: Vec<(BrokerId, BrokerEpoch, bool)>,
     /// When `members` last changed; `None` if an operator has asked not to wait.
     changed_at: Option<Duration>,
+    /// Whether most brokers are down. That is no reason to copy everything to the rest.
+    is_outage: bool,
     /// Whether moves have begun, so that leveling continues to the narrower tolerance.
     is_leveling: bool,
     optional_moves: BTreeMap<PartitionId, Vec<Duration>>,
@@ -71,6 +73,8 @@ enum Hold {
     Starting(BrokerId),
     /// Only decommissions and changes of the replication factor go on.
     Paused,
+    /// No broker is declared lost either.
+    Outage,
     Unavailable(BrokerId),
     Maintenance(BrokerId),
     NoUsage(BrokerId),
@@ -94,11 +98,14 @@ impl Balancer {
     fn observe(&mut self, image: &Image, now: Duration) {
         self.since.retain(|id, _| image.brokers.contains_key(id));
         self.usage.retain(|id, _| image.brokers.contains_key(id));
+        let staying = || image.brokers.values().filter(|it| !it.is_leaving());
+        let is_outage = staying().filter(|it| it.may_be_lost()).count() * 2 > staying().count();
+        let had_outage = std::mem::replace(&mut self.is_outage, is_outage);
         let mut members = Vec::new();
         for (&id, broker) in &image.brokers {
             let is_down = broker.may_be_lost();
             let since = self.since.entry(id).or_insert((is_down, now));
-            if since.0 != is_down {
+            if since.0 != is_down || (is_down && had_outage && !is_outage) {
                 *since = (is_down, now);
             }
             if !broker.is_leaving() {
@@ -122,6 +129,12 @@ impl Balancer {
         since.saturating_add(wait)
     }
 
+    /// Returns whether a move should stop waiting for its copy on this broker.
+    fn is_unfit(&self, broker: &BrokerRecord, now: Duration) -> bool {
+        let is_gone = broker.may_be_lost() && now >= self.after(broker.broker_id, TARGET_WAIT);
+        is_gone || broker.no_space || broker.has(BrokerFlag::Maintenance)
+    }
+
     fn hold(&self, image: &Image, settings: &BalancerSettings, now: Duration) -> Option<Hold> {
         let staying = || image.brokers.values().filter(|it| !it.is_leaving());
         let unreported = staying().filter(|it| it.in_service() && self.usage_of(it).is_none());
@@ -132,6 +145,7 @@ impl Balancer {
         let end = self.changed_at.map(|at| at.saturating_add(settings.delay));
         (unreported.clone().find(is_new).map(Hold::Starting))
             .or((!settings.is_enabled).then_some(Hold::Paused))
+            .or(self.is_outage.then_some(Hold::Outage))
             .or(resting.map(|it| Hold::Maintenance(it.broker_id)))
             .or(down.map(|it| Hold::Unavailable(it.broker_id)))
             .or(unreported.next().map(Hold::NoUsage))

@@ -200,7 +200,9 @@ impl Image {
             if target[..at].contains(id) {
                 return Err(format!("broker {id} is named more than once"));
             }
-            if let Some(refusal) = broker.refusal().filter(|_| !before.replicas.contains(id)) {
+            if let Some(refusal) =
+                (broker.refusal_by_name()).filter(|_| !before.replicas.contains(id))
+            {
                 return Err(refusal);
             }
         }
@@ -222,11 +224,15 @@ pub(crate) fn balanced(
     let kept = target.unwrap_or(&originals);
     // Added replicas count, because the reassignment completes only once they are in sync.
     let in_sync = |id: &&BrokerId| before.isr.contains(id) || !originals.contains(id);
-    if kept.iter().filter(in_sync).count() < before.isr.len().min(kept.len()) {
+    let asked = before.final_replication_factor().max(originals.len());
+    let factor = target.map_or(asked, <[_]>::len);
+    if kept.iter().filter(in_sync).count() < before.isr.len().min(factor) {
         return None;
     }
     match target {
         Some(target) => {
+            // A replica that an earlier move has filled stays until its successor is in sync.
+            (after.adding_replicas).retain(|id| target.contains(id) || !before.isr.contains(id));
             begin(&mut after, target, electable, rules);
             after.balancing = true;
             complete(&mut after, electable, rules);

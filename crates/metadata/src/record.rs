@@ -347,6 +347,13 @@ impl BrokerRecord {
         (self.has(BrokerFlag::Cordoned))
             .then(|| format!("all log directories of broker {id} are cordoned"))
     }
+
+    /// Like [`BrokerRecord::refusal`], for a replica list. A replica on a lost broker would be
+    /// rebuilt at once, ahead of other repairs.
+    pub(crate) fn refusal_by_name(&self) -> Option<String> {
+        let lost = || format!("broker {} is lost", self.broker_id);
+        self.refusal().or_else(|| self.is_leaving().then(lost))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

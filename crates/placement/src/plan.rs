@@ -52,6 +52,8 @@ pub struct Partition {
     /// The rate at which it is written.
     pub bytes_per_second: u64,
     pub mobility: Mobility,
+    /// Whether it is left out of the counts of replicas and leaders. It must not be free.
+    pub is_ballast: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -46,8 +46,9 @@ fn sent(follower: i32, isr: &[i32], balancing: bool, appended_per_second: usize)
     for tick in 0..100 {
         let (replica, now) = ((id, BrokerId(follower)), MonotonicMs(tick as u64 * 100));
         let log_bytes = 10_000 * MIB + tick * appended_per_second / 10;
-        loop {
-            match throttle.reserve(replica, now, log_bytes, MIB) {
+        // A byte is appended before each read, which must not pay for the read.
+        for trickle in 0..1_000 {
+            match throttle.reserve(replica, now, log_bytes + trickle, MIB) {
                 Grant::Unlimited => return None,
                 Grant::Reserved(bytes) => total += bytes,
                 Grant::Wait => break,

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use ottla_client::{AlterConfig, BalancerScope, ConfigChange, ConfigResource};
 
 use crate::{
-    balancer::{follow, paused, show},
+    balancer::{follow, show},
     failure::{Failure, Outcome},
     output::Report,
     session::Session,
@@ -71,7 +71,8 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
             if arguments.dry_run {
                 return show(session, &status);
             } else if status.paused {
-                return Err(paused());
+                let paused = Failure::failed("the balancer is paused");
+                return Err(paused.hint("`ottla cluster balance resume` continues"));
             }
             admin.start_balancer().await?;
             return show(session, &follow(session, scope, arguments.wait).await?);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_client::{BalancerScope, BrokerId, LogDir, Node, NodeStatus, RequestError};
+use ottla_client::{AdminError, BalancerScope, BrokerId, LogDir, Node, NodeStatus, RequestError};
 use serde::Serialize;
 
 use crate::{
@@ -293,10 +293,13 @@ pub(crate) async fn unregister(session: &Session, arguments: &UnregisterArgument
         .admin
         .describe_balancer(BalancerScope::Broker(arguments.broker))
         .await;
-    let mut brokers = status.iter().flat_map(|status| &status.brokers);
-    let done = match brokers.any(|it| it.id == arguments.broker.get()) {
-        true => "is being decommissioned, because it has replicas",
-        false => "unregistered",
+    let done = match status {
+        Ok(status) if (status.brokers.iter()).any(|it| it.id == arguments.broker.get()) => {
+            "is being decommissioned, because it has replicas"
+        }
+        Err(AdminError::TimedOut(_)) => "is unregistered, or is being decommissioned",
+        // Without a balancer, the request takes effect immediately.
+        Ok(_) | Err(_) => "unregistered",
     };
     let mut report = Report::new(session.format);
     report.add(format!("broker {}", arguments.broker), done, result);

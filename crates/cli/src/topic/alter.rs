@@ -101,7 +101,25 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
             let followed = follow(session, BalancerScope::Topic(name), arguments.wait).await;
             result = followed.map(drop);
         }
+        if result.is_ok() && arguments.wait {
+            result = confirm_factor(session, name, factor).await;
+        }
         report.add(name, format!("{verb} replication factor {factor}"), result);
     }
     report.end()
+}
+
+/// Fails if a reassignment or another request has overridden the factor meanwhile.
+async fn confirm_factor(session: &Session, name: &str, factor: i16) -> Outcome {
+    // A broker learns of the last move a little after the controller.
+    for _ in 0..20 {
+        let topics = select::named(session, &[name]).await?;
+        let mut partitions = select::from_metadata(&topics).into_values();
+        if partitions.all(|it| it.replicas.len() == usize::from(factor.unsigned_abs())) {
+            return Ok(());
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    }
+    let reason = "another request has changed the replicas meanwhile";
+    Err(crate::failure::Failure::failed(reason))
 }

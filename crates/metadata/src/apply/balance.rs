@@ -58,7 +58,7 @@ impl Draft<'_> {
         result.map_or_else(Outcome::Refused, |()| Outcome::Done)
     }
 
-    fn request_flag(
+    pub(super) fn request_flag(
         &mut self,
         broker_id: BrokerId,
         flag: BrokerFlag,
@@ -86,7 +86,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    pub(super) fn set_flag(
+    fn set_flag(
         &mut self,
         broker_id: BrokerId,
         flag: BrokerFlag,

@@ -344,8 +344,8 @@ impl Draft<'_> {
         }
         let replicas = self.image.partitions_of(broker_id).count();
         if replicas > 0 && self.image.level() >= Level::V2 {
-            self.set_flag(broker_id, BrokerFlag::Decommissioning, true, live);
-            return Outcome::Done;
+            let requested = self.request_flag(broker_id, BrokerFlag::Decommissioning, true, live);
+            return requested.map_or_else(Outcome::Refused, |()| Outcome::Done);
         }
         if replicas > 0 {
             let reason =
@@ -353,6 +353,11 @@ impl Draft<'_> {
             return Outcome::Refused(CommandError::InvalidRequest(reason));
         }
         if broker.has(BrokerFlag::Decommissioning) {
+            // A node whose broker is refused exits, which would cost the quorum a voter.
+            if self.image.quorum.voters.contains_key(&broker_id) {
+                let reason = format!("run `ottla quorum remove {broker_id}` first");
+                return Outcome::Refused(CommandError::InvalidRequest(reason));
+            }
             self.retire(broker_id, broker.directory_ids.clone());
         }
         self.emit(Record::RemoveBroker { broker_id });

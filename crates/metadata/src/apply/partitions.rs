@@ -81,7 +81,7 @@ impl<'a> Assignments<'a> {
             ));
         }
         let mut brokers = replicas.iter().filter_map(|id| self.image.broker(*id));
-        if let Some(refusal) = brokers.find_map(BrokerRecord::refusal) {
+        if let Some(refusal) = brokers.find_map(BrokerRecord::refusal_by_name) {
             return invalid(refusal);
         }
         let factor = *self.replication_factor.get_or_insert(replicas.len());

@@ -13,6 +13,10 @@ use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 /// Reported sizes are capped at this, so that no sum overflows.
 const REPLICA_BYTES_MAX: u64 = 1 << 44;
 
+/// Smaller partitions that a client has placed do not count. Otherwise any tenant could drive the
+/// others' replicas and leaders off a broker at no cost.
+const BALLAST_BYTES: u64 = 1 << 20;
+
 /// The `ottla.balancer.*` configs in effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BalancerSettings {
@@ -106,6 +110,7 @@ impl Balancer {
         image: &Image,
         id: PartitionId,
         record: &PartitionRecord,
+        now: Duration,
     ) -> Partition {
         let reports = record.replicas.iter();
         let reports = reports.filter_map(|broker| self.usage.get(broker)?.of(id));
@@ -113,14 +118,21 @@ impl Balancer {
         // A replica that has been catching up is too small, and has been written too fast.
         let usage = reports.reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)));
         let (bytes, bytes_per_second) = usage.unwrap_or_default();
-        let replicas = record.target_replicas();
+        let mut replicas = record.target_replicas();
+        // A move that has filled another replica cannot be cancelled, so it gets a new target.
+        let is_abandoned = |id: &BrokerId| {
+            let is_pending = record.adding_replicas.contains(id) && !record.isr.contains(id);
+            let is_unfit = || image.broker(*id).is_some_and(|it| self.is_unfit(it, now));
+            record.balancing && is_pending && is_unfit()
+        };
+        let is_stuck = replicas.extract_if(.., |id| is_abandoned(id)).count() > 0;
         let lagging = replicas.iter().filter(|id| !record.isr.contains(id));
         let lagging = Vec::from_iter(lagging.copied());
         let leaves = |id: &BrokerId| image.broker(*id).is_some_and(BrokerRecord::is_leaving);
         let moves = self.optional_moves.get(&id).map_or(0, Vec::len);
         let is_settled = lagging.is_empty() && !record.is_reassigning();
         // A reassignment that keeps a replica on a leaving broker may never complete.
-        let is_busy = record.is_reassigning() && !replicas.iter().any(leaves);
+        let is_busy = record.is_reassigning() && !is_stuck && !replicas.iter().any(leaves);
         Partition {
             mobility: if record.leader.is_none() || is_busy {
                 Mobility::Fixed
@@ -129,6 +141,7 @@ impl Balancer {
             } else {
                 Mobility::IfRequired
             },
+            is_ballast: !record.managed && bytes < BALLAST_BYTES,
             replication_factor: record.final_replication_factor(),
             replicas,
             lagging,

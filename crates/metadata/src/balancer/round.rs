@@ -8,9 +8,9 @@ use std::{
 use ottla_placement::{Goals, Move, Partition, Plan, Reason};
 use ottla_types::{BrokerId, Level, PartitionId};
 
-use super::{Balancer, BalancerSettings, Hold, REMOVAL_WAIT, Round, Scope, Survey, TARGET_WAIT};
+use super::{Balancer, BalancerSettings, Hold, REMOVAL_WAIT, Round, Scope, Survey};
 use crate::elections::{Electable, electable};
-use crate::{BalanceCommand, BrokerFlag, Image, PartitionRecord, PlannedMove};
+use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord, PlannedMove};
 
 /// Leveling starts when two brokers differ by the first percentage of the mean, and continues to
 /// the second.
@@ -44,7 +44,7 @@ impl Balancer {
         self.observe(image, now);
         let settings = image.balancer_settings();
         let records = Vec::from_iter(image.partitions());
-        let partition = |&(id, record): &_| self.partition(image, id, record);
+        let partition = |&(id, record): &_| self.partition(image, id, record, now);
         let view = View {
             partitions: records.iter().map(partition).collect(),
             electable: electable(image, live),
@@ -70,7 +70,7 @@ impl Balancer {
         let mut survey = Survey::new(self, &view, plan, hold);
         let totals = survey.totals(Scope::Cluster);
         if preview && hold.is_some() {
-            survey = Survey::new(self, &view, self.plan(&view, true, true), hold);
+            survey.add_preview(Survey::new(self, &view, self.plan(&view, true, true), hold));
         }
         Round {
             commands,
@@ -109,7 +109,6 @@ impl Balancer {
         let (image, settings) = (view.image, &view.settings);
         let commands = image.brokers.iter().filter_map(|(&broker_id, broker)| {
             if broker.has(BrokerFlag::Decommissioning) {
-                // A node whose broker is refused exits, which would cost the quorum a voter.
                 let is_done = broker.fenced
                     && now >= self.after(broker_id, REMOVAL_WAIT)
                     && !image.quorum.voters.contains_key(&broker_id)
@@ -117,6 +116,7 @@ impl Balancer {
                 return is_done.then_some(BalanceCommand::Remove(broker_id));
             }
             let is_lost = settings.is_enabled
+                && !self.is_outage
                 && broker.may_be_lost()
                 && !broker.has(BrokerFlag::Lost)
                 && now >= self.after(broker_id, settings.repair_delay);
@@ -136,11 +136,9 @@ impl Balancer {
             let pending = record.adding_replicas.iter();
             let pending = pending.filter(|id| !record.isr.contains(id));
             pending.filter_map(|id| view.image.broker(*id)).any(|it| {
-                let is_gone = it.may_be_lost() && now >= self.after(it.broker_id, TARGET_WAIT);
-                let is_unfit = is_gone || it.no_space || it.has(BrokerFlag::Maintenance);
                 it.has(BrokerFlag::Decommissioning)
                     || (it.is_leaving() && view.settings.is_enabled)
-                    || (is_unfit && record.balancing)
+                    || (record.balancing && self.is_unfit(it, now))
             })
         };
         let stuck = (0..view.records.len()).filter(|at| is_stuck(view.records[*at].1));
@@ -156,14 +154,19 @@ impl Balancer {
         is_moving: bool,
         now: Duration,
     ) -> Vec<PlannedMove> {
-        let mut copying = BTreeMap::<BrokerId, u64>::new();
+        // The copies to each broker: all of them, and the repairs, which do not wait for leveling.
+        let mut copying = BTreeMap::<(BrokerId, bool), u64>::new();
+        let count = |copying: &mut BTreeMap<_, u64>, id, is_repair: bool| {
+            *copying.entry((id, false)).or_default() += 1;
+            *copying.entry((id, true)).or_default() += u64::from(is_repair);
+        };
+        let leaves = |id: &BrokerId| view.image.broker(*id).is_some_and(BrokerRecord::is_leaving);
         for (_, record) in view.records.iter().filter(|(_, it)| it.balancing) {
-            for id in record
-                .adding_replicas
-                .iter()
-                .filter(|id| !record.isr.contains(id))
-            {
-                *copying.entry(*id).or_default() += 1;
+            let is_repair =
+                record.wanted_replicas.is_some() || record.removing_replicas.iter().any(leaves);
+            let pending = record.adding_replicas.iter();
+            for id in pending.filter(|id| !record.isr.contains(id)) {
+                count(&mut copying, *id, is_repair);
             }
         }
         // Leaders change last, because copies move leaders too.
@@ -182,16 +185,16 @@ impl Balancer {
                 .replicas
                 .iter()
                 .filter(|it| !record.replicas.contains(it));
-            let has_slot = |id| {
-                copying
-                    .get(id)
-                    .is_none_or(|it| *it < view.settings.moves_max)
+            let is_repair = !step.reason.is_optional();
+            let has_slot = |id: &BrokerId| {
+                let copies = copying.get(&(*id, is_repair)).copied().unwrap_or_default();
+                copies < view.settings.moves_max
             };
             if admitted.len() < MOVES_PER_ROUND_MAX
                 && added.clone().all(has_slot)
                 && let Some(checked) = view.checked(step.partition, Some(step.replicas.clone()))
             {
-                added.for_each(|id| *copying.entry(*id).or_default() += 1);
+                added.for_each(|id| count(&mut copying, *id, is_repair));
                 if step.reason.is_optional() {
                     self.optional_moves.entry(id).or_default().push(now);
                 }

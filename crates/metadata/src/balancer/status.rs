@@ -1,6 +1,6 @@
 //! What the balancer does, would do and cannot do, and the requests that brokers send to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -59,7 +59,8 @@ pub struct Totals {
 pub struct BrokerBalance {
     pub broker_id: BrokerId,
     pub rack: Option<String>,
-    /// See [`BrokerRecord::conditions`], to which this adds `drained` and `voter`.
+    /// See [`BrokerRecord::conditions`], to which this adds `drained`, `voter` and
+    /// `has deleted topics`.
     pub conditions: Vec<String>,
     pub replicas: u64,
     pub leaders: u64,
@@ -94,6 +95,9 @@ pub struct Survey {
     brokers: Vec<BrokerBalance>,
     unmanaged: u64,
     rows: Vec<Row>,
+    /// The rows as if nothing were held. Only the whole cluster's status shows them, because a wait
+    /// for a broker or a topic must not count moves that do not start.
+    preview: Option<Vec<Row>>,
 }
 
 #[derive(Debug)]
@@ -137,13 +141,14 @@ impl Survey {
                 cause,
             });
         };
+        let blocked = BTreeSet::from_iter(plan.blocked.iter().map(|(at, _)| *at));
         for (at, obstacle) in plan.blocked {
             add(at, Vec::new(), Cause::Obstacle(obstacle));
         }
         for (at, (_, record)) in view.records.iter().enumerate() {
             if let Some(cause) = standstill(view.image, record) {
                 add(at, Vec::new(), cause);
-            } else if record.is_reassigning() && record.leader.is_some() {
+            } else if record.is_reassigning() && record.leader.is_some() && !blocked.contains(&at) {
                 let cause = match record.balancing {
                     true => Cause::Balancing,
                     false => Cause::Reassigning,
@@ -170,7 +175,12 @@ impl Survey {
             brokers: brokers(balancer, view),
             unmanaged: view.records.iter().filter(|(_, it)| !it.managed).count() as u64,
             rows,
+            preview: None,
         }
+    }
+
+    pub(super) fn add_preview(&mut self, preview: Survey) {
+        self.preview = Some(preview.rows);
     }
 
     pub fn totals(&self, scope: Scope) -> Totals {
@@ -218,18 +228,17 @@ impl Survey {
             scope == Scope::Broker(it.broker_id)
                 && it.conditions.iter().any(|it| it == "decommissioning")
         });
-        self.rows
-            .iter()
-            .filter(move |row| match (scope, row.cause) {
-                (Scope::Cluster, _) => true,
-                (Scope::Broker(id), Cause::NoSuccessor(leader)) => id == leader,
-                (Scope::Broker(id), _) => {
-                    is_draining && (row.replicas.contains(&id) || row.target.contains(&id))
-                }
-                (Scope::Topic(_), Cause::NoSuccessor(_)) => false,
-                (Scope::Topic(_), Cause::Planned(reason)) if reason.is_optional() => false,
-                (Scope::Topic(id), _) => row.id.topic_id == id,
-            })
+        let preview = self.preview.as_ref().filter(|_| scope == Scope::Cluster);
+        (preview.unwrap_or(&self.rows).iter()).filter(move |row| match (scope, row.cause) {
+            (Scope::Cluster, _) => true,
+            (Scope::Broker(id), Cause::NoSuccessor(leader)) => id == leader,
+            (Scope::Broker(id), _) => {
+                is_draining && (row.replicas.contains(&id) || row.target.contains(&id))
+            }
+            (Scope::Topic(_), Cause::NoSuccessor(_)) => false,
+            (Scope::Topic(_), Cause::Planned(reason)) if reason.is_optional() => false,
+            (Scope::Topic(id), _) => row.id.topic_id == id,
+        })
     }
 }
 
@@ -271,6 +280,10 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
             conditions.extend((replicas == 0).then_some("drained"));
             let is_voter = view.image.quorum.voters.contains_key(&broker_id);
             conditions.extend(is_voter.then_some("voter"));
+            let retained = view.image.retained_topics.values();
+            let mut retained = retained.flat_map(|topic| topic.partitions.values());
+            let has_deleted = retained.any(|it| it.replicas.contains(&broker_id));
+            conditions.extend(has_deleted.then_some("has deleted topics"));
         }
         let disk_percent = balancer.usage_of(broker).and_then(|usage| {
             let used = usage.total_bytes.saturating_sub(usage.usable_bytes);
@@ -336,6 +349,7 @@ impl Hold {
         match self {
             Hold::Starting(id) => format!("all moves wait for the disk usage of broker {id}"),
             Hold::Paused => "repair and leveling are paused".to_owned(),
+            Hold::Outage => "repair and leveling wait while most brokers are down".to_owned(),
             Hold::Unavailable(id) => format!("leveling waits while broker {id} is down"),
             Hold::Maintenance(id) => format!("leveling waits while broker {id} is in maintenance"),
             Hold::NoUsage(id) => format!("leveling waits for the disk usage of broker {id}"),

@@ -14,6 +14,8 @@ use crate::{
 };
 use BrokerFlag::{Cordoned, Decommissioning, Lost, Maintenance};
 
+mod mistakes;
+
 const MINUTE: Duration = Duration::from_secs(60);
 
 struct Site {
@@ -174,7 +176,7 @@ fn refusal(outcome: Outcome) -> String {
 
 #[test]
 fn a_new_broker_is_filled_after_the_delay_and_explicit_assignments_stay() {
-    let mut site = Site::new(3, 23);
+    let mut site = Site::new(3, 24);
     let explicit = site.world.create_on(2, &[1, 2, 3]);
     assert_eq!(site.settle(10 * MINUTE).totals.planned, 0);
     site.world.start(4);
@@ -182,7 +184,7 @@ fn a_new_broker_is_filled_after_the_delay_and_explicit_assignments_stay() {
     assert!(status.waiting.is_some() && status.totals.planned > 0 && site.held(4) == 0);
     let status = site.settle(MINUTE);
     let loads = status.brokers.iter().map(|it| (it.replicas, it.leaders));
-    assert_eq!(Vec::from_iter(loads), [(18, 6); 4]);
+    assert_eq!(Vec::from_iter(loads), [(19, 7), (19, 6), (19, 6), (18, 6)]);
     assert_eq!(site.world.record(explicit).replicas, ids(&[1, 2, 3]));
     assert_eq!(status.totals.unmanaged, 1);
 }

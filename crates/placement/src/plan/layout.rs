@@ -183,7 +183,7 @@ impl<'a> Layout<'a> {
             let node = &mut self.nodes[replicas.remove(place)];
             node.bytes -= bytes;
             node.weight -= weight;
-            node.count -= 1;
+            node.count -= u64::from(!self.partitions[partition].is_ballast);
         }
         if let Some(to) = to {
             replicas.insert(place.unwrap_or(replicas.len()), to);
@@ -200,7 +200,7 @@ impl<'a> Layout<'a> {
         let node = &mut self.nodes[node];
         node.bytes += self.partitions[partition].bytes;
         node.weight += weight;
-        node.count += 1;
+        node.count += u64::from(!self.partitions[partition].is_ballast);
     }
 
     pub(super) fn note(&mut self, partition: usize, reason: Reason) {

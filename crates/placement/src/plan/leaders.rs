@@ -133,7 +133,7 @@ impl Leaders<'_, '_> {
         let Some((&leader, followers)) = self.layout.replicas[partition].split_first() else {
             return;
         };
-        self.counts[leader] += 1;
+        self.counts[leader] += u64::from(!self.layout.partitions[partition].is_ballast);
         self.rates[leader] += self.layout.partitions[partition].bytes_per_second;
         if self.layout.is_free(partition) {
             for &follower in followers {

@@ -1,0 +1,94 @@
+//! The balancer during outages, overlapping requests and a tenant's interference.
+
+use super::*;
+
+/// Returns a partition that grows from one replica to three, with the added replica that has caught
+/// up and the one that has not.
+fn half_grown(brokers: i32) -> (Site, PartitionId, [i32; 2]) {
+    let (mut site, id) = (Site::new(brokers, 1), part(1, 0));
+    site.set_factor(1);
+    site.settle(MINUTE);
+    site.set_factor(3);
+    site.round();
+    let record = site.world.record(id);
+    let added = [0, 1].map(|at| record.adding_replicas[at].get());
+    let isr = [record.isr[0].get(), added[0]];
+    site.world.set_isr(id, &isr).unwrap();
+    (site, id, added)
+}
+
+#[test]
+fn p56_a_new_plan_keeps_the_replica_that_the_last_one_filled() {
+    let (mut site, id, [filled, _]) = half_grown(4);
+    site.flag(filled, Decommissioning, true);
+    site.round();
+    assert!(site.world.record(id).isr.contains(&BrokerId(filled)));
+    site.settle(MINUTE);
+    assert_eq!((site.held(filled), site.world.record(id).isr.len()), (0, 3));
+}
+
+#[test]
+fn a_move_that_cannot_be_cancelled_gets_another_target_or_is_blocked() {
+    for (brokers, blocked) in [(4, 0), (3, 1)] {
+        let (mut site, id, [_, pending]) = half_grown(brokers);
+        site.world.report_space(pending, true);
+        site.round();
+        let totals = site.round().0.totals;
+        assert_eq!((totals.blocked, totals.moving), (blocked, 1 - blocked));
+        let is_target = site.world.record(id).replicas.contains(&BrokerId(pending));
+        assert_eq!(is_target, blocked == 1);
+    }
+}
+
+#[test]
+fn repair_does_not_wait_for_leveling() {
+    let mut site = Site::new(3, 24);
+    site.configure("moves.max", "2");
+    site.world.start(4);
+    site.round();
+    site.now += 5 * MINUTE;
+    site.round();
+    assert_eq!(site.moving(), 2);
+    let is_source = |id: &i32| {
+        let mut records = site.records().into_iter();
+        records.any(|(_, it)| it.removing_replicas.contains(&BrokerId(*id)))
+    };
+    let other = (1..=3).find(|id| !is_source(id)).unwrap();
+    site.flag(other, Decommissioning, true);
+    site.round();
+    assert!(site.moving() > 2);
+}
+
+#[test]
+fn an_outage_of_most_brokers_declares_none_lost_and_restarts_the_delay() {
+    let mut site = Site::new(5, 10);
+    let elsewhere = site.world.create_on(2, &[1]);
+    (3..=5).for_each(|id| site.world.fence(id));
+    let status = site.settle(60 * MINUTE);
+    assert!(status.waiting.unwrap().contains("most brokers are down"));
+    site.world.start(3);
+    site.settle(14 * MINUTE);
+    assert!(!site.has(4, Lost) && !site.has(5, Lost));
+    site.settle(MINUTE);
+    assert!(site.has(4, Lost) && site.has(5, Lost));
+    assert!(site.world.reassign(elsewhere, Some(&[1, 4])).is_err());
+}
+
+#[test]
+fn x20_empty_partitions_that_a_tenant_places_move_nothing() {
+    let mut site = Site::new(4, 8);
+    site.settle(10 * MINUTE);
+    for number in 2..30 {
+        site.world.create_on(number, &[1]);
+    }
+    assert!(!site.round().1);
+}
+
+#[test]
+fn a_broker_is_not_unregistered_if_its_replicas_have_nowhere_to_go() {
+    let mut site = Site::new(3, 1);
+    site.world.fence(3);
+    let broker_id = BrokerId(3);
+    let outcome = site.world.apply(Command::UnregisterBroker { broker_id });
+    assert!(refusal(outcome).contains("2 brokers would remain"));
+}
