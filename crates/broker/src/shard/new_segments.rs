@@ -4,8 +4,9 @@
 //! # Invariant
 //! Once an append is left for the next round, so is everything behind it for the same partition.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_metadata::Image;
 use ottla_records::BatchHeader;
 use ottla_types::PartitionId;
 
@@ -15,16 +16,26 @@ use crate::{
     partition::Now,
 };
 
-/// The most segments that a round creates for producers, and the most for replication.
+/// For how many partitions of one tenant a round creates segments, for producers and again for
+/// replication. Batches do not count, because a duplicate or rejected one creates nothing.
 const NEW_SEGMENTS_MAX: usize = 32;
 
-#[derive(Default)]
-struct Budget {
-    used: usize,
+struct Budget<'a> {
+    image: &'a Image,
+    /// By the owner of the topic.
+    admitted: BTreeMap<&'a str, BTreeSet<PartitionId>>,
     postponed: BTreeSet<PartitionId>,
 }
 
-impl Budget {
+impl<'a> Budget<'a> {
+    fn new(image: &'a Image) -> Self {
+        Budget {
+            image,
+            admitted: BTreeMap::new(),
+            postponed: BTreeSet::new(),
+        }
+    }
+
     fn must_wait(&mut self, id: PartitionId, needs_segment: impl FnOnce() -> bool) -> bool {
         if self.postponed.contains(&id) {
             return true;
@@ -32,8 +43,15 @@ impl Budget {
         if !needs_segment() {
             return false;
         }
-        self.used += 1;
-        self.used > NEW_SEGMENTS_MAX && self.postponed.insert(id)
+        let topic = self.image.topics.get(&id.topic_id);
+        let admitted = self
+            .admitted
+            .entry(topic.map_or("", |it| &it.owner))
+            .or_default();
+        if admitted.len() < NEW_SEGMENTS_MAX {
+            admitted.insert(id);
+        }
+        !admitted.contains(&id) && self.postponed.insert(id)
     }
 }
 
@@ -42,7 +60,7 @@ impl Shard {
         if produces.len() <= NEW_SEGMENTS_MAX {
             return;
         }
-        let mut budget = Budget::default();
+        let mut budget = Budget::new(&self.image);
         let later = Vec::from_iter(produces.extract_if(.., |it| {
             budget.must_wait(it.id, || self.needs_segment(now, it.id, &it.header))
         }));
@@ -64,7 +82,7 @@ impl Shard {
             let header = frame.records.first().map(|it| BatchHeader::parse(it));
             matches!(header, Some(Ok(header)) if self.needs_segment(now, frame.id, &header))
         };
-        let (mut budget, mut later) = (Budget::default(), Vec::new());
+        let (mut budget, mut later) = (Budget::new(&self.image), Vec::new());
         for input in inputs {
             if let Input::Frames(frames) = input {
                 later.extend(
@@ -130,6 +148,17 @@ mod tests {
         };
         let left = Vec::from_iter(left.iter().map(|it| (it.id, it.records.len())));
         assert_eq!(left, [(id(1, 32), 1), (id(1, 32), 0)]);
+    }
+
+    #[test]
+    fn x20_the_limit_counts_the_partitions_of_each_tenant() {
+        let mut rig = Rig::new(|_| {});
+        rig.apply(&topic(1, "large", 40, &on(1)));
+        rig.apply(&topic(2, "small", 1, &on(1)));
+        let _large = rig.produce((0..40).map(|at| batch(id(1, at), (7, 0))));
+        let small = rig.produce((0..40).map(|sequence| batch(id(2, 0), (7, sequence))));
+        rig.step();
+        assert_eq!(offsets(small), Vec::from_iter(0..40));
     }
 
     #[test]
