@@ -46,7 +46,8 @@ pub(super) struct Directories {
 
 #[derive(Default)]
 struct Queue {
-    waiting: BTreeSet<PartitionId>,
+    /// With the opening that was due when each was queued, if any.
+    waiting: BTreeMap<PartitionId, Option<Opening>>,
     /// The partitions of `job`.
     running: BTreeSet<PartitionId>,
     /// The topics whose logs `job` opens.
@@ -95,7 +96,7 @@ impl Directories {
 
     /// Returns whether the partition is queued or in a job.
     pub(super) fn has(&self, id: PartitionId) -> bool {
-        (self.by_disk.iter()).any(|it| it.waiting.contains(&id) || it.running.contains(&id))
+        (self.by_disk.iter()).any(|it| it.waiting.contains_key(&id) || it.running.contains(&id))
     }
 
     /// Puts the held batches in front of `produces`, if any of them may no longer have to wait.
@@ -126,8 +127,8 @@ impl Shard {
             }
             let disk = self.disk_for(id);
             let names = names_in_use.get_or_insert_with(|| self.names_being_removed());
-            if opening.is_some_and(|it| names.contains(&it.topic)) {
-                self.directories.by_disk[disk].waiting.insert(id);
+            if (opening.as_ref()).is_some_and(|it| names.contains(&it.topic)) {
+                self.directories.by_disk[disk].waiting.insert(id, opening);
             } else {
                 by_disk[disk].push(id);
             }
@@ -139,7 +140,11 @@ impl Shard {
                     self.directories.inline_left = left;
                     self.finish(now, &mut self.plan(now, disk, ids));
                 }
-                None => self.directories.by_disk[disk].waiting.extend(ids),
+                None => {
+                    let queued =
+                        Vec::from_iter(ids.into_iter().map(|id| (id, self.plan_opening(id))));
+                    self.directories.by_disk[disk].waiting.extend(queued);
+                }
             }
             self.start_job(now, disk);
         }
@@ -172,15 +177,21 @@ impl Shard {
         if queue.job.is_some() || queue.waiting.is_empty() {
             return;
         }
-        let waiting = || queue.waiting.iter().copied();
+        let waiting = || queue.waiting.keys().copied();
         let is_removal = |id: &PartitionId| self.pending_deletions.contains_key(id);
         let openings = waiting().filter(|id| !is_removal(id));
         let ids = Vec::from_iter(waiting().filter(is_removal).chain(openings).take(JOB_MAX));
-        for id in &ids {
-            queue.waiting.remove(id);
-            queue.running.insert(*id);
-        }
-        let job = self.plan(now, disk, ids);
+        queue.running.extend(&ids);
+        let mut overtaken = Vec::from_iter(ids.iter().filter_map(|id| queue.waiting.remove(id)?));
+        // A topic can be undeleted only if all its partitions have logs, also the empty ones (P-39).
+        overtaken.retain(|it| {
+            self.image.retained_topics.contains_key(&it.id.topic_id)
+                && !self.pending_deletions.contains_key(&it.id)
+                && it.is_new(&self.disks[disk].log_dir)
+        });
+        let mut job = self.plan(now, disk, ids);
+        // First, because a new topic may have the same name.
+        job.openings.splice(..0, overtaken);
         let topics = (job.openings.iter()).map(|it| (it.id.topic_id, Arc::clone(&it.topic)));
         self.directories.by_disk[disk].topics = topics.collect();
         let job = Arc::new(Mutex::new(job));

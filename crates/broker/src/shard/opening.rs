@@ -51,7 +51,7 @@ pub(super) fn open_all(disk: &Disk, now: Now, mut logs: Vec<Opening>) -> Vec<Ope
 }
 
 impl Opening {
-    fn is_new(&self, log_dir: &LogDir) -> bool {
+    pub(super) fn is_new(&self, log_dir: &LogDir) -> bool {
         self.image.partition(self.id).is_some_and(|record| {
             record.imported_from.is_none() && !record.undeleted && record.removals.is_empty()
         }) && !log_dir.with_retained(|logs| logs.contains_key(&self.id))

@@ -195,3 +195,17 @@ fn p39_a_purge_leaves_a_log_alone_while_it_is_restored() {
     assert!(!disk.log_dir.failed());
     assert_eq!(rig.directories(""), rig.directories("-delete"));
 }
+
+#[test]
+fn p39_a_topic_that_is_deleted_before_its_directories_exist_can_be_undeleted() {
+    let mut rig = Rig::new(|_| {});
+    rig.apply(&topic(2, "other", MANY, &on(1)));
+    rig.apply(&topic(1, "t", MANY, &on(1)));
+    rig.apply(&retain(1, "t"));
+    rig.apply(&topic(3, "t", MANY, &on(1)));
+    rig.settle();
+    rig.tick(1);
+    let log_dir = &rig.parts.disks[0].log_dir;
+    assert!((0..MANY).all(|at| log_dir.is_retained_intact(id(1, at))));
+    assert_eq!(hosted(&rig, 3), ALL);
+}
