@@ -17,6 +17,7 @@ use ottla_types::{FlushMode, WallClockMs};
 use crate::config::BrokerConfig;
 
 type Configs = BTreeMap<String, String>;
+type Lazy = Arc<OnceLock<Arc<TopicSettings>>>;
 
 /// The effective settings of one topic on this broker.
 #[derive(Clone, Debug)]
@@ -98,7 +99,7 @@ pub(crate) struct Settings {
     pub(crate) defaults: Arc<TopicSettings>,
     /// The other topics, by name. Each is resolved by its first reader, and not by the thread that
     /// applies images, which must keep up however many topics have changed.
-    configured: Arc<HashMap<Arc<str>, Arc<OnceLock<Arc<TopicSettings>>>>>,
+    configured: Arc<HashMap<Arc<str>, Lazy>>,
 }
 
 impl Settings {
