@@ -264,6 +264,10 @@ impl Partition {
         if self.health != Health::Healthy && record.isr.contains(&env.config.broker_id) {
             self.forget_damage(env, record);
         }
+        let local = env.config.broker_id;
+        if record.leader == Some(local) && self.metadata.leader.is_some_and(|it| it.0 != local) {
+            self.produces.rejected.on_takeover(now.at);
+        }
         self.metadata.leader = record.leader.map(|leader| (leader, record.leader_epoch));
         let leader = record.leader.and_then(|leader| image.broker(leader));
         self.metadata.leader_flushes = leader.is_some_and(|leader| {

@@ -9,6 +9,8 @@
 //! * On OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its producer epoch and resends all
 //!   unacknowledged batches on every partition, which duplicates those already stored.
 //!
+//! A new leader cannot know what its predecessor rejected, so it briefly assumes that of every gap.
+//!
 //! # Invariant
 //! Only shards hold this state. A rejection outside the shard goes through the shard's mailbox, so
 //! the shard records it before it sees the producer's next batch.
@@ -25,6 +27,8 @@ const RETENTION_MS: u64 = 60_000;
 /// How long after a rejection a sequence gap gets a retriable error. After that the client is
 /// assumed to have dropped the rejected batch, and gets an out-of-order error.
 const IN_FLIGHT_MS: u64 = 10_000;
+/// How long after taking over from another leader a missing batch may be one that it rejected.
+const TAKEOVER_MS: u64 = 5_000;
 const PRODUCERS_MAX: usize = 1_024;
 /// Maximum number of partitions tracked by a shard that does not host them.
 const UNCLAIMED_PARTITIONS_MAX: usize = 4_096;
@@ -66,12 +70,18 @@ impl BatchSequence {
 #[derive(Debug, Default)]
 pub(crate) struct RejectedBatches {
     first: BTreeMap<i64, (BatchSequence, MonotonicMs)>,
+    /// Until when the previous leader may have rejected any producer's batch.
+    takeover_until: MonotonicMs,
 }
 
 impl RejectedBatches {
+    pub(crate) fn on_takeover(&mut self, now: MonotonicMs) {
+        self.takeover_until = now.plus_ms(TAKEOVER_MS);
+    }
+
     /// Records a rejected batch, unless an earlier batch of the same producer is already recorded.
     pub(crate) fn record(&mut self, now: MonotonicMs, batch: BatchSequence) {
-        if self.blocks(now, batch) {
+        if self.has_earlier(now, batch, RETENTION_MS) {
             return;
         }
         self.first.insert(batch.producer_id, (batch, now));
@@ -84,14 +94,14 @@ impl RejectedBatches {
         }
     }
 
-    /// Returns whether an earlier batch of the same producer was rejected and is still missing.
+    /// Returns whether an earlier batch of the same producer may have been rejected, and is missing.
     pub(crate) fn blocks(&self, now: MonotonicMs, batch: BatchSequence) -> bool {
-        self.has_earlier(now, batch, RETENTION_MS)
+        self.has_earlier(now, batch, RETENTION_MS) || self.follows_takeover(now, batch)
     }
 
     /// Returns the error for a batch with a sequence gap: retriable if a recent rejection caused it.
     pub(crate) fn gap_error(&self, now: MonotonicMs, batch: BatchSequence) -> ProduceError {
-        if self.has_earlier(now, batch, IN_FLIGHT_MS) {
+        if self.has_earlier(now, batch, IN_FLIGHT_MS) || self.follows_takeover(now, batch) {
             ProduceError::EarlierBatchRejected
         } else {
             ProduceError::OutOfOrderSequence
@@ -105,6 +115,10 @@ impl RejectedBatches {
         {
             self.first.remove(&batch.producer_id);
         }
+    }
+
+    fn follows_takeover(&self, now: MonotonicMs, batch: BatchSequence) -> bool {
+        batch.base_sequence > 0 && now < self.takeover_until
     }
 
     fn has_earlier(&self, now: MonotonicMs, batch: BatchSequence, within_ms: u64) -> bool {
@@ -222,6 +236,16 @@ mod tests {
         assert_eq!(error(1, 5), ProduceError::EarlierBatchRejected);
         assert_eq!(error(1, 3), ProduceError::OutOfOrderSequence, "it is older");
         assert_eq!(error(IN_FLIGHT_MS, 5), ProduceError::OutOfOrderSequence);
+    }
+
+    #[test]
+    fn p8_a_gap_is_final_once_the_takeover_is_over() {
+        let (mut rejected, end) = (RejectedBatches::default(), MonotonicMs(TAKEOVER_MS));
+        rejected.on_takeover(MonotonicMs(0));
+        rejected.record(MonotonicMs(1), batch(7, 0, 5));
+        assert!(!rejected.blocks(end, batch(7, 0, 5)) && rejected.blocks(end, batch(7, 0, 6)));
+        let error = rejected.gap_error(end, batch(7, 0, 5));
+        assert_eq!(error, ProduceError::OutOfOrderSequence);
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(super) struct Produces {
     ready: Vec<(Ticket, Produced)>,
     /// Appended acks=all batches that wait for the high watermark, in offset order.
     waiting: VecDeque<WaitingProduce>,
-    rejected: RejectedBatches,
+    pub(super) rejected: RejectedBatches,
 }
 
 struct WaitingProduce {

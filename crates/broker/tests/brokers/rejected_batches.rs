@@ -77,6 +77,29 @@ async fn p8_a_batch_cannot_overtake_one_rejected_before_the_broker_became_leader
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p8_a_batch_cannot_overtake_one_that_the_previous_leader_rejected() {
+    let mut cluster = Cluster::start(2).await;
+    let id = partition(cluster.create_topic("moved", 1, 2, &[]).await, 0);
+    cluster.wait_in_sync(id, 2).await;
+    let send = |broker: &ottla_broker::BrokerHandle, producer, sequence| {
+        let batch = entry(id, "v", Some((producer, 0, sequence)));
+        let response = broker.produce(vec![batch], Acks::Leader, soon());
+        async move { response.await.remove(0) }
+    };
+    let old = cluster.leader(id).await;
+    send(&old, 7, 0).await.unwrap();
+    cluster.produce_all(id, "replicated").await;
+    cluster.stop(old.broker_id().get()).await;
+    let new = cluster.leader(id).await;
+    for (producer, missing) in [(7, 1), (8, 0)] {
+        let early = send(&new, producer, missing + 1).await;
+        assert_eq!(early, Err(ProduceError::EarlierBatchRejected));
+        send(&new, producer, missing).await.unwrap();
+        send(&new, producer, missing + 1).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn p8_a_batch_cannot_overtake_one_rejected_below_min_isr() {
     let mut cluster = Cluster::start(3).await;
     let configs = [("min.insync.replicas", "2")];
