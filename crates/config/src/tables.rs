@@ -254,9 +254,12 @@ mod tests {
     #[test]
     fn ottla_specific_keys_have_the_ottla_prefix() {
         for key in broker_keys().iter().filter(|key| key.is_ours()) {
-            // The JAAS file keeps the name of the system property that Kafka uses for it.
-            let named =
-                key.name.starts_with("ottla.") || key.name == "java.security.auth.login.config";
+            // These keep the names of Kafka's system property and of librdkafka's key.
+            let borrowed = [
+                "java.security.auth.login.config",
+                "ssl.certificate.location",
+            ];
+            let named = key.name.starts_with("ottla.") || borrowed.contains(&key.name);
             assert!(
                 named || ["http.listener", "cluster.id"].contains(&key.name),
                 "{}",

@@ -149,6 +149,21 @@ def test_x13_stores_are_reloaded_without_closing_connections(pki: Pki, start: St
         assert session.is_served() and not is_served(listeners, "SSL", revoked) and days_left() == 90
 
 
+@pytest.mark.full
+def test_x13_the_key_and_the_certificate_may_be_separate_files(pki: Pki, start: Start, tmp_path: Path) -> None:
+    broker, successor = pki.issue("broker"), Pki(tmp_path / "successor")
+    renewed = successor.issue("broker")
+    files = {"ssl.keystore.location": broker.key, "ssl.certificate.location": broker.certificate}
+    listeners, cluster = start(SSL=pki.settings() | files)
+    assert "without effect: listener" not in cluster.log_path(1).read_text()
+    shutil.copy(renewed.certificate, broker.certificate)
+    wait_for_log(cluster, "no certificate matches the private key")
+    assert is_served(listeners, "SSL", pki.context(pki.issue("client")))
+    shutil.copy(renewed.key, broker.key)
+    after = successor.context(pki.issue("client"))
+    until("the new files are in use", 10, lambda: is_served(listeners, "SSL", after), 0.1)
+
+
 def test_x13_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start, tmp_path: Path) -> None:
     def alter(op: int, **locations: Path) -> int:
         changes = [(f"listener.name.ssl.ssl.{store}.location", op, str(path)) for store, path in locations.items()]
