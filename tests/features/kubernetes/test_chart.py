@@ -1,0 +1,127 @@
+"""What the API server and the chart accept and refuse. No controller runs, so there are no pods or hooks."""
+
+import json
+import re
+import secrets
+import shutil
+import tomllib
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from features.kubernetes.control_plane import CHART, ZONE, ControlPlane, Release
+from harness.local import run_directory
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+_SECURED = {"tls": {"secret": "tls"}, "sasl": {"secret": "admin", "nodeSubject": "CN=node"}}
+
+
+@pytest.fixture(scope="module")
+def plane() -> Iterator[ControlPlane]:
+    plane = ControlPlane(run_directory("kubernetes"))
+    try:
+        plane.start()
+        yield plane
+    finally:
+        plane.close()
+    shutil.rmtree(plane.directory)
+
+
+@pytest.fixture
+def release(plane: ControlPlane) -> Release:
+    return Release(plane, f"test-{secrets.token_hex(4)}")
+
+
+def test_the_chart_has_the_version_of_the_binary(release: Release) -> None:
+    version = tomllib.loads((CHART.parents[1] / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    assert re.findall(r"(?m)^(?:version|appVersion): (.*)", (CHART / "Chart.yaml").read_text()) == [version] * 2
+    release.run("helm", "lint", "--strict", CHART, "--set=image.repository=ottla")
+
+
+def test_every_value_reaches_objects_that_the_api_server_accepts(release: Release) -> None:
+    output = release.apply(
+        **_SECURED, replicas=6, controllers=5, zones={"label": ZONE}, schemaRegistry={"enabled": True},
+        image={"repository": "ottla", "tag": "1", "pullSecrets": ["pull"]}, storage={"className": "fast"},
+        external={"type": "LoadBalancer", "host": "k{id}.example.com", "annotations": {"name": "k{id}"},
+                  "sourceRanges": ["192.0.2.0/24"]},
+        config={"log.retention.bytes": 10**12, "delete.topic.enable": False, "connections.max.reauth.ms": 0,
+                "ottla.shutdown.timeout.ms": 2_000_000, "ssl.principal.mapping.rules": "RULE:^(.*)$/$1/"},
+        env=[{"name": "OTTLA_LOG", "value": "warn"}], nodeSelector={"pool": "kafka"}, priorityClassName="high",
+        tolerations=[{"operator": "Exists"}], podLabels={"team": "a"}, podAnnotations={"scrape": "true"},
+    )
+    assert "warning" not in output.lower(), output
+    pod = release.stateful_set()["spec"]["template"]["spec"]
+    env = {variable["name"]: variable.get("value") for variable in pod["containers"][0]["env"]}
+    assert env.items() >= {
+        "KAFKA_LOG_RETENTION_BYTES": "1000000000000", "KAFKA_DELETE_TOPIC_ENABLE": "false", "OTTLA_LOG": "warn",
+        "KAFKA_CONNECTIONS_MAX_REAUTH_MS": "0", "KAFKA_SSL_PRINCIPAL_MAPPING_RULES": "RULE:^(.*)$$/$$1/",
+    }.items()
+    assert pod["terminationGracePeriodSeconds"] == 300 + 2000 + 35
+    service = release.request("GET", "services/kafka-5-external")
+    assert service["metadata"]["annotations"]["name"] == "k5"
+    assert service["spec"]["loadBalancerSourceRanges"] == ["192.0.2.0/24"]
+    job = release.run("helm", "get", "hooks", "kafka")
+    assert "warning" not in release.run("kubectl", "create", "--dry-run=server", "--filename=-", stdin=job).lower()
+
+
+@pytest.mark.parametrize(("values", "refusal"), [
+    ({"image": {}}, "set image.repository"),
+    ({"replica": 5}, "'replica' not allowed"),
+    ({"replicas": "five"}, "/replicas"),
+    ({"replicas": 2}, "less than controllers"),
+    ({"controllers": 2}, "/controllers"),
+    ({"storage": {"size": "100"}}, "/storage/size"),
+    ({"config": {"num": {"partitions": 3}}}, "/config/num"),
+    ({"config": {"node.id": 1}}, "must not set node.id"),
+    ({"config": {"log.dirs": "/tmp"}}, "must not set log.dirs"),
+    ({"sasl": _SECURED["sasl"]}, "needs tls.secret"),
+    (_SECURED | {"sasl": {"secret": "admin"}}, "sasl.nodeSubject"),
+    ({"external": {"type": "NodePort"}}, "needs sasl.secret"),
+    (_SECURED | {"external": {"type": "LoadBalancer", "host": "kafka.example.com"}}, "must contain {id}"),
+    (_SECURED | {"external": {"type": "NodePort", "host": "$(id)"}}, "/external/host"),
+    (_SECURED | {"external": {"type": "NodePort", "sourceRanges": ["192.0.2.0/24"]}}, "cannot restrict"),
+], ids=lambda item: item if isinstance(item, str) else "")
+def test_bad_values_are_refused_with_the_reason(release: Release, values: dict[str, Any], refusal: str) -> None:
+    release.apply(**values, refusal=refusal)
+    assert not release.request("GET", "services")["items"]
+
+
+def test_an_upgrade_cannot_change_what_all_nodes_must_agree_on(release: Release) -> None:
+    release.apply(replicas=5)
+    for change in ({"controllers": 5}, {"clusterDomain": "other"}, {"tls": {"secret": "tls"}}):
+        release.apply("--no-hooks", **change, refusal="a running cluster cannot change")
+
+
+def test_scaling_keeps_the_pod_template_and_refuses_leftover_claims(release: Release) -> None:
+    release.apply(external={"type": "NodePort", "allowAnonymous": True})
+    before = release.stateful_set()["spec"]
+    claim = before["volumeClaimTemplates"][0] | {"metadata": {"name": "data-kafka-4"}}
+    release.request("POST", "persistentvolumeclaims", claim)
+    release.apply("--no-hooks", replicas=5, refusal="data-kafka-4 is left from an earlier broker 4")
+    release.apply("--no-hooks", replicas=5, storage={"reuseClaims": True})
+    assert release.stateful_set()["spec"] == before | {"replicas": 5}
+    assert release.request("GET", "services/kafka-4-external")["spec"]["ports"][0]["nodePort"] == 31094
+
+
+def test_only_the_chart_changes_the_number_of_brokers(release: Release, plane: ControlPlane) -> None:
+    scale, refusal = ("scale", "statefulset/kafka"), "the chart's value `replicas`"
+    release.apply(replicas=5)
+    probe = (f"--namespace={release.namespace}", *scale, "--replicas=4", "--dry-run=server")
+    until("the policy is in force", 60, lambda: refusal in plane.run("kubectl", *probe).stdout)
+    for replicas in (4, 6):
+        release.run("kubectl", *scale, f"--replicas={replicas}", refusal=refusal)
+        patch = json.dumps({"spec": {"replicas": replicas}})
+        release.run("kubectl", "patch", "statefulset/kafka", f"--patch={patch}", refusal=refusal)
+    release.run("kubectl", "rollout", "restart", "statefulset/kafka")
+    release.apply("--no-hooks", replicas=4)
+    release.run("kubectl", *scale, "--replicas=0")
+    release.run("kubectl", *scale, "--replicas=4")
+    release.apply("--no-hooks", replicas=3)
+    assert release.stateful_set()["spec"]["replicas"] == 3
+
+    unguarded = Release(plane, f"{release.namespace}-other")
+    unguarded.apply(scaleGuard=False)
+    unguarded.run("kubectl", *scale, "--replicas=4")
