@@ -22,8 +22,9 @@ spec:
             - sh
             - -euc
             - |
-              staying=$(seq {{ .Values.controllers }} {{ sub .Values.replicas 1 }})
-              leaving=$(seq {{ .Values.replicas }} $((${REPLICAS_BEFORE:-0} - 1)))
+              before=${REPLICAS_BEFORE:-0} after={{ .Values.replicas }}
+              staying=$(seq {{ .Values.controllers }} $(((before < after ? before : after) - 1)))
+              leaving=$(seq $after $((before - 1)))
               # Exit code 3 means that the broker is not registered, so it has no replicas.
               decommission() {
                 ids=$1 && shift

@@ -108,6 +108,7 @@ class ControlPlane:
         """Kills all processes."""
         for process in self._processes:
             process.signal(signal.SIGKILL)
+        for process in self._processes:
             process.wait(30)
 
     def request(self, method: str, path: str, body: object = None) -> Any:
