@@ -255,7 +255,8 @@ impl World {
 
 #[test]
 fn t7_t8_consumers_see_exactly_the_committed_records() {
-    let seeds = std::env::var("PROPTEST_CASES").map_or(16, |count| count.parse().unwrap());
+    // A seed takes as long as many cases of a property test, whose default is 256.
+    let seeds = std::env::var("PROPTEST_CASES").map_or(256, |count| count.parse().unwrap()) / 4;
     let mut refills = 0;
     for seed in 0..seeds {
         let mut world = World {
