@@ -75,6 +75,14 @@ impl DerivedFiles {
         self.written.lock().log_deleted = true;
     }
 
+    /// Like [`DerivedFiles::retire`] if `rename` succeeds, with no write in between.
+    pub(crate) fn retire_after<E>(&self, rename: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        let mut written = self.written.lock();
+        rename()?;
+        written.log_deleted = true;
+        Ok(())
+    }
+
     pub(crate) fn is_retired(&self) -> bool {
         self.written.lock().log_deleted
     }

@@ -91,8 +91,13 @@ pub(crate) struct DirState {
 
 impl DirState {
     pub(crate) fn new(files: Arc<dyn Files>, path: PathBuf) -> DirState {
+        DirState::one_of(1, files, path)
+    }
+
+    /// Creates the state of one of `count` directories that share the limit on open files.
+    pub(crate) fn one_of(count: usize, files: Arc<dyn Files>, path: PathBuf) -> DirState {
         DirState {
-            files: Arc::new(CachedFiles::new(files)),
+            files: Arc::new(CachedFiles::new(files, count)),
             path,
             failed: AtomicBool::new(false),
             damage_reports: AtomicU64::new(0),
@@ -112,6 +117,11 @@ impl DirState {
     /// Returns a log generation number that is unique in this directory, including deleted logs.
     pub(crate) fn new_generation(&self) -> u64 {
         self.generations.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Makes all later log generations higher than `used`, which is from another directory.
+    pub(crate) fn skip_generations(&self, used: u64) {
+        self.generations.fetch_max(used + 1, Ordering::Relaxed);
     }
 
     pub(crate) fn ensure_online(&self) -> Result<(), DiskError> {

@@ -188,6 +188,9 @@ pub enum CleanError {
 pub enum LogDirError {
     #[error(transparent)]
     Disk(#[from] DiskError),
+    /// A log that is being moved cannot be synced or opened.
+    #[error(transparent)]
+    Log(#[from] LogError),
     /// Another process holds the directory's lock (S-10).
     #[error("{} is locked by another process", path.display())]
     Locked { path: PathBuf },

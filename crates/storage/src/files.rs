@@ -105,7 +105,7 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] if another process or instance holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>>;
-    /// Returns how many files one log directory may keep open.
+    /// Returns how many files the log directories of one broker may keep open.
     fn open_files_max(&self) -> usize;
     /// Returns the kernel's boot id, which changes on every reboot, if it is available.
     fn boot_id(&self) -> Option<String>;

@@ -421,7 +421,7 @@ mod tests {
         };
         let file = files.open(&path, Access::Create).unwrap();
         write_bytes_at(&*file, &entry.encode(), 0).unwrap();
-        let cached = CachedFiles::new(Arc::new(files.clone()));
+        let cached = CachedFiles::new(Arc::new(files.clone()), 1);
         let index = IndexFiles::new(Arc::new(cached), dir, Offset::ZERO);
         let indexes = Indexes::in_files(index);
         files.set_faults(Faults {

@@ -304,10 +304,34 @@ impl Log {
     /// # Errors
     /// The log cannot be written or synced. The next startup runs recovery.
     pub fn close(mut self) -> Result<(), LogError> {
+        self.sync_files()?;
+        // A compaction pass in flight must not write after the clean-shutdown marker.
+        self.retire();
+        self.state.sync_dir(&self.dir)?;
+        self.mark.set(self.log_end_offset());
+        self.mark.set_closed();
+        Ok(())
+    }
+
+    /// Puts the files in the state that [`Log::close`] leaves, but keeps the log open.
+    pub(crate) fn sync_all(&mut self) -> Result<(), LogError> {
+        let synced = self.sync_files();
+        // Even a failure may have left a snapshot, which a truncation must remove.
+        self.snapshots.insert(self.log_end_offset());
+        synced?;
+        Ok(self.state.sync_dir(&self.dir)?)
+    }
+
+    /// Runs `rename` on the partition directory, and retires the log if that succeeds.
+    pub(crate) fn retire_after<E>(&self, rename: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        self.derived.retire_after(rename)
+    }
+
+    fn sync_files(&mut self) -> Result<(), LogError> {
         self.ensure_writable()?;
         self.active.sync_all()?;
-        for segment in std::mem::take(&mut self.unsynced) {
-            flush::sync_sealed(&self.state, &self.dir, &segment)?;
+        for segment in &self.unsynced {
+            flush::sync_sealed(&self.state, &self.dir, segment)?;
         }
         self.remove_links()?;
         self.ensure_producer_state()?;
@@ -315,14 +339,7 @@ impl Log {
         let epochs = self.pending_epochs();
         self.derived.write_epochs(&epochs)?;
         let snapshot = self.snapshot();
-        self.derived
-            .write_snapshot(&self.shared, self.generation, &snapshot)?;
-        // A compaction pass in flight must not write after the clean-shutdown marker.
-        self.retire();
-        self.state.sync_dir(&self.dir)?;
-        self.mark.set(self.log_end_offset());
-        self.mark.set_closed();
-        Ok(())
+        Ok((self.derived).write_snapshot(&self.shared, self.generation, &snapshot)?)
     }
 
     fn ensure_writable(&mut self) -> Result<(), DiskError> {

@@ -22,9 +22,11 @@ use crate::journal::Journal;
 use crate::meta::{self, MetaProperties};
 
 mod checkpoints;
+mod copy;
 mod identity;
 mod journaling;
 mod level;
+mod moves;
 mod owner;
 mod page_logs;
 mod partitions;
@@ -36,6 +38,7 @@ mod strays;
 mod unwritten;
 
 pub use checkpoints::PartitionMarks;
+pub use copy::LogCopy;
 pub use journaling::Synced;
 pub use level::check_formats;
 pub use owner::DirOwner;
@@ -101,7 +104,17 @@ impl LogDir {
         node_id: BrokerId,
         files: Arc<dyn Files>,
     ) -> Result<(LogDir, OpenedDir), LogDirError> {
-        let state = Arc::new(DirState::new(files, path.to_owned()));
+        LogDir::open_one_of(1, path, node_id, files)
+    }
+
+    /// Like [`LogDir::open`], for one of `count` directories that share the limit on open files.
+    pub fn open_one_of(
+        count: usize,
+        path: &Path,
+        node_id: BrokerId,
+        files: Arc<dyn Files>,
+    ) -> Result<(LogDir, OpenedDir), LogDirError> {
+        let state = Arc::new(DirState::one_of(count, files, path.to_owned()));
         state.check_read("create", path, state.files.create_dir(path))?;
         for parent in path.ancestors().skip(1) {
             // A parent that this user may not open was not created by it.

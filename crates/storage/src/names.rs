@@ -132,9 +132,24 @@ pub(crate) fn retained_dir(topic: &str, id: PartitionId) -> String {
     former_dir(topic, id.partition, &unique, RETAINED_DIR)
 }
 
+/// Formats `<topic>-<partition>.<topic id>-future`, shortening the topic to fit a file name.
+pub(crate) fn future_dir(topic: &str, id: PartitionId) -> String {
+    let unique = id.topic_id.uuid().simple().to_string();
+    former_dir(topic, id.partition, &unique, FUTURE_DIR)
+}
+
 /// Parses `<topic>-<partition>.<topic id>-retained`. A long topic name is returned truncated.
 pub(crate) fn parse_retained_dir(name: &str) -> Option<(&str, PartitionId)> {
-    let (topic, partition, unique) = parse_former_dir(name, RETAINED_DIR)?;
+    parse_dir_with_id(name, RETAINED_DIR)
+}
+
+/// Like [`parse_retained_dir`], for the copy that a move fills.
+pub(crate) fn parse_future_dir(name: &str) -> Option<(&str, PartitionId)> {
+    parse_dir_with_id(name, FUTURE_DIR)
+}
+
+fn parse_dir_with_id<'a>(name: &'a str, end: &str) -> Option<(&'a str, PartitionId)> {
+    let (topic, partition, unique) = parse_former_dir(name, end)?;
     let topic_id = TopicId::new(unique.parse().ok()?)?;
     Some((
         topic,

@@ -179,6 +179,10 @@ impl LogReader {
         LogReader { shared }
     }
 
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
     /// Returns whether an I/O error has taken the log directory offline (S-6).
     pub fn directory_failed(&self) -> bool {
         self.shared.state.failed()

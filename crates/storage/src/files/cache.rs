@@ -39,6 +39,8 @@ pub(crate) struct CachedFiles(Arc<Cache>);
 
 struct Cache {
     files: Arc<dyn Files>,
+    /// The number of caches that share the capacity.
+    caches: usize,
     paths: Paths,
     clock: Mutex<Clock>,
     /// The error of the first sync that failed.
@@ -54,9 +56,10 @@ struct Clock {
 }
 
 impl CachedFiles {
-    pub(crate) fn new(files: Arc<dyn Files>) -> CachedFiles {
+    pub(crate) fn new(files: Arc<dyn Files>, caches: usize) -> CachedFiles {
         CachedFiles(Arc::new(Cache {
             files,
+            caches,
             paths: Paths::default(),
             clock: Mutex::default(),
             sync_error: OnceLock::new(),
@@ -72,7 +75,7 @@ impl Cache {
 
     /// Evicts files until the cache has capacity for one more descriptor, or none can be evicted.
     fn reserve_descriptor(&self, may_sync: bool) {
-        let capacity = self.files.open_files_max();
+        let capacity = self.files.open_files_max().div_ceil(self.caches);
         while self.open_count() >= capacity && self.evict_one(may_sync) {
             self.logged_full.call_once(|| {
                 tracing::info!(

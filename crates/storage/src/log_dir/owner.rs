@@ -18,6 +18,8 @@ use crate::names;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirOwner {
     pub node_id: BrokerId,
+    /// Nil if the file has none yet.
+    pub directory_id: Uuid,
     /// The cluster that the directory was formatted for or has joined.
     pub cluster_id: Option<String>,
     /// Identifies the bootstrap of the Ottla controller quorum that assigned the directory's
@@ -42,6 +44,7 @@ impl DirOwner {
             .map_err(|reason| LogDirError::Meta { path, reason })?;
         Ok(Some(DirOwner {
             node_id: BrokerId(meta.node_id),
+            directory_id: meta.directory_id,
             formation_id: meta.formation().filter(|_| !meta.written_by_kafka()),
             used_by_kafka: meta.written_by_kafka() && holds_logs(files, dir)?,
             cluster_id: meta.cluster_id,

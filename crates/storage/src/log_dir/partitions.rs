@@ -6,7 +6,7 @@
 //! * Topic names are validated before they are used in a path.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_types::{PartitionId, PartitionIndex, WallClockMs};
@@ -156,8 +156,7 @@ impl LogDir {
         now: WallClockMs,
     ) -> Result<(Log, Recovery), LogError> {
         let (key, reservation) = self.reserve(topic, id)?;
-        let dir = self.partition_path(topic, id.partition);
-        let opened = self.open_reserved(topic, id, dir, key.clone(), config, now);
+        let opened = self.open_reserved(topic, id, key.clone(), config, false, now);
         if opened.is_err() && reservation == Reservation::Acquired {
             self.reservations.free(&key);
         }
@@ -184,15 +183,17 @@ impl LogDir {
         Ok((key, reservation))
     }
 
-    fn open_reserved(
+    /// `is_synced` says that the files are as after a clean shutdown.
+    pub(super) fn open_reserved(
         &self,
         topic: &str,
         id: PartitionId,
-        dir: PathBuf,
         key: Key,
         config: LogConfig,
+        is_synced: bool,
         now: WallClockMs,
     ) -> Result<(Log, Recovery), LogError> {
+        let dir = self.partition_path(topic, id.partition);
         let created = self.claim(&dir, &key, id)?;
         let was_unwritten = !created && self.is_unwritten(topic, id.partition);
         if !created && !was_unwritten {
@@ -219,7 +220,7 @@ impl LogDir {
             dir,
             config,
             marks,
-            clean: (self.clean && first_time) || created || was_unwritten,
+            clean: (self.clean && first_time) || created || was_unwritten || is_synced,
             created,
             was_unwritten,
             same_boot: self.same_boot,

@@ -11,6 +11,7 @@ use crate::{
 };
 
 mod faults;
+mod moves;
 mod replicas;
 mod rules;
 mod transaction_model;

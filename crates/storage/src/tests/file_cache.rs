@@ -21,7 +21,7 @@ fn cache() -> (MemFiles, CachedFiles) {
     let disk = MemFiles::new();
     disk.set_faults(one_descriptor());
     disk.create_dir(Path::new("/d")).unwrap();
-    (disk.clone(), CachedFiles::new(Arc::new(disk)))
+    (disk.clone(), CachedFiles::new(Arc::new(disk), 1))
 }
 
 fn create(files: &dyn Files, path: impl AsRef<Path>, bytes: &[u8]) -> Arc<dyn File> {

@@ -26,7 +26,8 @@ impl TestLog {
     pub(super) fn end_transaction(&mut self, producer: i64, commit: bool) {
         let marker =
             end_transaction_marker(NOW.0, ProducerId(producer), ProducerEpoch::ZERO, commit, 1);
-        self.log.append_as_leader(marker, epoch(0), NOW).unwrap();
+        let latest = self.log.latest_epoch().unwrap_or(epoch(0));
+        self.log.append_as_leader(marker, latest, NOW).unwrap();
     }
 
     /// Returns the record offsets that Kafka's Java consumer would deliver from `from..stable`.

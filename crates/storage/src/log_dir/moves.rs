@@ -1,0 +1,196 @@
+//! Moves a log between two log directories of one broker (ADR 47).
+//!
+//! The switch syncs and marks the source, completes the copy, gives it the partition's name, and
+//! renames the source for deletion. Each step is durable before the next.
+//!
+//! # Invariants (S-40)
+//! * At every moment, a complete log has the partition's name in one of the directories.
+//! * While both have it, they hold the same records and nothing is appended.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_types::{Offset, PartitionId, PartitionIndex, WallClockMs};
+
+use super::LogDir;
+use super::copy::{LogCopy, list};
+use crate::dir_state::check_partition_read;
+use crate::error::{DiskError, LogDirError, LogError};
+use crate::files::{Access, Entry};
+use crate::log::Log;
+use crate::names;
+
+/// Marks the source of a switch. Opening the log removes it, like every temporary file.
+const MOVING: &str = "moving.tmp";
+/// The most that a switch copies while the log's owner waits.
+const TAIL_BYTES_MAX: u64 = 16 << 20;
+
+impl LogDir {
+    /// Prepares to copy a log into this directory, without disk access.
+    pub fn begin_copy(&self, topic: &str, id: PartitionId) -> LogCopy {
+        let dir = self.path().join(names::future_dir(topic, id));
+        LogCopy::new(Arc::clone(&self.state), dir)
+    }
+
+    /// Lists the copies that an earlier process began. A long topic name is returned truncated.
+    pub fn list_copies(&self) -> Result<Vec<(String, PartitionId)>, DiskError> {
+        let entries = self.subdirectories()?;
+        let copies = entries.iter().filter_map(|it| names::parse_future_dir(it));
+        Ok(copies.map(|(topic, id)| (topic.to_owned(), id)).collect())
+    }
+
+    /// Moves `log` here from `source` and returns it reopened, with all records flushed. Returns
+    /// `None` if `copy` needs more steps first. Call [`LogDir::purge_deleted`] on `source` later.
+    ///
+    /// # Errors
+    /// `log` stays in use then, unless its directory has failed.
+    pub fn take_over(
+        &self,
+        (source, log): (&LogDir, &mut Log),
+        copy: &mut LogCopy,
+        high_watermark: Offset,
+        now: WallClockMs,
+    ) -> Result<Option<Log>, LogDirError> {
+        let reader = log.reader();
+        let shared = reader.shared();
+        // The indexes of a segment that compaction is swapping in would have to be rebuilt.
+        let is_busy =
+            |it: &Entry| it.name.ends_with(names::SWAP) || it.name.ends_with(names::DAMAGED);
+        if copy.missing_bytes(shared) > TAIL_BYTES_MAX
+            || log.damage().is_some()
+            || list(shared)?.iter().any(is_busy)
+        {
+            return Ok(None);
+        }
+        let marker = log.path().join(MOVING);
+        let created = source.state.files.open(&marker, Access::Create);
+        source.state.check_read("create", &marker, created)?;
+        log.sync_all()?;
+        copy.finish(shared, &list(shared)?)?;
+        // The source lacks this file if its disk was full.
+        copy.create_file(&copy.dir.join(names::log_start_file(log.log_start_offset())))?;
+        self.state.sync_dir(&copy.dir)?;
+
+        let (topic, id) = (log.topic().to_owned(), log.id());
+        let (key, _) = self.reserve(&topic, id)?;
+        if let Err(error) = self.rename_copy(copy, &topic, id) {
+            self.reservations.free(&key);
+            return Err(error.into());
+        }
+        let moved = self
+            .open_copy(log, high_watermark, now)
+            .map_err(LogDirError::from);
+        let moved = moved.and_then(|moved| {
+            let renamed = log.retire_after(|| source.delete_partition(&topic, id.partition));
+            match renamed {
+                Err(error) if !source.failed() => Err(error),
+                Ok(()) | Err(_) => Ok(moved),
+            }
+        });
+        let loser = if moved.is_ok() { source } else { self };
+        if moved.is_err() {
+            self.delete_partition(&topic, id.partition)?;
+        }
+        // If this fails the disk, the controller learns that its logs are outdated (P-61).
+        let _ = loser.state.sync_dir(loser.path());
+        moved.map(Some)
+    }
+
+    fn rename_copy(
+        &self,
+        copy: &mut LogCopy,
+        topic: &str,
+        id: PartitionId,
+    ) -> Result<(), DiskError> {
+        self.drop_stale_checkpoints(&(topic.to_owned(), id.partition))?;
+        // This fails while the directory of a deleted topic has the name.
+        let to = self.partition_path(topic, id.partition);
+        let renamed = self.state.files.rename(&copy.dir, &to);
+        self.state.check_read("rename", &copy.dir, renamed)?;
+        copy.forget();
+        Ok(())
+    }
+
+    /// Opens the renamed copy of `log`, and checks that it has the same offsets.
+    fn open_copy(
+        &self,
+        log: &Log,
+        high_watermark: Offset,
+        now: WallClockMs,
+    ) -> Result<Log, LogError> {
+        self.state.sync_dir(self.path())?;
+        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let key = (log.topic().to_owned(), log.id().partition);
+        {
+            let mut checkpoints = self.checkpoints.lock();
+            checkpoints.log_starts.insert(key.clone(), start);
+            checkpoints.recovery_points.insert(key.clone(), end);
+            checkpoints
+                .high_watermarks
+                .insert(key.clone(), high_watermark);
+        }
+        // Work that began on the source must not pass for work on this log.
+        self.state.skip_generations(log.generation());
+        let config = log.config().clone();
+        let (moved, found) = self.open_reserved(log.topic(), log.id(), key, config, true, now)?;
+        let offsets = (moved.log_start_offset(), moved.log_end_offset());
+        if offsets != (start, end) || found.damaged_below_durable || moved.damage().is_some() {
+            return Err(LogError::Corrupt { offset: offsets.1 });
+        }
+        Ok(moved)
+    }
+
+    /// Deletes the sources of switches that ended after the copy in `other` got its name. Call it
+    /// at startup, before opening any log.
+    pub fn finish_moves_to(&self, other: &LogDir) -> Result<(), LogDirError> {
+        for name in self
+            .subdirectories()?
+            .intersection(&other.subdirectories()?)
+        {
+            let Some((topic, partition)) = names::parse_partition_dir(name) else {
+                continue;
+            };
+            let (own, theirs) = (self.path().join(name), other.path().join(name));
+            if self.read_partition_file(&own.join(MOVING))?.is_some()
+                && self.topic_id_in(&own)? == other.topic_id_in(&theirs)?
+                && self.extent(topic, partition)? == other.extent(topic, partition)?
+            {
+                // After a crash of the process alone, the copy's name may not be durable yet.
+                other.state.sync_dir(other.path())?;
+                self.delete_partition(topic, partition)?;
+                self.state.sync_dir(self.path())?;
+                tracing::info!(%topic, %partition, to = %other.path().display(), "completed an interrupted move");
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the names and sizes of a log's segments and of its log start file.
+    fn extent(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Result<BTreeSet<(String, u64)>, DiskError> {
+        let (dir, files) = (self.partition_path(topic, partition), &self.state.files);
+        let mut extent = BTreeSet::new();
+        let mut start = Offset::ZERO;
+        for Entry { name, .. } in check_partition_read("list", &dir, files.list(&dir))? {
+            start = start.max(names::parse_log_start_file(&name).unwrap_or_default());
+            if names::parse_segment_file(&name).is_some_and(|(_, suffix)| suffix == names::LOG) {
+                let size = files
+                    .open(&dir.join(&name), Access::Read)
+                    .and_then(|it| it.size());
+                extent.insert((name, check_partition_read("stat", &dir, size)?));
+            }
+        }
+        extent.insert((names::log_start_file(start), 0));
+        Ok(extent)
+    }
+
+    fn subdirectories(&self) -> Result<BTreeSet<String>, DiskError> {
+        let listed = self.state.files.list(self.path());
+        let entries = self.state.check_read("list", self.path(), listed)?;
+        let directories = entries.into_iter().filter(|entry| entry.is_directory);
+        Ok(directories.map(|entry| entry.name).collect())
+    }
+}
