@@ -123,7 +123,9 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
             None => add(Warning, "is down: the controller fenced it"),
         }
     }
-    if !is_same_epoch && old.directory_ids != new.directory_ids {
+    let has_same_directories = old.directory_ids.len() == new.directory_ids.len()
+        && (old.directory_ids.iter()).all(|id| new.directory_ids.contains(id));
+    if !is_same_epoch && !has_same_directories {
         add(Warning, "registered with another log directory");
     } else if !is_same_epoch && new.directory_epoch.stale {
         add(
@@ -134,7 +136,9 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
     if !old.in_controlled_shutdown && new.in_controlled_shutdown {
         add(Info, "is shutting down");
     }
-    if old.offline_directories.len() < new.offline_directories.len() {
+    if old.offline_directories.len() < new.offline_directories.len()
+        || (is_same_epoch && new.directory_ids.len() < old.directory_ids.len())
+    {
         add(Critical, "has a failed disk");
     }
     match (old.no_space, new.no_space) {

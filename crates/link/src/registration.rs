@@ -176,6 +176,7 @@ pub(crate) mod tests {
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
+            directory_epochs: Vec::new(),
             offline_directories: Vec::new(),
         }
     }

@@ -23,6 +23,7 @@ mod partition_limit;
 mod partitions;
 mod quorum;
 mod reassignments;
+mod replica_reports;
 mod retained_topics;
 mod scram;
 mod stale_leaders;
@@ -176,6 +177,12 @@ impl<'a> Draft<'a> {
                 broker_epoch,
                 partitions,
             } => self.report_damage(*broker_id, *broker_epoch, partitions, live),
+            Command::ReportReplicas {
+                broker_id,
+                broker_epoch,
+                condition,
+                replicas,
+            } => self.report_replicas((*broker_id, *broker_epoch), *condition, replicas, live),
             Command::ReportStaleLeaders {
                 broker_id,
                 broker_epoch,

@@ -113,6 +113,14 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         partitions: Vec<PartitionId>,
     },
+    /// Reports replicas of a broker that has, or had, several log directories (ADR 47).
+    ReportReplicas {
+        broker_id: BrokerId,
+        /// The broker's epoch. The command is rejected if it is stale.
+        broker_epoch: BrokerEpoch,
+        condition: crate::ReplicaCondition,
+        replicas: crate::ReportedReplicas,
+    },
     /// A follower holds committed records that its cleanly elected leader lacks.
     ReportStaleLeaders {
         /// The node id of the reporting follower.
@@ -266,8 +274,11 @@ pub struct Registration {
     pub power_cut: Option<FlushMode>,
     /// The broker's flush mode for topics that do not configure one.
     pub default_flush_mode: FlushMode,
-    /// The last broker epoch persisted in the log directory.
+    /// The last broker epoch persisted in the log directory; the highest, if there are several.
     pub directory_epoch: DirectoryEpoch,
+    /// The epoch in each of `directory_ids`. Empty if the process started with one directory.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directory_epochs: Vec<Option<BrokerEpoch>>,
     /// The log directories that have failed since the process started.
     pub offline_directories: Vec<Uuid>,
 }

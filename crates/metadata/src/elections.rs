@@ -9,6 +9,7 @@
 //! * The ELR is empty whenever there is a leader and the ISR has `min.insync.replicas` members.
 //! * An ISR contains an out-of-service broker only if that broker is its sole member.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -17,13 +18,14 @@ use ottla_types::{BrokerId, FlushMode, PartitionId};
 
 pub(crate) mod absent;
 mod lengths;
+pub(crate) mod offline;
 
 use self::lengths::{complete_logs, longest_first, longest_logs};
 use crate::settings::TopicRules;
-use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord, TopicImage};
+use crate::{BrokerFlag, BrokerRecord, DiskFault, Image, PartitionRecord, TopicImage};
 
 /// The brokers that are available for leader elections.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Electable {
     /// Brokers that are in service and have a live heartbeat stream.
     pub(crate) brokers: BTreeSet<BrokerId>,
@@ -46,6 +48,18 @@ impl Electable {
             if broker.has(BrokerFlag::Maintenance) {
                 electable.in_maintenance.insert(broker.broker_id);
             }
+        }
+        electable
+    }
+
+    /// Adds what is known about the disks of one partition's replicas.
+    pub(crate) fn for_partition(&self, record: &PartitionRecord) -> Cow<'_, Electable> {
+        let mut electable = Cow::Borrowed(self);
+        for (id, fault) in &record.disk_faults {
+            match fault {
+                DiskFault::Full => electable.to_mut().full.insert(*id),
+                DiskFault::Offline { .. } => electable.to_mut().brokers.remove(id),
+            };
         }
         electable
     }
@@ -372,6 +386,7 @@ pub(crate) fn elect(
     if record.leader.is_some() {
         return;
     }
+    let electable = &*electable.for_partition(record);
     if active(Mutant::AnyReplicaElected)
         && let Some(leader) = electable.first_of(&record.replicas)
     {
@@ -437,6 +452,7 @@ fn lead_uncleanly(record: &mut PartitionRecord, leader: BrokerId) {
 
 /// Moves the leadership from a full disk (P-23) or a broker in maintenance to a fitter ISR member.
 pub(crate) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &Electable) {
+    let electable = electable.for_partition(record);
     if let Some(leader) = record.leader
         && let Some(successor) = electable.first_of(&record.isr)
         && electable.handicap(successor) < electable.handicap(leader)

@@ -125,6 +125,15 @@ impl Image {
                 record.refilling.iter().all(is_outside),
                 "a refilling replica is eligible or not assigned",
             ),
+            (
+                record.disk_faults.keys().all(|id| replicas.contains(id)),
+                "a disk fault of a broker without a replica",
+            ),
+            (
+                (record.leader.is_none() && isr.len() < 2)
+                    || !isr.iter().any(|id| record.is_offline_on(*id)),
+                "an offline replica leads or shares the isr",
+            ),
             (reports_count, "a stale or unrequested log report"),
         ]
         .into_iter()

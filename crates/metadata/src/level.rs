@@ -67,6 +67,8 @@ impl Command {
         match self {
             Command::Quorum(command) => command.since(),
             Command::Balance(..) => Level::V2,
+            Command::ReportReplicas { .. } => Level::V2,
+            Command::RegisterBroker(it) if !it.directory_epochs.is_empty() => Level::V2,
             Command::Barrier
             | Command::AlterScram { .. }
             | Command::Bootstrap { .. }
@@ -121,6 +123,8 @@ impl Record {
             Record::Decommissioned { .. } => Level::V2,
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
             Record::Partition { state, .. } if state.has_balancer_fields() => Level::V2,
+            Record::Partition { state, .. } if !state.disk_faults.is_empty() => Level::V2,
+            Record::RetainedPartition { state, .. } if !state.disk_faults.is_empty() => Level::V2,
             Record::Cluster { .. }
             | Record::History(..)
             | Record::Quorum(..)

@@ -18,6 +18,7 @@ mod changed;
 pub mod clock;
 pub mod codec;
 mod command;
+mod disk_fault;
 mod elections;
 mod error;
 mod history;
@@ -47,6 +48,7 @@ pub use command::{
     CreateTopic, CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, ImportTarget, LogReport,
     Outcome, PlannedMove, Reassignment, Registration, StraySource, TopicRef,
 };
+pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};
 pub use image::{Image, TopicImage};

@@ -263,6 +263,7 @@ fn restrict(record: &mut PartitionRecord, replicas: Vec<BrokerId>) {
     record.reported_logs.retain(|log| stays(&log.broker_id));
     record.absent_logs.retain(|log| stays(&log.broker_id));
     record.refilling.retain(stays);
+    record.disk_faults.retain(|id, _| stays(id));
     record.leader = record.leader.filter(stays);
     for members in [&mut record.isr, &mut record.elr, &mut record.last_known_elr] {
         sort_by_assignment(&replicas, members);

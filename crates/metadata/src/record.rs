@@ -125,6 +125,9 @@ pub struct PartitionRecord {
     /// have their log. Meanwhile `last_known_elr` holds all replicas (P-37).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovered_isr: Vec<BrokerId>,
+    /// Replicas that are affected by one of their broker's several disks (ADR 47).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disk_faults: BTreeMap<BrokerId, crate::DiskFault>,
     pub adding_replicas: Vec<BrokerId>,
     pub removing_replicas: Vec<BrokerId>,
     /// For each broker that a reassignment has ever removed, the leader epoch of its last removal:
@@ -247,7 +250,8 @@ pub struct BrokerRecord {
     pub epoch: BrokerEpoch,
     /// A random id that is regenerated on every process start and re-registration.
     pub incarnation: Uuid,
-    /// The log directories' ids; a new one means a new disk.
+    /// The log directories' ids; a new one means a new disk. One that fails is removed, unless it is
+    /// the last.
     pub directory_ids: Vec<Uuid>,
     /// Advertised addresses of the Kafka listeners.
     pub endpoints: Vec<Endpoint>,
@@ -261,11 +265,11 @@ pub struct BrokerRecord {
     pub fenced: bool,
     /// Whether the broker is in controlled shutdown and cannot be elected.
     pub in_controlled_shutdown: bool,
-    /// Log directories that failed in this registration (P-25). The controller does not track
-    /// partitions by directory, so one failure takes all of the broker's replicas offline.
+    /// Set once all log directories have failed in this registration, which takes all of the
+    /// broker's replicas offline (P-25).
     pub offline_directories: Vec<Uuid>,
-    /// Whether the broker's disk is full or stalled. If so, it leads only as a last resort (P-23,
-    /// P-24).
+    /// Whether all of the broker's disks are full or stalled. If so, it leads only as a last resort
+    /// (P-23, P-24).
     pub no_space: bool,
     /// The broker's flush mode for topics that do not configure one.
     pub default_flush_mode: FlushMode,

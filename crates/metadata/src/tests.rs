@@ -16,6 +16,7 @@ mod rare_commands;
 mod reassignments;
 mod replicas;
 mod restores;
+mod several_disks;
 mod stale;
 mod steps;
 mod strays;

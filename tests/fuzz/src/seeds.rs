@@ -292,6 +292,7 @@ fn metadata() -> Vec<Seed> {
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
+            directory_epochs: Vec::new(),
             offline_directories: Vec::new(),
         })
     };

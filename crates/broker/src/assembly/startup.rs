@@ -66,6 +66,7 @@ impl Parts {
                 will_record: true,
                 stale: false,
             },
+            directory_epochs: Vec::new(),
             // The controller link fills this in for each attempt.
             offline_directories: Vec::new(),
         });

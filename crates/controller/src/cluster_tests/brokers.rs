@@ -48,6 +48,7 @@ fn registration(broker_id: BrokerId, address: &str) -> Registration {
         power_cut: None,
         default_flush_mode: ottla_types::FlushMode::Ack,
         directory_epoch: Default::default(),
+        directory_epochs: Vec::new(),
         offline_directories: Vec::new(),
     }
 }

@@ -100,7 +100,7 @@ impl Draft<'_> {
                     && reachable
                     && broker.in_service()
             });
-            if !eligible {
+            if !eligible || before.is_offline_on(member) {
                 return Err(AlterPartitionError::IneligibleReplica(member));
             }
         }

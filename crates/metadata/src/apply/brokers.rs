@@ -12,6 +12,7 @@ use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level};
 use uuid::Uuid;
 
 use super::Draft;
+use crate::elections::offline::{self, DirectoryChange};
 use crate::elections::{
     absent, elect, electable, forget_report, leave, leave_blank, leave_damaged, leave_failed,
     leave_missing, leave_unclean, update_partitions, update_partitions_with_id,
@@ -57,6 +58,12 @@ impl Draft<'_> {
             }
         }
         let broker_epoch = BrokerEpoch::saturating(i64::try_from(index).unwrap_or(i64::MAX));
+        // With several directories, each replica is judged by the one that holds it (ADR 47).
+        let change = former.as_ref().filter(|former| {
+            let had_several = former.directory_ids.len() > 1 && self.image.level() >= Level::V2;
+            had_several || !registration.directory_epochs.is_empty()
+        });
+        let change = change.map(|former| DirectoryChange::between(former, registration));
         let stale = former
             .as_ref()
             .is_some_and(|former| is_older_copy(former, registration));
@@ -69,9 +76,8 @@ impl Draft<'_> {
         let directory_epoch = DirectoryEpoch {
             stale: stale && !is_awaited(),
             // After a restore of the controllers, the directory replaces its epoch by a lower one.
-            recorded: registration
-                .directory_epoch
-                .recorded
+            recorded: (registration.directory_epochs.iter().copied())
+                .fold(registration.directory_epoch.recorded, Ord::min)
                 .min(Some(broker_epoch)),
             ..registration.directory_epoch
         };
@@ -104,7 +110,9 @@ impl Draft<'_> {
         // A broker that was not registered has replicas only in deleted topics.
         if let Some(former) = &former {
             let (before, now) = (&former.directory_ids, &registration.directory_ids);
-            let end = if stale || !share_a_directory(before, now) {
+            let end = if change.is_some() {
+                DataState::Clean
+            } else if stale || !share_a_directory(before, now) {
                 DataState::Replaced
             } else if registration.unclean || as_set(before) != as_set(now) {
                 // If the set of log directories changed, any replica may be missing.
@@ -112,12 +120,13 @@ impl Draft<'_> {
             } else {
                 DataState::Clean
             };
-            self.restart_replicas(former, registration, broker_epoch, end, live);
+            let found = (end, change.as_ref());
+            self.restart_replicas(former, registration, broker_epoch, found, live);
             let replaced = (end == DataState::Replaced).then_some(former.as_ref());
             self.distrust_retained_logs(
                 registration,
                 broker_epoch,
-                end == DataState::Clean,
+                end == DataState::Clean && change.is_none_or(|it| !it.has_outdated),
                 replaced,
             );
         } else {
@@ -170,7 +179,7 @@ impl Draft<'_> {
         former: &BrokerRecord,
         registration: &Registration,
         broker_epoch: BrokerEpoch,
-        end: DataState,
+        (end, change): (DataState, Option<&DirectoryChange>),
         live: &BTreeSet<BrokerId>,
     ) {
         let broker_id = registration.broker_id;
@@ -186,7 +195,14 @@ impl Draft<'_> {
             |topic, id, rules, record| {
                 let min_isr = rules.min_isr_of(record);
                 forget_report(record, broker_id);
-                let lost_records = registration.unclean
+                offline::on_registration(record, registration);
+                if let Some(change) = change {
+                    change.mark(record, former, registration);
+                }
+                // What an offline replica is worth does not depend on the directories in use.
+                let is_offline = record.is_offline_on(broker_id);
+                let end = if is_offline { DataState::Clean } else { end };
+                let lost_records = (registration.unclean && !is_offline)
                     || registration.damaged.contains(&id)
                     || lost_its_tail(&topic.name);
                 let is_missing = registration.missing.contains(&id);

@@ -55,6 +55,7 @@ fn without(
     if before.leader.is_none() || !before.replicas.contains(&damaged) {
         return None;
     }
+    let electable = &*electable.for_partition(before);
     let mut after = before.clone();
     after.isr.retain(|member| *member != damaged);
     after.elr.retain(|member| *member != damaged);

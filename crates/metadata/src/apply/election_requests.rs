@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerId, PartitionId, PartitionIndex};
 
 use super::Draft;
-use crate::elections::{Electable, bump_epochs, elect, electable, lead};
+use crate::elections::{Electable, bump_epochs, elect, electable, lead, leave_unclean};
 use crate::reassignment::complete;
 use crate::{CommandError, ElectLeaders, ElectionKind, Image, Outcome, PartitionRecord, Record};
 
@@ -93,6 +93,9 @@ impl Draft<'_> {
             }
             ElectionKind::Unclean => {
                 elect(&mut after, electable, min_isr, true);
+                if after.leader.is_none() {
+                    give_up_disk(&mut after, electable, min_isr);
+                }
                 let elected = after.leader.is_some();
                 if elected {
                     Ok(())
@@ -125,11 +128,12 @@ impl Image {
 
 impl Electable {
     fn preferred_successor(&self, record: &PartitionRecord) -> Option<BrokerId> {
+        let electable = self.for_partition(record);
         record.replicas.first().copied().filter(|id| {
             record.leader != Some(*id)
                 && record.isr.contains(id)
-                && self.brokers.contains(id)
-                && self.handicap(*id) <= record.leader.map_or(0, |it| self.handicap(it))
+                && electable.brokers.contains(id)
+                && electable.handicap(*id) <= record.leader.map_or(0, |it| electable.handicap(it))
         })
     }
 }
@@ -154,5 +158,22 @@ fn prefer(
             Ok(())
         }
         None => Err(CommandError::PreferredLeaderNotAvailable),
+    }
+}
+
+/// Elects an offline replica, which starts with an empty or outdated log. Only an operator may do
+/// that: `unclean.leader.election.enable` waits for the disk (P-61).
+fn give_up_disk(record: &mut PartitionRecord, electable: &Electable, min_isr: usize) {
+    let mut offline = record.replicas.clone();
+    offline.retain(|id| record.is_offline_on(*id));
+    let Some(replica) = electable.first_of(&offline) else {
+        return;
+    };
+    let mut without = record.clone();
+    without.disk_faults.remove(&replica);
+    leave_unclean(&mut without, replica, min_isr, &electable.brokers);
+    elect(&mut without, electable, min_isr, true);
+    if without.leader.is_some() {
+        *record = without;
     }
 }

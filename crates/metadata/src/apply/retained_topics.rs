@@ -169,6 +169,7 @@ impl Draft<'_> {
         if let Some(leader) = leader {
             lead(state, leader);
         }
+        state.disk_faults.retain(|id, _| !state.isr.contains(id));
         state.reported_logs.clear();
         state.elr.clear();
         state.undeleted = true;

@@ -107,6 +107,7 @@ impl World {
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
+            directory_epochs: Vec::new(),
             offline_directories: Vec::new(),
         }
     }

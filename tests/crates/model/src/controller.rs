@@ -159,6 +159,7 @@ impl Controller {
             power_cut: power_cut.then_some(mode),
             default_flush_mode: mode,
             directory_epoch: Default::default(),
+            directory_epochs: Vec::new(),
             offline_directories: Vec::new(),
         }
     }

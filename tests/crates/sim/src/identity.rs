@@ -65,6 +65,7 @@ impl World {
             missing: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: original.default_flush_mode,
+            directory_epochs: Vec::new(),
             directory_epoch: DirectoryEpoch {
                 recorded: Some(original.epoch),
                 will_record: true,

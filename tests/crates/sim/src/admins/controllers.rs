@@ -50,6 +50,7 @@ impl Controllers {
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),
+            directory_epochs: Vec::new(),
             offline_directories: Vec::new(),
         }));
         let broker_epoch = match outcome {

@@ -1,0 +1,49 @@
+//! The state of replicas on brokers with several log directories (ADR 47).
+//!
+//! The metadata does not say which directory holds a replica. It marks only the replicas whose disk
+//! is full, and those whose log may be on a disk that the broker no longer runs on.
+//!
+//! # Invariants
+//! * An offline replica does not lead or join the ISR, and its broker creates no log for it (P-60).
+//! * The mark ends only with a log from a directory that it names, with a live leader that has the
+//!   records, or with an operator's unclean election (P-61).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use ottla_types::{BrokerEpoch, PartitionEpoch, PartitionIndex, TopicId};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum DiskFault {
+    /// The replica's disk is full or stalled, so it leads only as a last resort (P-23, P-24).
+    Full,
+    /// The broker has not shown that it still has the replica's log.
+    Offline {
+        /// The directories that may hold the log. A copy in any other is outdated.
+        directories: BTreeSet<Uuid>,
+        /// The broker epoch that they all held. With a lower one, a directory is an older copy.
+        recorded: Option<BrokerEpoch>,
+    },
+}
+
+/// What a broker reports about some of its replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum ReplicaCondition {
+    /// This directory has failed, and no other is known to hold the logs.
+    Failed(Uuid),
+    /// The offline replicas' logs are open in this directory.
+    Found(Uuid),
+    /// The broker lacks the offline replicas' logs, and asks to copy them from their leaders.
+    Lost,
+    /// Their disk is full or stalled.
+    Full,
+    /// Their disk accepts writes again.
+    Writable,
+}
+
+/// Partitions by topic, each with the partition epoch that the reporting broker saw.
+pub type ReportedReplicas = BTreeMap<TopicId, Vec<(PartitionIndex, PartitionEpoch)>>;

@@ -1,0 +1,236 @@
+//! Tests of a broker with several log directories (ADR 47).
+
+use std::collections::BTreeMap;
+
+use ottla_types::{BrokerEpoch, BrokerId, Level, PartitionId};
+use uuid::Uuid;
+
+use super::world::{World, ids};
+use crate::ReplicaCondition::{self, Failed, Found, Full, Lost, Writable};
+use crate::{
+    AlterConfigOp, Command, CommandError, ConfigResource, DirectoryEpoch, ElectionKind, Outcome,
+    Registration,
+};
+
+const ONE: BrokerId = BrokerId(1);
+const A: Uuid = Uuid::from_u128(0xd001);
+const B: Uuid = Uuid::from_u128(0xb);
+const C: Uuid = Uuid::from_u128(0xc);
+
+/// Three brokers, of which the first has directories `A` and `B`. It leads `shared` and `only`.
+struct Rig {
+    world: World,
+    /// The broker epoch that each directory holds.
+    recorded: BTreeMap<Uuid, BrokerEpoch>,
+    shared: PartitionId,
+    only: PartitionId,
+}
+
+impl Rig {
+    fn new() -> Rig {
+        let mut world = World::with_brokers(3);
+        let levels = [(Level::FEATURE.to_owned(), Level::V2.0)].into();
+        world.apply(Command::UpdateFeatures {
+            levels,
+            validate_only: false,
+        });
+        let (shared, only) = (super::world::part(1, 0), super::world::part(2, 0));
+        let mut rig = Rig {
+            world,
+            recorded: BTreeMap::new(),
+            shared,
+            only,
+        };
+        rig.start(&[A, B]);
+        rig.world.create_on(1, &[1, 2, 3]);
+        rig.world.create_on(2, &[1]);
+        rig
+    }
+
+    fn registration(&mut self, directories: &[Uuid]) -> Registration {
+        let epochs = Vec::from_iter(directories.iter().map(|id| self.recorded.get(id).copied()));
+        let recorded = epochs.iter().copied().max().flatten();
+        Registration {
+            directory_ids: directories.to_vec(),
+            unclean: recorded.is_none() && !self.recorded.is_empty(),
+            directory_epoch: DirectoryEpoch {
+                recorded,
+                will_record: true,
+                stale: false,
+            },
+            directory_epochs: if epochs.len() > 1 { epochs } else { Vec::new() },
+            ..self.world.registration(1)
+        }
+    }
+
+    fn start(&mut self, directories: &[Uuid]) {
+        self.world.fence(1);
+        let registration = self.registration(directories);
+        let epoch = self.world.register(registration);
+        self.recorded
+            .extend(directories.iter().map(|id| (*id, epoch)));
+        self.world.unfence(1);
+    }
+
+    fn command(&self, condition: ReplicaCondition, id: PartitionId) -> Command {
+        let seen = vec![(id.partition, self.world.record(id).partition_epoch)];
+        Command::ReportReplicas {
+            broker_id: ONE,
+            broker_epoch: self.world.epoch(1),
+            condition,
+            replicas: [(id.topic_id, seen)].into(),
+        }
+    }
+
+    /// Returns whether the replica is offline afterwards.
+    fn report(&mut self, condition: ReplicaCondition, id: PartitionId) -> bool {
+        assert_eq!(self.world.apply(self.command(condition, id)), Outcome::Done);
+        self.world.record(id).is_offline_on(ONE)
+    }
+
+    fn leaders(&self) -> [Option<i32>; 2] {
+        [self.shared, self.only].map(|id| self.world.record(id).leader.map(BrokerId::get))
+    }
+}
+
+#[test]
+fn several_directories_need_level_2() {
+    let mut rig = Rig::new();
+    rig.world = World::with_brokers(0);
+    let command = Command::RegisterBroker(rig.registration(&[A, B]));
+    assert_eq!(
+        rig.world.apply(command),
+        Outcome::Refused(CommandError::LevelNotFinalized(Level::V2))
+    );
+}
+
+#[test]
+fn adding_or_reordering_directories_takes_nothing_offline() {
+    let mut rig = Rig::new();
+    for directories in [&[B, A][..], &[C, A, B]] {
+        rig.start(directories);
+        assert_eq!(rig.leaders()[1], Some(1));
+        assert!(rig.world.record(rig.shared).disk_faults.is_empty());
+    }
+}
+
+#[test]
+fn p60_a_failed_disk_affects_its_replicas_which_are_rebuilt_in_a_new_epoch() {
+    let mut rig = Rig::new();
+    assert!(rig.report(Failed(B), rig.shared));
+    assert_eq!(rig.leaders(), [Some(2), Some(1)]);
+    assert!(rig.world.set_isr(rig.shared, &[1, 2, 3]).is_err());
+    assert!(rig.report(Found(B), rig.shared), "the directory has failed");
+    rig.world.live.remove(&BrokerId(2));
+    assert!(rig.report(Lost, rig.shared), "the leader may be dead");
+    rig.world.live.insert(BrokerId(2));
+    let before = rig.world.record(rig.shared).leader_epoch;
+    assert!(!rig.report(Lost, rig.shared));
+    assert!(rig.world.record(rig.shared).leader_epoch > before);
+    rig.world.set_isr(rig.shared, &[1, 2, 3]).unwrap();
+}
+
+#[test]
+fn p61_the_last_copy_waits_for_its_disk_through_restarts_and_is_elected_cleanly() {
+    for fails_first in [false, true] {
+        let mut rig = Rig::new();
+        let unclean = [(
+            "unclean.leader.election.enable",
+            AlterConfigOp::Set("true".to_owned()),
+        )];
+        rig.world
+            .alter(ConfigResource::Topic("t2".to_owned()), &unclean)
+            .unwrap();
+        if fails_first {
+            rig.report(Failed(B), rig.only);
+        }
+        for directories in [&[A][..], &[C], &[A, Uuid::max()]] {
+            rig.start(directories);
+            assert!(rig.report(Lost, rig.only));
+            assert_eq!(rig.leaders()[1], None);
+        }
+        rig.start(&[B, A]);
+        assert!(!rig.report(Found(B), rig.only));
+        let record = rig.world.record(rig.only);
+        assert_eq!(
+            (record.leader, record.last_unclean_epoch),
+            (Some(ONE), None)
+        );
+    }
+}
+
+#[test]
+fn p61_a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
+    let mut rig = Rig::new();
+    rig.start(&[A, B, C]);
+    rig.report(Failed(B), rig.shared);
+    rig.report(Lost, rig.shared);
+    rig.world.set_isr(rig.shared, &[1, 2, 3]).unwrap();
+    rig.world.fence(2);
+    rig.world.fence(3);
+    // It holds the same broker epoch as the others, and a second start must not forget the first.
+    for _ in 0..2 {
+        rig.start(&[B, C]);
+        assert!(rig.report(Found(B), rig.shared));
+    }
+    rig.start(&[A, B, C]);
+    assert!(!rig.report(Found(A), rig.shared));
+    assert_eq!(rig.leaders()[0], Some(1));
+}
+
+#[test]
+fn r22_an_older_copy_of_one_directory_does_not_count() {
+    for is_absent_first in [false, true] {
+        let mut rig = Rig::new();
+        let old = rig.recorded[&B];
+        rig.start(&[A, B]);
+        if is_absent_first {
+            rig.start(&[A]);
+        }
+        rig.recorded.insert(B, old);
+        rig.start(&[A, B]);
+        assert!(rig.report(Found(B), rig.only));
+        assert!(!rig.report(Found(A), rig.shared));
+    }
+}
+
+#[test]
+fn a_delayed_report_does_not_end_a_later_mark() {
+    let mut rig = Rig::new();
+    rig.start(&[A, C]);
+    let delayed = rig.command(Found(A), rig.only);
+    rig.report(Found(A), rig.only);
+    rig.report(Failed(C), rig.only);
+    rig.world.apply(delayed);
+    assert!(rig.world.record(rig.only).is_offline_on(ONE));
+}
+
+#[test]
+fn an_operator_can_give_up_the_disk_of_the_last_copy() {
+    let mut rig = Rig::new();
+    rig.report(Failed(B), rig.only);
+    assert_eq!(
+        rig.world.elect(ElectionKind::Unclean, Some(&[("t2", 0)])),
+        [Ok(())]
+    );
+    let record = rig.world.record(rig.only);
+    assert!(record.recovering && record.leader == Some(ONE) && record.disk_faults.is_empty());
+}
+
+#[test]
+fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
+    let mut rig = Rig::new();
+    let other = rig.world.create_on(3, &[1, 2]);
+    rig.report(Full, rig.shared);
+    rig.report(Full, rig.only);
+    assert_eq!(rig.leaders(), [Some(2), Some(1)]);
+    assert_eq!(rig.world.record(other).leader, Some(ONE));
+    assert_eq!(rig.world.record(rig.shared).isr, ids(&[1, 2, 3]));
+    let preferred = |rig: &mut Rig| rig.world.elect(ElectionKind::Preferred, Some(&[("t1", 0)]));
+    assert_eq!(
+        preferred(&mut rig),
+        [Err(CommandError::PreferredLeaderNotAvailable)]
+    );
+    rig.report(Writable, rig.shared);
+    assert_eq!(preferred(&mut rig), [Ok(())]);
+}
