@@ -1,6 +1,7 @@
 //! Brokers, their log directories, the controller quorum and feature levels.
 
 pub(crate) mod add_raft_voter;
+pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod balancer;
 pub(crate) mod describe_cluster;
 pub(crate) mod describe_log_dirs;

@@ -7,8 +7,8 @@ use ottla_wire::Api;
 use crate::{
     acls::{create_acls, delete_acls, describe_acls},
     cluster::{
-        add_raft_voter, describe_cluster, describe_log_dirs, describe_quorum, remove_raft_voter,
-        unregister_broker, update_features,
+        add_raft_voter, alter_replica_log_dirs, describe_cluster, describe_log_dirs,
+        describe_quorum, remove_raft_voter, unregister_broker, update_features,
     },
     configs::{alter_configs, describe_configs, incremental_alter_configs, list_config_resources},
     denied,
@@ -42,6 +42,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     DeleteAcls 0..=3 => delete_acls [Alter Cluster];
     DescribeConfigs 0..=4 => describe_configs [each DescribeConfigs Topic | Group | Cluster];
     AlterConfigs 0..=2 => alter_configs [each AlterConfigs Topic | Group | Cluster];
+    AlterReplicaLogDirs 1..=2 => alter_replica_log_dirs [Alter Cluster];
     DescribeLogDirs 0..=5 => describe_log_dirs [Describe Cluster];
     CreatePartitions 0..=3 => create_partitions [each Alter Topic];
     DeleteGroups 0..=2 => delete_groups [each Delete Group];

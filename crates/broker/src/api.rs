@@ -405,11 +405,16 @@ pub struct ReplicaStatus {
     pub isr: Vec<BrokerId>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogDirInfo {
     pub path: std::path::PathBuf,
     /// Whether the log directory is offline after an I/O error.
     pub failed: bool,
+    /// Whether `cordoned.log.dirs` keeps new replicas and moves off it.
+    pub cordoned: bool,
+    /// Whether it is too full for producers.
+    pub full: bool,
+    pub stalled: bool,
     pub total_bytes: Option<u64>,
     pub usable_bytes: Option<u64>,
 }

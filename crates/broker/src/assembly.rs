@@ -4,6 +4,7 @@
 //! same shards and polls the same futures. To add a background loop to both, list it in
 //! [`Parts::background_tasks`].
 
+mod log_dirs;
 mod shutdown;
 mod startup;
 
@@ -14,7 +15,8 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use ottla_storage::{LogDir, LogDirError, OpenedDir};
+use ottla_storage::LogDirError;
+use ottla_types::PartitionId;
 
 use crate::{
     api::BrokerState,
@@ -22,12 +24,13 @@ use crate::{
     clock::Clock,
     config::BrokerConfig,
     disk::{Disk, Disks},
+    disk_faults,
     env::{Env, Peers},
     handle::{BrokerHandle, Shared},
     journal,
     link_host::new_link,
     mailbox::{Mailbox, Router},
-    maintenance,
+    maintenance, moves,
     recovery::Recovered,
     replica_fetcher::Fetchers,
     replica_stream::FollowerStreams,
@@ -47,6 +50,8 @@ pub enum StartError {
     /// The log directory belongs to another cluster (S-10).
     #[error("the log directory belongs to cluster {found:?}, but `cluster.id` is {expected:?}")]
     ClusterId { expected: String, found: String },
+    #[error("{} is a copy of {}: both have the same directory.id", .0.display(), .1.display())]
+    SameId(std::path::PathBuf, std::path::PathBuf),
     /// A thread could not be spawned.
     #[error("start threads")]
     Io(#[from] std::io::Error),
@@ -67,6 +72,8 @@ pub(crate) struct Platform {
 pub(crate) struct Parts {
     pub(crate) shared: Arc<Shared>,
     pub(crate) disks: Arc<Disks>,
+    /// The target disk, topic name and id of each move that an earlier process began.
+    unfinished_moves: Vec<(usize, String, PartitionId)>,
     pub(crate) peers: Peers,
     /// Cancels the background tasks and replica streams.
     pub(crate) stop: CancellationToken,
@@ -79,7 +86,7 @@ impl Parts {
         mut config: BrokerConfig,
         platform: Platform,
     ) -> Result<Arc<Parts>, StartError> {
-        let log_dirs = open_log_dirs(&mut config)?;
+        let log_dirs = log_dirs::open_all(&mut config)?;
         let config = Arc::new(config);
         let settings = Arc::new(ArcSwap::from_pointee(Settings::new(&config)));
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
@@ -99,7 +106,8 @@ impl Parts {
                 flush_threads,
             ))
         });
-        let disks = Arc::new(disks.collect());
+        let disks: Arc<Disks> = Arc::new(disks.collect());
+        let unfinished_moves = log_dirs::prepare(&disks);
         let link = new_link(&config, &settings, &platform.clock, &router, &disks);
         let fetchers = Fetchers::new(
             config.broker_id,
@@ -136,6 +144,10 @@ impl Parts {
             )),
             fetchers: Arc::downgrade(&fetchers),
             disks: Arc::downgrade(&disks),
+            disk_choice: Arc::default(),
+            disk_changed: Default::default(),
+            disk_reports: Default::default(),
+            start_error: Default::default(),
             producer_ids: tokio::sync::Mutex::default(),
             purging: tokio::sync::Mutex::default(),
             scrubbing: Scrubbing::default(),
@@ -152,6 +164,7 @@ impl Parts {
         Ok(Arc::new(Parts {
             shared,
             disks,
+            unfinished_moves,
             peers,
             stop,
             tasks,
@@ -176,6 +189,7 @@ impl Parts {
                 metrics: Arc::clone(&shared.metrics),
                 mailbox: Arc::clone(shared.router.mailbox(number)),
                 cleaner: Arc::clone(&shared.cleaner),
+                disk_choice: Arc::clone(&shared.disk_choice),
                 peers: self.peers.clone(),
                 link: shared.link.clone(),
             };
@@ -210,7 +224,7 @@ impl Parts {
         let mut tasks = vec![("startup", Arc::clone(self).start_up(recovery).boxed())];
         for disk in self.disks.iter() {
             let (disk, clock) = (|| Arc::clone(disk), self.shared.clock.clone());
-            let failure_watch = maintenance::report_failure(shared(), disk());
+            let failure_watch = disk_faults::watch_failure(shared(), disk());
             let journal = journal::maintain(disk(), clock, is_recovered.clone());
             tasks.extend([
                 ("maintenance", maintenance::run(shared(), disk()).boxed()),
@@ -229,28 +243,12 @@ impl Parts {
                 .map(|disk| ("deleted topics", retained(disk))),
         );
         tasks.push(("scrubber", scrubber::run(shared()).boxed()));
+        let disks = || Arc::clone(&self.disks);
+        tasks.push(("disk faults", disk_faults::run(shared(), disks()).boxed()));
+        if self.disks.len() > 1 || !self.unfinished_moves.is_empty() {
+            let moves = moves::run(shared(), disks(), self.unfinished_moves.clone());
+            tasks.push(("moves", moves.boxed()));
+        }
         tasks
     }
-}
-
-/// Opens the log directories and checks their cluster id, or adopts that id if none is configured.
-fn open_log_dirs(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedDir)>, StartError> {
-    let mut all = Vec::new();
-    for dir in &config.log_dirs {
-        let files = Arc::clone(&dir.files);
-        let (mut log_dir, opened) = LogDir::open(&dir.path, config.broker_id, files)?;
-        log_dir.enable_journal(config.journal);
-        if let Some(found) = opened.cluster_id.clone() {
-            let expected = config
-                .server
-                .cluster_id
-                .get_or_insert(found.clone())
-                .clone();
-            if expected != found {
-                return Err(StartError::ClusterId { expected, found });
-            }
-        }
-        all.push((log_dir, opened));
-    }
-    Ok(all)
 }

@@ -31,6 +31,8 @@ pub struct BrokerConfig {
     pub(crate) broker_id: BrokerId,
     /// The log directories; at least one.
     pub log_dirs: Vec<LogDirConfig>,
+    /// Configured directories that could not be opened, and were taken out of `log_dirs`.
+    pub(crate) unusable_dirs: Vec<PathBuf>,
     /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
     pub controllers: Vec<(Option<BrokerId>, String)>,
     /// The security protocols and credentials for connections to other nodes.
@@ -66,12 +68,14 @@ impl BrokerConfig {
         // back-pressure reaches the one that fills it.
         let queued_bytes = server.network.queued_max_request_bytes;
         let admission_bytes_max = queued_bytes.unwrap_or(ADMISSION_BYTES_WITHOUT_BUDGET);
+        let log_dir = |path: &PathBuf| LogDirConfig {
+            path: path.clone(),
+            files: Arc::new(OsFiles),
+        };
         BrokerConfig {
             broker_id: server.node_id,
-            log_dirs: vec![LogDirConfig {
-                path: server.log_dir.clone(),
-                files: Arc::new(OsFiles),
-            }],
+            log_dirs: server.log_dirs.iter().map(log_dir).collect(),
+            unusable_dirs: Vec::new(),
             controllers: Vec::new(),
             connectors: ottla_link::Connectors::default(),
             events: ottla_events::Events::default(),
@@ -105,6 +109,7 @@ impl BrokerConfig {
         let mut server = ServerConfig::load(&sources)
             .expect("valid overrides")
             .config;
+        server.log_dirs = vec![log_dir.clone()];
         (server.node_id, server.log_dir) = (node_id, log_dir);
         BrokerConfig {
             deletion_defaults: BTreeMap::new(),

@@ -24,7 +24,7 @@ pub(crate) type Disks = Vec<Arc<Disk>>;
 ///
 /// The directory stays locked while a `Disk` exists.
 pub(crate) struct Disk {
-    /// The directory's position in the configuration.
+    /// The directory's position among those that were opened.
     pub(crate) number: usize,
     pub(crate) log_dir: Arc<LogDir>,
     pub(crate) opened: OpenedDir,
@@ -46,6 +46,8 @@ pub(crate) struct Disk {
     pub(crate) purge_due: Notify,
     /// Notified when the log directory fails (S-6).
     pub(crate) failed: Notify,
+    /// Set once the directory has failed and the broker goes on without it.
+    pub(crate) is_dropped: AtomicBool,
 }
 
 impl Disk {
@@ -73,7 +75,18 @@ impl Disk {
             journal_work: Notify::new(),
             purge_due: Notify::new(),
             failed: Notify::new(),
+            is_dropped: AtomicBool::new(false),
         }
+    }
+
+    /// Returns whether the disk is too full or too slow for leaders (P-23, P-24).
+    pub(crate) fn is_impaired(&self) -> bool {
+        self.space.is_low.load(Ordering::Relaxed) || self.space.stalled()
+    }
+
+    /// Returns whether more data should come to this disk, unless it is cordoned.
+    pub(crate) fn accepts_logs(&self) -> bool {
+        !self.log_dir.failed() && !self.space.stalled() && !self.space.is_blocked(Writer::Producer)
     }
 
     pub(crate) fn count_in(&self, sum: &mut MetricsSnapshot) {

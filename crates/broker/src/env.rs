@@ -5,8 +5,9 @@ use std::sync::Arc;
 use ottla_link::Link;
 
 use crate::{
-    cleaner::Cleaner, clock::Clock, config::BrokerConfig, mailbox::Mailbox, metrics::BrokerMetrics,
-    replica_fetcher::Fetchers, replica_stream::FollowerStreams, throttle::ReplicationThrottle,
+    cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk_choice::DiskChoice,
+    mailbox::Mailbox, metrics::BrokerMetrics, replica_fetcher::Fetchers,
+    replica_stream::FollowerStreams, throttle::ReplicationThrottle,
 };
 
 pub(crate) struct Env {
@@ -16,6 +17,7 @@ pub(crate) struct Env {
     /// The shard's own mailbox, where background jobs post their results.
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) cleaner: Arc<Cleaner>,
+    pub(crate) disk_choice: Arc<DiskChoice>,
     pub(crate) peers: Peers,
     pub(crate) link: Link,
 }

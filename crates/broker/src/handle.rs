@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicU8, Ordering},
     },
     time::Duration,
@@ -10,7 +10,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::{Notify, Semaphore, oneshot, watch},
     time::Instant,
 };
 
@@ -31,7 +31,8 @@ use crate::{
     completion::ProduceFuture,
     config::BrokerConfig,
     disk::{Disk, Disks},
-    mailbox::Router,
+    disk_choice::DiskChoice,
+    mailbox::{Input, Router},
     metrics::{BrokerMetrics, MetricsSnapshot},
     rejected::{BatchSequence, BatchTarget},
     replica_fetcher::Fetchers,
@@ -60,6 +61,13 @@ pub(crate) struct Shared {
     pub(crate) fetchers: Weak<Fetchers>,
     /// Weak, so that a handle that outlives the broker does not keep the log directories locked.
     pub(crate) disks: Weak<Disks>,
+    pub(crate) disk_choice: Arc<DiskChoice>,
+    /// Notified when a disk fails, fills, stalls or recovers.
+    pub(crate) disk_changed: Notify,
+    /// Held while the condition of all disks is reported.
+    pub(crate) disk_reports: parking_lot::Mutex<()>,
+    /// Why the broker will never finish starting.
+    pub(crate) start_error: OnceLock<String>,
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
     /// Held while deleted logs are removed, which takes a thread of the I/O pool for long.
     pub(crate) purging: tokio::sync::Mutex<()>,
@@ -74,6 +82,15 @@ impl Shared {
 
     pub(crate) fn any_disk(&self, holds: impl Fn(&Disk) -> bool) -> bool {
         self.disks().iter().any(|disk| holds(disk))
+    }
+
+    /// Waits until every shard has handled its earlier inputs.
+    pub(crate) async fn wait_for_shards(&self) {
+        for mailbox in self.router.all() {
+            let (reply, done) = oneshot::channel();
+            mailbox.post(Input::Barrier(reply));
+            let _ = done.await;
+        }
     }
 }
 
@@ -143,14 +160,14 @@ impl BrokerHandle {
     }
 
     /// Returns whether the broker is running, unfenced, in recent contact with the controller, and
-    /// has healthy log directories.
+    /// has a healthy log directory.
     pub fn is_ready(&self) -> bool {
         self.state() == BrokerState::Running
             && self.shared.link.session().borrow().unfenced
             && self.shared.link.has_live_session()
-            && !self
+            && self
                 .shared
-                .any_disk(|disk| disk.log_dir.failed() || disk.space.stalled())
+                .any_disk(|disk| !disk.log_dir.failed() && !disk.space.stalled())
     }
 
     /// Returns why [`BrokerHandle::image`] may be out of date, if it may be.
@@ -429,6 +446,7 @@ impl BrokerHandle {
             offline_partitions: image.offline_partitions(),
             fetch_purgatory_size: shared.registry.purgatory_size.load(Ordering::Relaxed),
             admission_bytes: shared.router.all().iter().map(|m| m.produce_bytes()).sum(),
+            offline_log_directories: shared.config.unusable_dirs.len(),
             metadata_index: image.index,
             cleaner: shared.cleaner.gauges(),
             metadata_lag: shared.link.metadata_lag(),
@@ -439,7 +457,12 @@ impl BrokerHandle {
             .disks()
             .iter()
             .for_each(|disk| disk.count_in(&mut snapshot));
-        for handle in shared.registry.all().values() {
+        let hosted = shared.registry.all();
+        let own = image.partitions_of(self.broker_id());
+        snapshot.offline_replicas = own
+            .filter(|(id, it)| it.is_offline_on(self.broker_id()) && !hosted.contains_key(id))
+            .count();
+        for handle in hosted.values() {
             let view = handle.view.load();
             snapshot.partition_count += 1;
             snapshot.log_bytes += view.size_bytes;

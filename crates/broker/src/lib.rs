@@ -23,6 +23,9 @@ mod config;
 mod confirm;
 mod deletions;
 mod disk;
+mod disk_balance;
+mod disk_choice;
+mod disk_faults;
 pub mod driven;
 mod env;
 mod fetch;
@@ -36,6 +39,7 @@ mod log_limits;
 mod mailbox;
 mod maintenance;
 mod metrics;
+mod moves;
 mod offsets;
 mod partition;
 mod recovery;
@@ -73,6 +77,7 @@ pub use confirm::CONFIRMATION_WAIT;
 pub use fetch::ranges::{LeaderLog, LogWatch, RangeRead};
 pub use handle::BrokerHandle;
 pub use lifecycle::Broker;
+pub use log_dirs::{FutureReplica, MoveError};
 pub use metrics::{
     BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot, TopicCounters,
     TopicMetrics,

@@ -1,6 +1,6 @@
 //! Connects the controller link to the shards and the log directory.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Weak, atomic::Ordering};
 
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
@@ -59,7 +59,10 @@ impl LinkHost {
         let Some(disks) = self.disks.upgrade() else {
             return;
         };
-        for disk in disks.iter().filter(|disk| disk.log_dir.level() < level) {
+        for disk in disks
+            .iter()
+            .filter(|it| it.log_dir.level() < level && !it.log_dir.failed())
+        {
             let log_dir = Arc::clone(&disk.log_dir);
             disk.io_pool.submit(move || {
                 if let Err(error) = log_dir.raise_level(level) {
@@ -104,9 +107,12 @@ impl Host for LinkHost {
     }
 }
 
-/// Persists the broker epoch in every log directory.
+/// Persists the broker epoch in every registered log directory.
 pub(crate) fn record_registration(disks: &Disks, epoch: BrokerEpoch) -> Result<(), String> {
-    let mut log_dirs = disks.iter().map(|disk| &disk.log_dir);
+    let disks = disks
+        .iter()
+        .filter(|disk| !disk.is_dropped.load(Ordering::SeqCst));
+    let mut log_dirs = disks.map(|disk| &disk.log_dir);
     let written = log_dirs.try_for_each(|log_dir| log_dir.record_registration(epoch));
     written.map_err(|error| error.to_string())
 }

@@ -1,34 +1,179 @@
-//! Describes the log directories, and says which one holds a replica.
+//! Describes the log directories, says which one holds a replica, and takes requests to move it.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering},
+};
 
-use ottla_types::PartitionId;
+use ottla_types::{PartitionId, PartitionIndex, validate_topic_name};
 
-use crate::{api::LogDirInfo, disk::Disk, handle::BrokerHandle};
+use crate::{
+    api::LogDirInfo,
+    disk::{Disk, Writer},
+    disk_choice::{Move, is_cordoned},
+    handle::BrokerHandle,
+};
+
+/// The most replicas whose directory is remembered before they exist.
+const AWAITED_MAX: usize = 10_000;
+
+/// Why a replica is not being moved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MoveError {
+    #[error("the path is not in `log.dirs`")]
+    UnknownDirectory,
+    #[error("the log directory or the replica is offline, or the log directory is full")]
+    Storage,
+    #[error("the log directory is cordoned")]
+    Cordoned,
+    /// The directory is used if the replica comes to this broker before it restarts.
+    #[error("the partition has no replica on this broker")]
+    NoReplica,
+    /// As for [`MoveError::NoReplica`].
+    #[error("the partition does not exist")]
+    UnknownPartition,
+}
+
+/// The copy that a move is filling.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FutureReplica {
+    /// The target's position in [`BrokerHandle::log_dirs`].
+    pub log_dir: usize,
+    pub size_bytes: u64,
+    /// The number of offsets by which it trails the current replica.
+    pub offset_lag: i64,
+}
 
 impl BrokerHandle {
+    /// Describes the log directories in their configured order, then those that could not be opened.
     pub fn log_dirs(&self) -> Vec<LogDirInfo> {
+        let (config, image) = (&self.shared.config, self.image());
         let describe = |disk: &Arc<Disk>| {
-            let space = *disk.space.measured.lock();
+            let (path, failed) = (disk.log_dir.path(), disk.log_dir.failed());
+            let space = disk.space.measured.lock().filter(|_| !failed);
             LogDirInfo {
-                path: disk.log_dir.path().to_owned(),
-                failed: disk.log_dir.failed(),
+                path: path.to_owned(),
+                failed,
+                cordoned: is_cordoned(config, &image, path),
+                full: disk.space.is_low.load(Ordering::Relaxed),
+                stalled: disk.space.stalled(),
                 total_bytes: space.map(|space| space.total_bytes),
                 usable_bytes: space.map(|space| space.usable_bytes),
             }
         };
-        self.shared.disks().iter().map(describe).collect()
+        let unusable = config.unusable_dirs.iter().map(|path| LogDirInfo {
+            path: path.clone(),
+            failed: true,
+            ..LogDirInfo::default()
+        });
+        (self.shared.disks().iter().map(describe))
+            .chain(unusable)
+            .collect()
+    }
+
+    /// Returns why the log directories keep the broker from starting, if they do.
+    pub fn start_error(&self) -> Option<String> {
+        self.shared.start_error.get().cloned()
     }
 
     /// Returns the position in [`BrokerHandle::log_dirs`] of a local replica's log directory.
     pub fn log_dir_of(&self, id: PartitionId) -> Option<usize> {
-        Some(self.shared.registry.get(id)?.disk)
+        Some(self.shared.registry.get(id)?.disk())
     }
 
     /// Returns the directory of a local replica, or `None` if there is no such replica or its log
     /// directory has failed (S-6).
     pub fn partition_dir(&self, id: PartitionId) -> Option<PathBuf> {
         let handle = self.shared.registry.get(id)?;
-        handle.dir(&self.shared.config.log_dirs[handle.disk].path)
+        handle.dir(&self.shared.config.log_dirs[handle.disk()].path)
+    }
+
+    /// Returns the current log directory of a local replica, and its move if one is under way.
+    pub fn replica_location(&self, id: PartitionId) -> Option<(usize, Option<FutureReplica>)> {
+        // In this order, a move that ends meanwhile shows as either under way or done.
+        let wish = self
+            .shared
+            .disk_choice
+            .wishes
+            .lock()
+            .moves
+            .get(&id)
+            .copied();
+        let handle = self.shared.registry.get(id)?;
+        let (disk, view) = (handle.disk(), handle.view.load());
+        let future = wish.filter(|it| it.target != disk).map(|it| FutureReplica {
+            log_dir: it.target,
+            size_bytes: it.size_bytes,
+            offset_lag: (view
+                .log_end_offset
+                .since(it.end_offset.max(view.log_start_offset)))
+            .max(0),
+        });
+        Some((disk, future))
+    }
+
+    /// Starts to move a replica to the log directory `path`, in the background (KIP-113). Naming its
+    /// current directory cancels a move.
+    pub fn move_replica(&self, topic: &str, partition: i32, path: &str) -> Result<(), MoveError> {
+        let (shared, image, disks) = (&self.shared, self.image(), self.shared.disks());
+        // Kafka compares the text, so that a trailing slash names no directory.
+        let is_named = |it: &Path| it.as_os_str() == path;
+        let Some(target) = disks.iter().find(|disk| is_named(disk.log_dir.path())) else {
+            let is_unusable = shared.config.unusable_dirs.iter().any(|it| is_named(it));
+            return Err(if is_unusable {
+                MoveError::Storage
+            } else {
+                MoveError::UnknownDirectory
+            });
+        };
+        let partition =
+            PartitionIndex::new(partition).filter(|_| validate_topic_name(topic).is_ok());
+        let partition = partition.ok_or(MoveError::UnknownPartition)?;
+        let id = image.topic_ids.get(topic).map(|&topic_id| PartitionId {
+            topic_id,
+            partition,
+        });
+        let (record, handle) = (
+            id.and_then(|id| image.partition(id)),
+            id.and_then(|id| shared.registry.get(id)),
+        );
+        let stays = handle.as_ref().is_some_and(|it| it.disk() == target.number);
+        if target.log_dir.failed()
+            || (!stays && target.space.is_blocked(Writer::Producer))
+            || record.is_some_and(|it| it.is_offline_on(self.broker_id()))
+            || handle.as_ref().is_some_and(|it| it.view.load().failed)
+        {
+            return Err(MoveError::Storage);
+        }
+        if !stays && is_cordoned(&shared.config, &image, target.log_dir.path()) {
+            return Err(MoveError::Cordoned);
+        }
+        let (mut wishes, has_choice) = (shared.disk_choice.wishes.lock(), disks.len() > 1);
+        let Some(handle) = handle else {
+            if has_choice {
+                if wishes.awaited.len() >= AWAITED_MAX {
+                    wishes.awaited.pop_first();
+                }
+                wishes
+                    .awaited
+                    .insert((topic.to_owned(), partition), target.number);
+            }
+            return Err(record.map_or(MoveError::UnknownPartition, |_| MoveError::NoReplica));
+        };
+        if has_choice {
+            let known = wishes
+                .moves
+                .get(&handle.id)
+                .filter(|it| it.target == target.number);
+            let wish = Move {
+                is_automatic: false,
+                ..known.copied().unwrap_or(Move::to(target.number))
+            };
+            wishes.moves.insert(handle.id, wish);
+            wishes.pinned.insert(handle.id);
+            wishes.awaited.remove(&(topic.to_owned(), partition));
+            shared.disk_choice.wishes_changed.notify_one();
+        }
+        Ok(())
     }
 }

@@ -1,12 +1,12 @@
-//! Periodic maintenance of a log directory: checkpoints, free space checks, removal of deleted
-//! segments, and reporting a failed disk.
+//! Periodic maintenance of a log directory: checkpoints, free space checks, and removal of
+//! deleted segments.
 
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use ottla_storage::{PartitionMarks, RemovedFile};
 use ottla_types::MonotonicMs;
@@ -14,6 +14,7 @@ use ottla_types::MonotonicMs;
 use crate::{
     clock_monitor::ClockMonitor,
     disk::{Disk, Writer, with_slack},
+    disk_faults::on_disk_changed,
     handle::Shared,
     mailbox::Input,
     view::PartitionRegistry,
@@ -34,10 +35,11 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let mut next_checkpoint = clock.now().plus_ms(interval_ms);
     let mut written = Vec::new();
     let mut limits = SpaceLimits::default();
-    let mut clock_monitor = (disk.number == 0).then(ClockMonitor::default);
+    let mut clock_monitor = None;
     while !disk.log_dir.failed() {
-        if let Some(monitor) = &mut clock_monitor {
-            monitor.check(&shared);
+        // The first disk that works also watches the clock.
+        if !shared.any_disk(|it| it.number < disk.number && !it.log_dir.failed()) {
+            (clock_monitor.get_or_insert_with(ClockMonitor::default)).check(&shared);
         }
         check_space(&shared, &disk, &mut limits).await;
         let now = clock.now();
@@ -83,17 +85,6 @@ pub(crate) async fn purge(shared: Arc<Shared>, disk: Arc<Disk>) {
             warn!(%error, "could not remove deleted log directories");
         }
     }
-}
-
-/// Waits for the log directory to fail, then notifies the controller and the shards.
-pub(crate) async fn report_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
-    disk.failed.notified().await;
-    let directory_id = disk.opened.directory_id;
-    error!(%directory_id, "log directory failed");
-    shared.link.report_offline_directory(directory_id);
-    shared
-        .router
-        .post_all(|| Input::DirectoryFailed { disk: disk.number });
 }
 
 /// Writes the offset checkpoints if they changed. A late or lost checkpoint is harmless (S-4).
@@ -154,11 +145,12 @@ async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
             (false, minimum) => usable_bytes.saturating_sub(minimum).saturating_add(1),
         }));
     let [produce_blocked, replication_blocked, internal_blocked] = blocked;
-    disk.space.is_low.store(produce_blocked, Ordering::Relaxed);
-    // The metadata has one state per broker.
-    (shared.link).set_no_space(shared.any_disk(|disk| disk.space.is_low.load(Ordering::Relaxed)));
+    if disk.space.is_low.swap(produce_blocked, Ordering::Relaxed) != produce_blocked {
+        on_disk_changed(shared);
+    }
     if before != blocked {
         info!(
+            path = %disk.log_dir.path().display(),
             usable_bytes,
             produce_blocked, replication_blocked, internal_blocked, "free space"
         );
@@ -207,7 +199,7 @@ fn published_marks(registry: &PartitionRegistry, disk: usize) -> Vec<PartitionMa
     let all = registry.all();
     let mut marks: Vec<PartitionMarks> = all
         .values()
-        .filter(|handle| handle.disk == disk)
+        .filter(|handle| handle.disk() == disk)
         .filter_map(|handle| {
             let view = handle.view.load();
             view.reader.as_ref().filter(|_| !view.is_unwritten)?;

@@ -116,6 +116,9 @@ counters! {
     replica_frames_dropped,
     /// Appends rejected because the disk was full.
     no_space_rejections,
+    moved_bytes,
+    completed_moves,
+    abandoned_moves,
     /// Produced batches rejected because the shard's queue was full.
     throttled_produces,
     /// Corrupt batches detected during replication, in transit or on disk.

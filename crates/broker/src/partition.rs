@@ -13,6 +13,7 @@ mod follow;
 mod idle;
 mod lead;
 mod log_start;
+mod moving;
 mod produce;
 mod publish;
 mod read_replica;
@@ -240,7 +241,10 @@ impl Partition {
         };
         let registered = record.replicas.iter().filter_map(|id| {
             let broker = image.brokers.get(id)?;
-            let (epoch, eligible) = (broker.epoch, broker.in_service());
+            let (epoch, eligible) = (
+                broker.epoch,
+                broker.in_service() && !record.is_offline_on(*id),
+            );
             Some((*id, Registered { epoch, eligible }))
         });
         let assignment = Assignment {

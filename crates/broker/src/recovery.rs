@@ -5,7 +5,7 @@
 //! fenced.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -40,6 +40,8 @@ pub(crate) struct Recovered {
     /// Every partition with a directory, also a retained one, whether or not its log could be opened.
     pub(crate) found: BTreeSet<PartitionId>,
     pub(crate) counters: UsedCounters,
+    /// With several disks, the logs of each. The shards get them only after a comparison.
+    pub(crate) held: BTreeMap<usize, Vec<FoundLog>>,
 }
 
 /// Opens every log of a disk, hands it to its shard and adds it to `recovered`. Blocks on disk I/O, so
@@ -95,17 +97,27 @@ pub(crate) fn recover(
     let truncated = logs
         .filter(|(_, recovery)| recovery.truncated_bytes > 0)
         .count();
-    hand_to_shards(opened, (disk, log_dir), router, recovered);
+    let is_damaged = |(_, _, result): &&FoundLog| {
+        (result.as_ref()).map_or(true, |it| {
+            it.as_ref().is_some_and(|it| it.1.damaged_below_durable)
+        })
+    };
+    let damaged = opened.iter().filter(is_damaged).count();
+    if config.log_dirs.len() > 1 {
+        recovered.held.insert(disk, opened);
+    } else {
+        hand_to_shards(opened, (disk, log_dir), router, recovered);
+    }
     recovered.disks += 1;
-    let (damaged, ms) = (recovered.damaged.len(), clock.now().ms_since(started));
+    let ms = clock.now().ms_since(started);
     info!(logs = found.len(), truncated, damaged, ms, "logs recovered");
     Ok(())
 }
 
-type FoundLog = (Arc<str>, PartitionId, Result<OpenedLog, LogError>);
+pub(crate) type FoundLog = (Arc<str>, PartitionId, Result<OpenedLog, LogError>);
 
 /// Corrects the checkpoints of the opened logs and posts each log to its shard.
-fn hand_to_shards(
+pub(crate) fn hand_to_shards(
     opened: Vec<FoundLog>,
     (disk, log_dir): (usize, &LogDir),
     router: &Router,

@@ -6,7 +6,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -43,7 +43,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let shared = &handle.shared;
     let mut first_seen = BTreeMap::<Deletion, (MonotonicMs, String)>::new();
     let mut pressure = Pressure::default();
-    loop {
+    while !disk.is_dropped.load(Ordering::SeqCst) {
         shared.clock.sleep(INTERVAL).await;
         // Before that, the image may lack the topics of the logs on disk.
         if handle.state() != BrokerState::Running {
@@ -226,6 +226,7 @@ impl BrokerHandle {
                 let check = move || {
                     let intact = disks
                         .iter()
+                        .filter(|disk| !disk.log_dir.failed())
                         .map(|disk| check_logs(&disk.log_dir, &name, &ids));
                     Some(
                         Option::<Vec<_>>::from_iter(intact)?

@@ -8,6 +8,7 @@ mod assignment;
 mod cleaning;
 mod deleting;
 mod directories;
+mod disks;
 mod end;
 mod journals;
 mod new_segments;
@@ -241,6 +242,9 @@ impl Shard {
         match input {
             Input::Adopt { disk, logs } => {
                 logs.into_iter().for_each(|log| self.adopt(disk, log));
+                if self.disks[disk].log_dir.failed() {
+                    self.on_disk_failed(disk);
+                }
                 self.publish_registry();
             }
             Input::Unopened { disk, id, topic } => {
@@ -305,11 +309,9 @@ impl Shard {
             Input::CleanAdmitted(id) => self.on_clean_admitted(now, id),
             Input::CleanStep(running, step) => self.on_clean_step(now, running, step),
             Input::SpaceChanged => self.with_all(|p, env| p.on_tick(env, now)),
-            Input::DirectoryFailed { disk } => self.with_all(|p, env| {
-                if p.disk().number == disk {
-                    p.fail(env, &ottla_storage::DiskError::DirectoryFailed);
-                }
-            }),
+            Input::DirectoryFailed { disk } => self.on_disk_failed(disk),
+            Input::Switch(switch) => self.on_switch(now, *switch),
+            Input::Barrier(reply) => drop(reply.send(())),
             Input::Close { .. } | Input::Kill => {}
         }
     }

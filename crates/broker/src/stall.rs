@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use ottla_types::MonotonicMs;
 use tracing::{info, warn};
 
-use crate::{disk::Disks, handle::Shared, mailbox::Input};
+use crate::{disk::Disks, disk_faults::on_disk_changed, handle::Shared, mailbox::Input};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Flush duration at which the disk counts as stalled.
@@ -59,8 +59,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
                 info!(%path, "disk has recovered from a stall");
             }
             disk.space.set_stalled(stalled);
-            // The metadata has one state per broker.
-            (shared.link).set_stalled(disks.iter().any(|disk| disk.space.stalled()));
+            on_disk_changed(&shared);
             shared.router.post_all(|| Input::SpaceChanged);
         }
         shared.clock.sleep(CHECK_INTERVAL).await;

@@ -1,5 +1,7 @@
 //! Lists and purges stray partitions: logs on disk that the metadata does not account for.
 
+use std::sync::atomic::Ordering;
+
 use ottla_storage::{LogDir, LogDirError, Stray};
 use uuid::Uuid;
 
@@ -49,7 +51,12 @@ impl BrokerHandle {
             .disks
             .upgrade()
             .ok_or(StrayError::ShuttingDown)?;
-        let job = move || Result::from_iter(disks.iter().map(|disk| work(&disk.log_dir)));
+        let job = move || {
+            let disks = disks
+                .iter()
+                .filter(|it| !it.is_dropped.load(Ordering::SeqCst));
+            Result::from_iter(disks.map(|disk| work(&disk.log_dir)))
+        };
         let result = self.shared.io_pool.run(job).await;
         Ok(result.ok_or(StrayError::ShuttingDown)??)
     }

@@ -260,7 +260,7 @@ fn balancer_limits(
 }
 
 /// Returns a broker's throttled rate in bytes per second, if one is set.
-fn rate(image: &Image, broker: BrokerId, key: &str) -> Option<usize> {
+pub(crate) fn rate(image: &Image, broker: BrokerId, key: &str) -> Option<usize> {
     let layers = [
         ConfigResource::Broker(broker),
         ConfigResource::ClusterDefault,

@@ -211,7 +211,7 @@ pub(crate) struct PartitionHandle {
     pub(crate) id: PartitionId,
     pub(crate) topic: Arc<str>,
     /// The number of the disk that holds the log.
-    pub(crate) disk: usize,
+    disk: AtomicUsize,
     pub(crate) topic_metrics: Arc<TopicMetrics>,
     pub(crate) view: PublishedView,
     /// The number of producers in the log, which the shard updates about once a second.
@@ -242,7 +242,7 @@ impl PartitionHandle {
         PartitionHandle {
             id,
             topic,
-            disk,
+            disk: AtomicUsize::new(disk),
             topic_metrics,
             view: PublishedView::default(),
             producer_count: AtomicUsize::new(0),
@@ -251,6 +251,14 @@ impl PartitionHandle {
             waiters: Mutex::new(Vec::new()),
             has_waiters: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) fn disk(&self) -> usize {
+        self.disk.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_disk(&self, disk: usize) {
+        self.disk.store(disk, Ordering::SeqCst);
     }
 
     pub(crate) fn counts(&self) -> LogCounts {

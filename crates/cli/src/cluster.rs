@@ -6,6 +6,7 @@ mod debug_check;
 mod events;
 mod features;
 mod health;
+mod move_replica;
 mod upgrade;
 
 use clap::{Args, Subcommand};
@@ -59,6 +60,8 @@ enum ClusterCommand {
     Balance(balance::BalanceArguments),
     /// Show log directories and their disk usage
     LogDirs(brokers::LogDirsArguments),
+    /// Move replicas between the log directories of a broker
+    MoveReplica(move_replica::MoveArguments),
     /// Show the API versions that each broker supports
     ApiVersions(brokers::ApiVersionsArguments),
     /// Show or change finalized feature levels
@@ -89,6 +92,7 @@ pub(crate) async fn run(arguments: ClusterArguments) -> Outcome {
         ClusterCommand::Events(arguments) => events::run(&session, arguments).await,
         ClusterCommand::Balance(arguments) => balance::run(&session, arguments).await,
         ClusterCommand::LogDirs(arguments) => brokers::log_dirs(&session, &arguments).await,
+        ClusterCommand::MoveReplica(arguments) => move_replica::run(&session, &arguments).await,
         ClusterCommand::ApiVersions(arguments) => brokers::api_versions(&session, &arguments).await,
         ClusterCommand::Features(arguments) => features::run(&session, arguments).await,
         ClusterCommand::Upgrade(arguments) => upgrade::run(&session, &arguments).await,

@@ -40,7 +40,7 @@ pub enum NodeStatus {
     Stale,
     /// A log directory is offline.
     FailedDisk,
-    /// The broker rejects writes because its disk is full or has stalled.
+    /// A disk of the broker is full or has stalled.
     FullDisk,
     /// The broker is in a controlled shutdown.
     ShuttingDown,

@@ -356,7 +356,7 @@ controller.listener.names=CONTROLLER
             ("replica.selector.class=com.example.Selector", "by rack"),
             ("remote.log.storage.system.enable=true", "tiering"),
             ("log.cleanup.policy=purge", "purge"),
-            ("log.dirs=/a,/b", "one directory"),
+            ("log.dirs=,", "a directory"),
         ] {
             let error = errors(&load(line, &[], &[])).remove(0);
             assert!(error.reason.contains(word), "{error}");

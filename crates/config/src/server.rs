@@ -23,7 +23,9 @@ pub struct ServerConfig {
     pub cluster_id: Option<String>,
     /// `broker.rack`.
     pub broker_rack: Option<String>,
-    /// `log.dirs`: one directory.
+    /// `log.dirs`: at least one.
+    pub log_dirs: Vec<PathBuf>,
+    /// The one of `log_dirs` that also holds the files of the whole node.
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or `log_dir`.
     pub metadata_log_dir: PathBuf,
@@ -205,6 +207,8 @@ pub struct StorageConfig {
     pub produce_free_bytes_min: u64,
     /// `ottla.replication.free.bytes.min`.
     pub replication_free_bytes_min: u64,
+    /// `ottla.log.dirs.imbalance.percent.max`.
+    pub imbalance_percent_max: u64,
     /// `ottla.scrub.period.ms`.
     pub scrub_period_ms: u64,
     /// `ottla.scrub.bytes.per.second.max`.

@@ -35,7 +35,8 @@ impl ServerConfig {
         } else {
             QuorumConfig::read(&statics, roles, node_id)?
         };
-        let log_dir = values.log_dir()?;
+        let log_dirs = values.log_dirs()?;
+        let log_dir = log_dirs[0].clone();
         values.check_pairs()?;
         crate::group::check_defaults(&statics)?;
         values.check_overrides_per_ip()?;
@@ -49,6 +50,7 @@ impl ServerConfig {
                 .text("metadata.log.dir")
                 .map_or_else(|| log_dir.clone(), PathBuf::from),
             log_dir,
+            log_dirs,
             quorum,
             listeners,
             cluster: values.cluster(),
@@ -69,6 +71,7 @@ impl ServerConfig {
                 log_retention_check_interval_ms: values.number("log.retention.check.interval.ms"),
                 produce_free_bytes_min: values.number("ottla.produce.free.bytes.min"),
                 replication_free_bytes_min: values.number("ottla.replication.free.bytes.min"),
+                imbalance_percent_max: values.number("ottla.log.dirs.imbalance.percent.max"),
                 scrub_period_ms: values.number("ottla.scrub.period.ms"),
                 scrub_bytes_per_second_max: values.number("ottla.scrub.bytes.per.second.max"),
                 replica_high_watermark_checkpoint_interval_ms: values
@@ -183,23 +186,19 @@ impl Values<'_> {
         }
     }
 
-    pub(crate) fn log_dir(&self) -> Result<PathBuf, ConfigError> {
+    /// Returns at least one directory.
+    pub(crate) fn log_dirs(&self) -> Result<Vec<PathBuf>, ConfigError> {
         let key = if self.text("log.dirs").is_some() {
             "log.dirs"
         } else {
             "log.dir"
         };
         let text = self.text(key).unwrap_or_default();
-        let directories: Vec<&str> = split_list(&text).collect();
-        match directories[..] {
-            [directory] => Ok(PathBuf::from(directory)),
-            [] => Err(self.0.error(key, "must name a directory")),
-            _ => {
-                let reason = "several log directories are not available yet: use one directory \
-                    per broker, with RAID or LVM to span several disks";
-                Err(self.0.error(key, reason).accepted("one directory"))
-            }
+        let directories: Vec<PathBuf> = split_list(&text).map(PathBuf::from).collect();
+        if directories.is_empty() {
+            return Err(self.0.error(key, "must name a directory"));
         }
+        Ok(directories)
     }
 
     pub(crate) fn check_pairs(&self) -> Result<(), ConfigError> {

@@ -43,6 +43,8 @@ pub(crate) struct Context {
     staleness: OnceLock<String>,
     /// The brokers that `image` lists as live, and that did not respond during this request.
     unreachable: OnceLock<Vec<i32>>,
+    /// The brokers that described a failed log directory during this request.
+    pub(crate) failed_disks: OnceLock<Vec<BrokerId>>,
 }
 
 impl Context {
@@ -59,6 +61,7 @@ impl Context {
             image: Arc::default(),
             staleness: OnceLock::new(),
             unreachable: OnceLock::new(),
+            failed_disks: OnceLock::new(),
             console,
             address,
         }

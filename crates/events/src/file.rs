@@ -17,7 +17,8 @@ use ottla_budget::Tenant;
 
 use crate::{Event, Events, pool::POOL_BYTES};
 
-const FILE_NAME: &str = "events.jsonl";
+/// The name of the file in its directory.
+pub const FILE_NAME: &str = "events.jsonl";
 /// Twice what memory holds. The file is rewritten instead of growing beyond this.
 const FILE_BYTES_MAX: usize = 8 * POOL_BYTES;
 

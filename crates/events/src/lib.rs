@@ -14,6 +14,6 @@ mod metadata;
 mod pool;
 
 pub use event::{Event, Kind, Severity, Subject};
-pub use file::EventFile;
+pub use file::{EventFile, FILE_NAME};
 pub use history::Events;
 pub use metadata::Update;

@@ -94,7 +94,6 @@ struct Status {
     want_shutdown: bool,
     offline_directories: Vec<Uuid>,
     no_space: bool,
-    stalled: bool,
 }
 
 impl Link {
@@ -161,6 +160,13 @@ impl Link {
             self.inner.registration.report_missing(missing);
             self.inner.heartbeat_due.notify_one();
         }
+    }
+
+    /// Leaves a failed directory out of later registrations, unless it is the last one. With `now`,
+    /// registers again without it.
+    pub fn drop_directory(&self, directory: Uuid, now: bool) {
+        self.inner.registration.drop_directory(directory, now);
+        self.inner.heartbeat_due.notify_one();
     }
 
     /// Returns the broker epoch, or `None` while the broker is not registered.
@@ -241,14 +247,9 @@ impl Link {
         });
     }
 
-    /// Reports whether the disk is too full for producers; if so, leaderships move away (P-23).
+    /// Reports whether all disks are full or stalled; if so, leaderships move away (P-23, P-24).
     pub fn set_no_space(&self, no_space: bool) {
         self.update_status(|status| status.no_space = no_space);
-    }
-
-    /// Reports whether disk I/O has stalled; if so, leaderships move away (P-24).
-    pub fn set_stalled(&self, stalled: bool) {
-        self.update_status(|status| status.stalled = stalled);
     }
 
     #[must_use]
@@ -256,11 +257,11 @@ impl Link {
         let status = self.inner.status.lock().clone();
         Beat {
             metadata_index: self.metadata().load().index,
-            // A broker has one log directory and cannot serve anything without it (S-6).
+            // Directories are reported here only once all have failed (S-6).
             ready: status.ready && status.offline_directories.is_empty(),
             want_shutdown: status.want_shutdown,
             offline_directories: status.offline_directories,
-            no_space: status.no_space || status.stalled,
+            no_space: status.no_space,
             interval: Some(self.heartbeat_interval()),
         }
     }

@@ -78,6 +78,25 @@ impl OwnRegistration {
         }
     }
 
+    /// Leaves one of several directories out of later requests. Supersedes a request in flight, whose
+    /// epoch that directory could not record, and with `now` also the current registration.
+    pub(crate) fn drop_directory(&self, directory: Uuid, now: bool) {
+        let mut request = self.registration.lock();
+        let Some(registration) = request.as_mut() else {
+            return;
+        };
+        let ids = &mut registration.directory_ids;
+        let at = ids.iter().position(|id| *id == directory);
+        if let Some(at) = at.filter(|_| ids.len() > 1) {
+            ids.remove(at);
+            registration.directory_epochs.remove(at);
+        }
+        if now || self.epoch().is_none() {
+            registration.incarnation = Uuid::new_v4();
+            self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
+        }
+    }
+
     /// Adopts the epoch that the controller granted. Returns false if the broker must register
     /// again.
     ///
@@ -97,6 +116,7 @@ impl OwnRegistration {
         // The next request must name what the directory holds, even if this one is superseded.
         if recorded.is_ok() {
             registration.directory_epoch.recorded = Some(broker_epoch);
+            registration.directory_epochs.fill(Some(broker_epoch));
         }
         if registration.incarnation != incarnation {
             return false;

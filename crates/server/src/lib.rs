@@ -20,6 +20,7 @@ mod hostname;
 mod http;
 mod http_auth;
 mod listen;
+mod log_dirs;
 mod members;
 mod metrics;
 mod node;

@@ -157,7 +157,10 @@ impl Node {
         let config = Arc::clone(&self.config);
         let broker_config = if config.roles.broker {
             let mut broker_config = wiring::broker_config(&config, &bound)?;
-            broker_config.log_dirs[0].files = files;
+            let mut dirs = broker_config.log_dirs.iter_mut();
+            if let Some(dir) = dirs.find(|dir| dir.path == config.log_dir) {
+                dir.files = files;
+            }
             broker_config.connectors = self.peers.connectors.clone();
             broker_config.events = self.state.events.clone();
             Some(broker_config)
@@ -335,7 +338,7 @@ impl Node {
         };
         tokio::select! {
             reason = controller => format!("the controller failed: {reason}"),
-            reason = broker => format!("the quorum rejected this broker: {reason}"),
+            reason = broker => reason,
         }
     }
 
@@ -346,8 +349,9 @@ impl Node {
         if !self.config.roles.broker || epoch.flatten().is_some() {
             return;
         }
-        let dir = self.config.log_dir.clone();
-        let mark = move || LogDir::mark_as_copy(Arc::new(OsFiles), &dir);
+        let dirs = self.config.log_dirs.clone();
+        let mark =
+            move || (dirs.iter()).try_for_each(|it| LogDir::mark_as_copy(Arc::new(OsFiles), it));
         if let Ok(Err(error)) = tokio::task::spawn_blocking(mark).await {
             tracing::warn!(%error, "failed to mark the log directory as a copy");
         }
@@ -394,10 +398,14 @@ fn format_address(address: std::io::Result<std::net::SocketAddr>) -> String {
     address.map_or_else(|error| error.to_string(), |address| address.to_string())
 }
 
-/// Polls until the controller quorum has permanently rejected the broker, and returns the reason.
+/// Polls until the controller quorum has permanently rejected the broker or it cannot start, and
+/// returns the reason.
 async fn wait_for_rejection(broker: &BrokerHandle) -> String {
     loop {
         if let Some(reason) = broker.refused() {
+            return format!("the quorum rejected this broker: {reason}");
+        }
+        if let Some(reason) = broker.start_error() {
             return reason;
         }
         tokio::time::sleep(REJECTION_POLL_INTERVAL).await;

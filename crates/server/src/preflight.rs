@@ -50,7 +50,7 @@ impl Preflight {
             store_owner: None,
         };
         if config.roles.broker {
-            found.log_owner = found.check_dir(&config.log_dir, ".lock")?;
+            found.check_log_dirs(&config.log_dirs)?;
         }
         if !config.roles.controller {
             return Ok(found);
@@ -81,6 +81,33 @@ impl Preflight {
         Ok(found)
     }
 
+    /// Checks the log directories. One with an I/O error is tolerated while another is usable.
+    fn check_log_dirs(&mut self, dirs: &[PathBuf]) -> Result<(), ExitReason> {
+        let is_usable = |dir: &&PathBuf| {
+            check_writable(dir).is_ok()
+                && !matches!(DirOwner::read(&OsFiles, dir), Err(LogDirError::Disk(_)))
+        };
+        let has_usable = dirs.iter().any(|dir| is_usable(&dir));
+        let mut owners: Vec<(&PathBuf, DirOwner)> = Vec::new();
+        for dir in dirs.iter().filter(|dir| !has_usable || is_usable(dir)) {
+            let Some(owner) = self.check_dir(dir, ".lock")? else {
+                continue;
+            };
+            for (other, theirs) in &owners {
+                if let Some(conflict) = crate::log_dirs::conflict(&owner, theirs) {
+                    let (dir, other) = (dir.display(), other.display());
+                    return Err(ExitReason::Start(format!(
+                        "directory {dir} {conflict} {other}; nothing was changed"
+                    )));
+                }
+            }
+            owners.push((dir, owner));
+        }
+        let owners = owners.into_iter().map(|(_, owner)| owner);
+        self.log_owner = owners.max_by_key(|owner| owner.formation_id);
+        Ok(())
+    }
+
     fn check_dir(&mut self, dir: &Path, lock: &str) -> Result<Option<DirOwner>, ExitReason> {
         let reject = |reason: String| {
             ExitReason::Start(format!(
@@ -93,10 +120,7 @@ impl Preflight {
         if is_locked(&dir.join(lock)) {
             return Err(reject("is locked by another process".to_owned()));
         }
-        if let Some(existing) = dir.ancestors().find(|path| path.exists()) {
-            rustix::fs::access(existing, Access::WRITE_OK)
-                .map_err(|error| reject(format!("is not writable: {error}")))?;
-        }
+        check_writable(dir).map_err(|error| reject(format!("is not writable: {error}")))?;
         check_formats(&OsFiles, dir, self.supported_levels)
             .map_err(|error| reject(format!("cannot be used: {error}")))?;
         let Some(owner) = DirOwner::read(&OsFiles, dir).map_err(failed)? else {
@@ -185,6 +209,12 @@ impl Preflight {
             warn!(%error, "failed to write meta.properties of the controller's store");
         }
     }
+}
+
+/// Checks the directory, or the parent in which it would be created.
+fn check_writable(dir: &Path) -> Result<(), Errno> {
+    let existing = dir.ancestors().find(|path| path.exists());
+    existing.map_or(Ok(()), |it| rustix::fs::access(it, Access::WRITE_OK))
 }
 
 fn rejected(error: &dyn std::fmt::Display) -> ExitReason {

@@ -78,7 +78,7 @@ pub(crate) fn read_sources(
 }
 
 pub(crate) fn load(sources: &Sources) -> Result<Arc<ServerConfig>, ExitReason> {
-    let loaded = ServerConfig::load(sources)
+    let mut loaded = ServerConfig::load(sources)
         .map_err(|errors| ExitReason::Config(format!("invalid configuration:\n{errors}")))?;
     for warning in &loaded.warnings {
         warn!("{warning}");
@@ -86,6 +86,7 @@ pub(crate) fn load(sources: &Sources) -> Result<Arc<ServerConfig>, ExitReason> {
     for note in &loaded.notes {
         info!("{note}");
     }
+    crate::log_dirs::locate_node_files(&mut loaded.config)?;
     Ok(Arc::new(loaded.config))
 }
 
@@ -250,7 +251,7 @@ fn log_startup(config: &ServerConfig) {
         fully_optimized = env!("OTTLA_OPT_LEVEL") != "0",
         node_id = %config.node_id,
         roles,
-        log_dir = %config.log_dir.display(),
+        log_dirs = ?config.log_dirs,
         "starting ottla"
     );
 }

@@ -8,7 +8,7 @@
 use ottla_access::ResourceType;
 use ottla_broker::{
     ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
-    ListOffsetsError, NotServed, ProduceError, StrayError,
+    ListOffsetsError, MoveError, NotServed, ProduceError, StrayError,
 };
 use ottla_config::AlterBrokerError;
 use ottla_coordinator_runtime::{groups::GroupError, share::ShareError, transactions::TxnError};
@@ -160,6 +160,17 @@ pub fn stray(error: &StrayError) -> ErrorCode {
         StrayError::Storage(_) => ErrorCode::KafkaStorageError,
         StrayError::Importing(_) => ErrorCode::InvalidRequest,
         StrayError::ShuttingDown => ErrorCode::BrokerNotAvailable,
+    }
+}
+
+/// Returns the Kafka error code for a rejected AlterReplicaLogDirs partition.
+pub fn move_replica(error: MoveError) -> ErrorCode {
+    match error {
+        MoveError::UnknownDirectory => ErrorCode::LogDirNotFound,
+        MoveError::Storage => ErrorCode::KafkaStorageError,
+        MoveError::Cordoned => ErrorCode::InvalidReplicaAssignment,
+        MoveError::NoReplica => ErrorCode::ReplicaNotAvailable,
+        MoveError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
     }
 }
 

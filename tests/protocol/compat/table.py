@@ -53,7 +53,6 @@ _MISSING_APIS = """\
 
 | API | what it is for | in Ottla |
 |---|---|---|
-| AlterReplicaLogDirs | moving a replica between the disks of a broker | a broker has one log directory |
 | CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken \
 | short-lived credentials | use SCRAM or OAUTHBEARER |
 | GetTelemetrySubscriptions, PushTelemetry | client metrics (KIP-714); Kafka advertises them only with a plugin \

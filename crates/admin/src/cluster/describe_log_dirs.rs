@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_broker::{LogDirInfo, ReplicaRole, ReplicaStatus};
 use ottla_gateway::RequestContext;
-use ottla_metadata::{ConfigResource, Image};
+use ottla_metadata::Image;
 use ottla_translate::lookup;
 use ottla_types::{PartitionId, PartitionIndex};
 use ottla_wire::{
@@ -23,11 +23,10 @@ pub(crate) async fn handle(
 ) -> DescribeLogDirsResponse {
     let image = cx.image();
     let bytes = |bytes: Option<u64>| bytes.map_or(-1, |n| i64::try_from(n).unwrap_or(i64::MAX));
-    let dynamic = image.configs_of(&ConfigResource::Broker(cx.broker().broker_id()));
     let row = |(number, dir): (usize, LogDirInfo)| {
         let row = DescribeLogDirsResult::default()
             .with_log_dir(dir.path.display().to_string().into())
-            .with_is_cordoned(cx.config().server.is_cordoned(dynamic, &dir.path))
+            .with_is_cordoned(dir.cordoned)
             .with_total_bytes(bytes(dir.total_bytes))
             .with_usable_bytes(bytes(dir.usable_bytes));
         if dir.failed {
@@ -62,15 +61,22 @@ fn topics(
     let mut by_topic: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for id in wanted.map_or_else(|| cx.broker().local_partitions(), Vec::from_iter) {
         // Skip partitions without a local replica, and topics that were just deleted.
-        if let (Some(name), Some(status)) = (
+        let (Some(name), Some(status), Some((current, future))) = (
             image.topic_name(id.topic_id),
             cx.broker().replica_status(id),
-        ) && cx.broker().log_dir_of(id) == Some(log_dir)
-        {
-            by_topic
-                .entry(name)
-                .or_default()
-                .push(partition(id.partition, &status));
+            cx.broker().replica_location(id),
+        ) else {
+            continue;
+        };
+        let row = partition(id.partition, &status);
+        if current == log_dir {
+            by_topic.entry(name).or_default().push(row);
+        } else if let Some(future) = future.filter(|it| it.log_dir == log_dir) {
+            let row = row
+                .with_partition_size(i64::try_from(future.size_bytes).unwrap_or(i64::MAX))
+                .with_offset_lag(future.offset_lag)
+                .with_is_future_key(true);
+            by_topic.entry(name).or_default().push(row);
         }
     }
     let rows = by_topic.into_iter().map(|(name, partitions)| {

@@ -35,8 +35,9 @@ pub(crate) async fn describe(
         return Ok(response);
     }
     let image = cx.image();
+    let has_full_disk = (broker.log_dirs().iter()).any(|it| !it.failed && (it.full || it.stalled));
     Ok(response
-        .with_no_space(image.broker(id).is_some_and(|own| own.no_space))
+        .with_no_space(image.broker(id).is_some_and(|own| own.no_space) || has_full_disk)
         .with_shutting_down(matches!(
             broker.state(),
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown

@@ -1,7 +1,7 @@
 //! The steps of a graceful shutdown: hand over leaderships while still serving, close the
 //! logs, stop the background work, and write the clean-shutdown marker.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use futures::future::join_all;
 use tokio::sync::oneshot;
@@ -109,6 +109,7 @@ impl Parts {
         let closed = self
             .disks
             .iter()
+            .filter(|disk| !disk.is_dropped.load(Ordering::SeqCst))
             .map(|disk| self.close_log_dir(disk, marks));
         // One directory's error must not keep the others from closing.
         Vec::from_iter(closed).into_iter().collect()

@@ -28,16 +28,15 @@ impl Parts {
     /// Requests a registration that reports whether the previous shutdown may have lost data.
     pub(crate) fn register(&self, incarnation: Uuid) {
         let config = &self.shared.config;
-        // The metadata has one state per broker, so the worst directory decides.
         let opened = || self.disks.iter().map(|disk| &disk.opened);
         let default_mode = self.shared.settings.load().defaults.flush_mode;
         let power_cut =
             opened().any(|it| !it.clean_shutdown && it.boot_id_changed && !it.new_directory);
-        let (severity, how) = if opened().any(|it| it.new_directory) {
+        let (severity, how) = if opened().all(|it| it.new_directory) {
             (Severity::Info, "with an empty log directory")
         } else if power_cut {
             (Severity::Warning, "after an unclean shutdown and a reboot")
-        } else if opened().any(|it| !it.clean_shutdown) {
+        } else if opened().any(|it| !it.clean_shutdown && !it.new_directory) {
             (Severity::Warning, "after an unclean shutdown")
         } else {
             (Severity::Info, "after a clean shutdown")
@@ -50,23 +49,25 @@ impl Parts {
             cluster_id: config.server.cluster_id.clone(),
             formation_id: opened().find_map(|it| it.formation_id),
             incarnation,
-            replaces: opened().map(|it| it.previous_broker_epoch).min().flatten(),
+            replaces: opened().map(|it| it.previous_broker_epoch).max().flatten(),
             directory_ids: opened().map(|it| it.directory_id).collect(),
             endpoints: config.endpoints.clone(),
             replication_address: config.replication_address.clone(),
             rack: config.server.broker_rack.clone(),
             supported_levels: config.server.cluster.supported_levels,
-            unclean: opened().any(|it| it.new_directory),
+            unclean: opened().all(|it| it.new_directory),
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),
             power_cut: power_cut.then_some(default_mode),
             default_flush_mode: default_mode,
             directory_epoch: DirectoryEpoch {
-                recorded: opened().map(|it| it.recorded_broker_epoch).min().flatten(),
+                recorded: opened().map(|it| it.recorded_broker_epoch).max().flatten(),
                 will_record: true,
                 stale: false,
             },
-            directory_epochs: Vec::new(),
+            directory_epochs: (opened().filter(|_| self.disks.len() > 1))
+                .map(|it| it.recorded_broker_epoch)
+                .collect(),
             // The controller link fills this in for each attempt.
             offline_directories: Vec::new(),
         });
@@ -86,8 +87,15 @@ impl Parts {
             ..
         } = &*self.shared;
         self.disks[recovered.disks..].iter().try_for_each(|disk| {
-            let disk = (disk.number, &*disk.log_dir);
-            recovery::recover(config, disk, router, clock, stop, recovered)
+            let (number, log_dir) = (disk.number, &*disk.log_dir);
+            match recovery::recover(config, (number, log_dir), router, clock, stop, recovered) {
+                // The other disks go on without this one.
+                Err(_) if log_dir.failed() && self.disks.len() > 1 => {
+                    recovered.disks += 1;
+                    Ok(())
+                }
+                result => result,
+            }
         })
     }
 
@@ -98,6 +106,9 @@ impl Parts {
         let link = &self.shared.link;
         self.advance_state(BrokerState::Recovering);
         let Some(recovered) = recovery.await else {
+            return;
+        };
+        let Some(recovered) = self.adopt_held_logs(recovered).await else {
             return;
         };
         link.reregister_with_damage(&recovered.damaged);
@@ -160,16 +171,22 @@ impl Parts {
         self.shared.state.fetch_max(state as u8, SeqCst) < state as u8
     }
 
-    /// Reports each replica that is in the ISR or ELR but has no directory (P-34). This
-    /// must precede the first image, for which the shards would create an empty log in its place.
-    async fn report_missing_logs(&self, found: &BTreeSet<PartitionId>) {
-        let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
+    /// Waits for an image that includes the current registration.
+    pub(super) async fn current_image(&self) -> Arc<Image> {
+        let link = &self.shared.link;
         let is_current = |image: &Image| {
             let epoch = link.broker_epoch();
             epoch.is_some_and(|epoch| image.index >= epoch.get().unsigned_abs())
         };
         link.metadata().until(is_current).await;
-        let image = link.metadata().load_full();
+        link.metadata().load_full()
+    }
+
+    /// Reports each replica that is in the ISR or ELR but has no directory (P-34). This
+    /// must precede the first image, for which the shards would create an empty log in its place.
+    async fn report_missing_logs(&self, found: &BTreeSet<PartitionId>) {
+        let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
+        let image = self.current_image().await;
         let has_strays = self.disks.iter().any(|it| it.log_dir.stray_count() > 0);
         let (mut missing, mut lost) = (Vec::new(), Vec::new());
         for (id, record) in image.partitions_of(broker_id) {
@@ -182,7 +199,9 @@ impl Parts {
                     .any(|log| log.broker_id == broker_id);
             // The log of an imported partition may still have its name as a stray.
             let awaits_import = has_strays && record.imported_from.is_some();
-            if is_electable && !found.contains(&id) && !awaits_import {
+            // The log of an offline replica may be intact on a disk that is absent.
+            let is_awaited = awaits_import || record.is_offline_on(broker_id);
+            if is_electable && !found.contains(&id) && !is_awaited {
                 let topic = image.topic_name(id.topic_id).unwrap_or_default();
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
@@ -227,7 +246,11 @@ impl Parts {
             // controller has accepted the registration.
             log_dir.confirm_boot()
         };
-        let write_all = move || disks.iter().try_for_each(|disk| write(&disk.log_dir));
+        let write_all = move || {
+            // One directory's error must not keep the others from being written.
+            let written = Vec::from_iter(disks.iter().map(|disk| write(&disk.log_dir)));
+            Result::<(), LogDirError>::from_iter(written)
+        };
         let write = self.shared.io_pool.run(write_all);
         if let Some(Err(error)) = write.await {
             warn!(%error, "persist cluster id and boot id");

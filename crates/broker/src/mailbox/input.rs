@@ -9,8 +9,8 @@ use ottla_metadata::Changed;
 use ottla_records::BatchHeader;
 use ottla_replication::{FollowerReport, FrameHeader, IsrProposal, IsrResponse};
 use ottla_storage::{
-    ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, FlushDone, Log, PartitionMarks,
-    ReadError, Recovery,
+    ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, FlushDone, Log, LogCopy,
+    LogDirError, PartitionMarks, ReadError, Recovery,
 };
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
@@ -141,6 +141,15 @@ pub(crate) struct RunningPass {
     pub(crate) resume_micros: u64,
 }
 
+/// A request to complete a move to another disk.
+pub(crate) struct Switch {
+    pub(crate) id: PartitionId,
+    pub(crate) target: usize,
+    pub(crate) copy: LogCopy,
+    /// Gets the copy back. The partition's handle shows whether the replica has moved.
+    pub(crate) reply: oneshot::Sender<(LogCopy, Result<(), LogDirError>)>,
+}
+
 /// The final offsets of a cleanly closed log, with the number of its disk.
 pub(crate) type ClosedMarks = (usize, PartitionMarks);
 
@@ -237,6 +246,9 @@ pub(crate) enum Input {
     DirectoryFailed {
         disk: usize,
     },
+    Switch(Box<Switch>),
+    /// Reply once all earlier inputs are handled.
+    Barrier(oneshot::Sender<()>),
     /// Fail pending requests, close the logs and stop the shard.
     Close {
         done: oneshot::Sender<Vec<ClosedMarks>>,

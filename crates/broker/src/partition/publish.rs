@@ -83,7 +83,9 @@ impl Partition {
             return;
         };
         let broker_id = env.config.broker_id;
-        if self.is_offline() || !image.asks_for_log(&self.handle.topic, record, broker_id) {
+        // The log of a marked replica may be outdated.
+        let is_offline = self.is_offline() || record.is_offline_on(broker_id);
+        if is_offline || !image.asks_for_log(&self.handle.topic, record, broker_id) {
             return;
         }
         let marks = self.replica.marks();

@@ -14,10 +14,11 @@ use ottla_types::{BrokerId, Offset};
 use super::Partition;
 use crate::env::Env;
 
-/// Returns whether the metadata lets `broker` serve consumers as a follower: it is in sync, and
-/// neither the replica nor the broker is leaving.
+/// Returns whether the metadata lets `broker` serve consumers as a follower: it is in sync and not
+/// offline, and neither the replica nor the broker is leaving.
 pub(super) fn may_serve(image: &Image, record: &PartitionRecord, broker: BrokerId) -> bool {
     record.isr.contains(&broker)
+        && !record.is_offline_on(broker)
         && !record.removing_replicas.contains(&broker)
         && image.broker(broker).is_some_and(|own| own.in_service())
 }

@@ -68,6 +68,7 @@ impl Shard {
                 self.delete(now, *id, false);
             }
         }
+        self.release_offline(now, image, ids);
         self.change_directories(now, ids);
         for id in ids {
             if self.is_assigned(image, *id) {

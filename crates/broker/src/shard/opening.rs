@@ -10,7 +10,7 @@ use tracing::warn;
 use super::{Location, Shard};
 use crate::{
     disk::Disk,
-    mailbox::{OpenedLog, RecoveredLog, shard_of},
+    mailbox::{OpenedLog, RecoveredLog},
     partition::Now,
     settings::TopicSettings,
 };
@@ -98,6 +98,9 @@ impl Shard {
         if self.incomplete.contains(&id) && must_be_complete(image, id, broker_id) {
             return None; // Wait until the controller has processed the report.
         }
+        if self.awaits_disk(image, id) {
+            return None;
+        }
         let topic = image.topic_name(id.topic_id)?;
         Some(Opening {
             id,
@@ -108,7 +111,7 @@ impl Shard {
         })
     }
 
-    /// Returns the disk that has files of the partition. New logs take the disks in turn.
+    /// Returns the disk that has files of the partition. Otherwise chooses one.
     pub(super) fn disk_for(&self, id: PartitionId) -> usize {
         if self.disks.len() == 1 {
             return 0;
@@ -122,10 +125,16 @@ impl Shard {
             };
             log_dir.with_retained(|logs| logs.contains_key(&id)) || stray.is_some_and(has_stray)
         };
-        let known = self.missing.get(&id).or(self.pending_deletions.get(&id));
+        let is_usable =
+            |at: &&Location| !at.disk.log_dir.failed() || !self.is_assigned(&self.image, id);
+        let left = self.pending_deletions.get(&id);
+        let known = (self.missing.get(&id)).or(left.filter(is_usable));
+        let works = |disk: &Disk| !disk.log_dir.failed();
         (known.map(|location| location.disk.number))
-            .or_else(|| self.disks.iter().position(|disk| has_files(disk)))
-            .unwrap_or_else(|| shard_of(id, self.shards * self.disks.len()) / self.shards)
+            .or_else(|| self.disks.iter().position(|it| works(it) && has_files(it)))
+            .unwrap_or_else(|| {
+                (self.env.disk_choice).for_new((&self.env.config, &self.image), &self.disks, id)
+            })
     }
 
     /// Takes over the result of an [`Opening`]. The metadata may have changed since it was planned.

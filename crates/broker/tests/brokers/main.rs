@@ -16,6 +16,8 @@ mod damage;
 mod delete_records;
 mod disk;
 mod disk_failover;
+mod disk_faults;
+mod disk_moves;
 mod fetch;
 mod flush_modes;
 mod followers;

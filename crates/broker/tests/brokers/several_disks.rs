@@ -8,15 +8,10 @@ use ottla_types::PartitionId;
 /// Returns the cluster, and the partition on each disk. Their flushes use the journals.
 async fn start() -> (Cluster, [PartitionId; 3]) {
     let mut cluster = Cluster::start(0).await;
-    cluster.disks.insert(
-        1,
-        vec![
-            MemFiles::with_seed(1),
-            MemFiles::with_seed(2),
-            MemFiles::with_seed(3),
-        ],
-    );
-    cluster.start_broker(1).await;
+    let [a, b, c] = [1, 2, 3].map(MemFiles::with_seed);
+    cluster
+        .start_on_disks(1, &[("/a", &a), ("/b", &b), ("/c", &c)])
+        .await;
     cluster.wait_running(1).await;
     let topic = cluster.create_topic("spread", 3, 1, &[]).await;
     let (broker, mut ids) = (cluster.handle(1), [0, 1, 2].map(|at| partition(topic, at)));
@@ -45,7 +40,7 @@ async fn blocked_syncs_do_not_delay_acknowledgements_on_another_disk() {
     let (broker, disks) = (cluster.handle(1), &cluster.disks[&1]);
     // Two disks are enough to block both threads of the shard, if each ran a sync.
     let mut blocked = Vec::new();
-    for (id, disk) in [first, second].into_iter().zip(disks) {
+    for (id, (_, disk)) in [first, second].into_iter().zip(disks) {
         disk.set_faults(Faults {
             hold_syncs: true,
             ..Faults::default()
@@ -68,7 +63,7 @@ async fn blocked_syncs_do_not_delay_acknowledgements_on_another_disk() {
         let status = broker.replica_status(id).unwrap();
         assert!(status.log_end_offset > status.high_watermark);
     }
-    for (request, disk) in blocked.into_iter().zip(disks) {
+    for (request, (_, disk)) in blocked.into_iter().zip(disks) {
         disk.set_faults(Faults::default());
         request.await.remove(0).unwrap();
     }
@@ -91,8 +86,8 @@ async fn logs_are_recovered_from_their_disks_and_deleted_there() {
         assert_eq!(values.last(), Some(&id.to_string()));
         assert_eq!(broker.log_dir_of(id), Some(disk));
     }
-    let has_log = |disk: &MemFiles| {
-        let paths = disk.paths("/data".as_ref());
+    let has_log = |(path, disk): &(&str, MemFiles)| {
+        let paths = disk.paths(path.as_ref());
         paths
             .iter()
             .any(|path| path.to_string_lossy().contains("spread"))

@@ -119,6 +119,7 @@ struct Dir {
     broker: i32,
     path: String,
     error: Option<String>,
+    cordoned: bool,
     total_bytes: Option<i64>,
     usable_bytes: Option<i64>,
     log_bytes: i64,
@@ -133,6 +134,8 @@ struct ReplicaOnDisk {
     partition: i32,
     size_bytes: i64,
     offset_lag: i64,
+    /// Whether this is the copy that a move is filling.
+    future: bool,
 }
 
 pub(crate) async fn log_dirs(session: &Session, arguments: &LogDirsArguments) -> Outcome {
@@ -159,7 +162,11 @@ pub(crate) async fn log_dirs(session: &Session, arguments: &LogDirsArguments) ->
     for dir in &dirs {
         columns.row([
             dir.broker.to_string(),
-            dir.path.clone(),
+            format!(
+                "{}{}",
+                dir.path,
+                if dir.cordoned { " (cordoned)" } else { "" }
+            ),
             dir.replicas.to_string(),
             bytes(Some(dir.log_bytes)),
             bytes(dir.usable_bytes),
@@ -172,7 +179,7 @@ pub(crate) async fn log_dirs(session: &Session, arguments: &LogDirsArguments) ->
         return Ok(());
     }
     print("\n")?;
-    let mut columns = Columns::new(&["BROKER#", "TOPIC", "PARTITION#", "SIZE#", "LAG#"]);
+    let mut columns = Columns::new(&["BROKER#", "TOPIC", "PARTITION#", "SIZE#", "LAG#", "PATH"]);
     for dir in &dirs {
         for replica in dir.partitions.iter().flatten() {
             columns.row([
@@ -181,6 +188,11 @@ pub(crate) async fn log_dirs(session: &Session, arguments: &LogDirsArguments) ->
                 replica.partition.to_string(),
                 bytes(Some(replica.size_bytes)),
                 replica.offset_lag.to_string(),
+                format!(
+                    "{}{}",
+                    dir.path,
+                    if replica.future { " (moving here)" } else { "" }
+                ),
             ]);
         }
     }
@@ -189,11 +201,14 @@ pub(crate) async fn log_dirs(session: &Session, arguments: &LogDirsArguments) ->
 
 fn dir_row(broker: BrokerId, dir: LogDir, arguments: &LogDirsArguments) -> Dir {
     let with_partitions = arguments.partitions || !arguments.topics.is_empty();
-    let partitions = dir
-        .replicas
-        .iter()
-        .filter(|(partition, _)| crate::pattern::any_matches(&arguments.topics, &partition.topic))
-        .map(|(partition, replica)| ReplicaOnDisk {
+    let current = dir.replicas.iter().map(|replica| (replica, false));
+    let partitions = current
+        .chain(dir.future_replicas.iter().map(|replica| (replica, true)))
+        .filter(|((partition, _), _)| {
+            crate::pattern::any_matches(&arguments.topics, &partition.topic)
+        })
+        .map(|((partition, replica), future)| ReplicaOnDisk {
+            future,
             topic: partition.topic.to_string(),
             partition: partition.partition,
             size_bytes: replica.size_bytes,
@@ -203,6 +218,7 @@ fn dir_row(broker: BrokerId, dir: LogDir, arguments: &LogDirsArguments) -> Dir {
     Dir {
         broker: broker.get(),
         error: dir.error.map(|error| error.to_string()),
+        cordoned: dir.is_cordoned,
         total_bytes: dir.total_bytes,
         usable_bytes: dir.usable_bytes,
         log_bytes: sizes.fold(0, i64::saturating_add),

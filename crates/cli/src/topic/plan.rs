@@ -22,6 +22,8 @@ struct Placement {
     topic: String,
     partition: i32,
     replicas: Vec<i32>,
+    #[serde(default, skip_serializing)]
+    log_dirs: Vec<String>,
 }
 
 pub(crate) fn encode(placements: &BTreeMap<TopicPartition, Vec<BrokerId>>) -> Outcome<String> {
@@ -33,6 +35,7 @@ pub(crate) fn encode(placements: &BTreeMap<TopicPartition, Vec<BrokerId>>) -> Ou
                 topic: partition.topic.to_string(),
                 partition: partition.partition,
                 replicas: crate::items::numbers(replicas),
+                log_dirs: Vec::new(),
             })
             .collect(),
     };
@@ -66,6 +69,10 @@ fn decode(text: &str) -> Outcome<Vec<(TopicPartition, Vec<BrokerId>)>> {
     }
     let placements = plan.partitions.into_iter().map(|placement| {
         let partition = TopicPartition::new(placement.topic, placement.partition);
+        if placement.log_dirs.iter().any(|dir| dir != "any") {
+            let failure = Failure::usage(format!("{partition} names a log directory"));
+            return Err(failure.hint("use `ottla cluster move-replica` after the reassignment"));
+        }
         let replicas = placement.replicas.iter().map(|id| BrokerId::new(*id));
         match replicas.collect::<Option<Vec<BrokerId>>>() {
             Some(replicas) if partition.partition >= 0 => Ok((partition, replicas)),
@@ -98,6 +105,7 @@ mod tests {
         for invalid in [
             "",
             "{}",
+            &kafka.replace("any", "/disk"),
             r#"{"version":2,"partitions":[]}"#,
             r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[-1]}]}"#,
         ] {

@@ -8,9 +8,11 @@ use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
     messages::{
-        AddRaftVoterRequest, DescribeClusterRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
-        RemoveRaftVoterRequest, UnregisterBrokerRequest, UnregisterBrokerResponse,
+        AddRaftVoterRequest, AlterReplicaLogDirsRequest, DescribeClusterRequest,
+        DescribeLogDirsRequest, DescribeQuorumRequest, RemoveRaftVoterRequest,
+        UnregisterBrokerRequest, UnregisterBrokerResponse,
         add_raft_voter_request::Listener,
+        alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic},
         describe_log_dirs_request::DescribableLogDirTopic,
         describe_quorum_request::{PartitionData, TopicData},
         describe_quorum_response::ReplicaState,
@@ -52,6 +54,10 @@ pub struct LogDir {
     pub usable_bytes: Option<i64>,
     /// The replicas stored in the directory.
     pub replicas: BTreeMap<TopicPartition, LogDirReplica>,
+    /// The copies that moves from other directories are filling. They lag their current replica.
+    pub future_replicas: BTreeMap<TopicPartition, LogDirReplica>,
+    /// Whether the directory gets no new replicas (KIP-1066).
+    pub is_cordoned: bool,
 }
 
 /// One partition's log in a directory.
@@ -168,7 +174,7 @@ impl Admin {
         let response = self.send_to_broker(broker, build).await?;
         check_response(response.error_code, None)?;
         let dirs = response.results.into_iter().map(|dir| {
-            let mut replicas = BTreeMap::new();
+            let (mut replicas, mut future_replicas) = (BTreeMap::new(), BTreeMap::new());
             for topic in &dir.topics {
                 for row in &topic.partitions {
                     let replica = LogDirReplica {
@@ -176,7 +182,10 @@ impl Admin {
                         offset_lag: row.offset_lag,
                     };
                     let partition = TopicPartition::new(&*topic.name.0, row.partition_index);
-                    replicas.insert(partition, replica);
+                    match row.is_future_key {
+                        true => future_replicas.insert(partition, replica),
+                        false => replicas.insert(partition, replica),
+                    };
                 }
             }
             LogDir {
@@ -185,9 +194,38 @@ impl Admin {
                 total_bytes: (dir.total_bytes >= 0).then_some(dir.total_bytes),
                 usable_bytes: (dir.usable_bytes >= 0).then_some(dir.usable_bytes),
                 replicas,
+                future_replicas,
+                is_cordoned: dir.is_cordoned,
             }
         });
         Ok(dirs.collect())
+    }
+
+    /// Starts to move a broker's replica to its log directory `path` (KIP-113). Naming the current
+    /// directory cancels a move.
+    ///
+    /// # Errors
+    /// The request failed or was rejected.
+    pub async fn alter_replica_log_dir(
+        &self,
+        broker: BrokerId,
+        partition: &TopicPartition,
+        path: &str,
+    ) -> Result<(), AdminError> {
+        let topic = AlterReplicaLogDirTopic::default()
+            .with_name(wire_name(&partition.topic))
+            .with_partitions(vec![partition.partition]);
+        let dir = AlterReplicaLogDir::default()
+            .with_path(path.to_owned().into())
+            .with_topics(vec![topic]);
+        let build =
+            |_version: i16| AlterReplicaLogDirsRequest::default().with_dirs(vec![dir.clone()]);
+        let response = self.send_to_broker(broker, build).await?;
+        let mut rows = response.results.iter().flat_map(|topic| &topic.partitions);
+        let row = rows
+            .next()
+            .ok_or_else(|| missing_in_response("the partition"))?;
+        check_response(row.error_code, None)
     }
 
     /// Removes the registration of a permanently decommissioned broker.

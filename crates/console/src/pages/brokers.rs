@@ -170,7 +170,7 @@ fn roles(quorum: &QuorumDescription, id: BrokerId) -> &'static str {
 }
 
 fn is_out_of_sync(image: &Image, partition: &PartitionRecord, id: BrokerId) -> bool {
-    !partition.isr.contains(&id) || image.is_replica_offline(id)
+    !partition.isr.contains(&id) || image.is_replica_offline(id) || partition.is_offline_on(id)
 }
 
 /// Returns the registered broker that a path segment names.

@@ -66,7 +66,8 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
         (broker.fenced, NodeStatus::Down),
         (cx.is_unreachable(broker.broker_id), NodeStatus::Unreachable),
         (
-            !broker.offline_directories.is_empty(),
+            !broker.offline_directories.is_empty()
+                || (cx.failed_disks.get()).is_some_and(|ids| ids.contains(&broker.broker_id)),
             NodeStatus::FailedDisk,
         ),
         (broker.no_space, NodeStatus::FullDisk),

@@ -59,7 +59,7 @@ pub(super) fn role(cx: &Context, partition: &PartitionRecord, broker: &BrokerId)
         "absent"
     } else if cx.doubts(*broker) {
         "unknown"
-    } else if cx.image().is_replica_offline(*broker) {
+    } else if cx.image().is_replica_offline(*broker) || partition.is_offline_on(*broker) {
         "offline"
     } else if partition.leader == Some(*broker) {
         "leader"

@@ -40,7 +40,8 @@ pub(super) fn is_internal(topic: &str) -> bool {
     topic.starts_with('_')
 }
 
-/// Returns the log directory of each broker that responds, with the sizes of `partitions`.
+/// Returns the sum of the log directories of each broker that responds, with the sizes of
+/// `partitions`. Notes in `cx` which brokers have a failed one.
 pub(super) async fn log_dirs(
     cx: &Context,
     partitions: &[TopicPartition],
@@ -56,9 +57,21 @@ pub(super) async fn log_dirs(
         .collect();
     let calls = brokers.into_iter().map(|broker| async move {
         let dirs = admin.describe_log_dirs_of(broker, Some(partitions)).await;
-        Some((broker, dirs.ok()?.pop()?))
+        Some((broker, dirs.ok()?.into_iter().reduce(merge)?))
     });
-    join_all(calls).await.into_iter().flatten().collect()
+    let all = Vec::from_iter(join_all(calls).await.into_iter().flatten());
+    let failed = all.iter().filter(|(_, dir)| dir.error.is_some());
+    (cx.failed_disks).get_or_init(|| failed.map(|(id, _)| *id).collect());
+    all
+}
+
+fn merge(mut sum: LogDir, dir: LogDir) -> LogDir {
+    let add = |a: Option<i64>, b| a.into_iter().chain(b).reduce(i64::saturating_add);
+    sum.usable_bytes = add(sum.usable_bytes, dir.usable_bytes);
+    sum.total_bytes = add(sum.total_bytes, dir.total_bytes);
+    sum.error = sum.error.or(dir.error);
+    sum.replicas.extend(dir.replicas);
+    sum
 }
 
 /// Explains which brokers a page lacks data from. A fenced broker matters only if it has left

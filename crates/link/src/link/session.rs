@@ -12,13 +12,13 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::mpsc,
-    time::{Instant, MissedTickBehavior, sleep, sleep_until},
+    time::{Instant, MissedTickBehavior, sleep, sleep_until, timeout_at},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use ottla_metadata::{Command, CommandError, Outcome, clock::Medians};
+use ottla_metadata::{Command, CommandError, Image, Outcome, clock::Medians};
 use ottla_rpc::{
     controller::{Heartbeat, HeartbeatReply, heartbeat_reply},
     convert,
@@ -83,6 +83,17 @@ async fn register(link: &Link, duplicate_rejections: &mut u32) {
     let recorded = registration.directory_epoch.recorded;
     let command = Command::RegisterBroker(registration);
     let deadline = Instant::now() + REGISTER_TIMEOUT;
+    if link.metadata().load().level() < command.since() {
+        // Only current metadata shows whether the cluster lacks the level.
+        let is_current = async {
+            let is_formed = |image: &Image| image.cluster_id.is_some();
+            link.metadata().until(is_formed).await;
+            link.barrier(deadline).await
+        };
+        if !matches!(timeout_at(deadline, is_current).await, Ok(Ok(()))) {
+            return sleep(REGISTER_BACKOFF).await;
+        }
+    }
     match link.inner.controllers.execute(command, deadline).await {
         Ok((_, Outcome::Registered { broker_epoch })) => {
             let Some(persisted) = link.inner.host.persist_epoch(broker_epoch).await else {
@@ -112,6 +123,11 @@ async fn register(link: &Link, duplicate_rejections: &mut u32) {
             link.inner.rejection.send_replace(Some(reason.to_string()));
             // Another attempt could succeed while the other broker restarts.
             std::future::pending().await
+        }
+        Ok((_, Outcome::Refused(reason @ CommandError::LevelNotFinalized(_)))) => {
+            let reason = format!("`log.dirs` names several directories, and {reason}");
+            link.inner.rejection.send_replace(Some(reason));
+            sleep(REGISTER_TIMEOUT).await;
         }
         Ok((_, Outcome::Refused(reason))) => {
             error!(%reason, "registration rejected");

@@ -26,15 +26,32 @@ pub(super) fn health(
     state: BrokerState,
     log_dirs: &[LogDirInfo],
 ) -> fmt::Result {
-    let spaces = log_dirs
-        .iter()
-        .filter_map(|dir| dir.total_bytes.zip(dir.usable_bytes));
-    if let Some((total, usable)) = spaces.reduce(|a, b| (a.0 + b.0, a.1 + b.1)) {
-        metrics! { encoder;
-            gauge "ottla_log_dir_size_bytes" = total, "Size of the log directory's file system.";
-            gauge "ottla_log_dir_free_bytes" = usable, "Free space for the log directory.";
-        }?;
-    }
+    let paths = Vec::from_iter(log_dirs.iter().map(|dir| dir.path.to_string_lossy()));
+    let mut family = |name, help, value: fn(&LogDirInfo) -> Option<u64>| {
+        let all = paths.iter().zip(log_dirs);
+        let series = all.filter_map(|(path, dir)| Some(([("path", &**path)], value(dir)?)));
+        gauge_family(encoder, name, help, series)
+    };
+    family(
+        "ottla_log_dir_size_bytes",
+        "Size of the log directory's file system.",
+        |dir| dir.total_bytes,
+    )?;
+    family(
+        "ottla_log_dir_free_bytes",
+        "Free space for the log directory.",
+        |dir| dir.usable_bytes,
+    )?;
+    family(
+        "ottla_log_dir_offline",
+        "1 if the log directory has failed.",
+        |dir| Some(dir.failed.into()),
+    )?;
+    family(
+        "ottla_log_dir_impaired",
+        "1 while the log directory is too full or too slow for leaders.",
+        |dir| Some((dir.full || dir.stalled).into()),
+    )?;
     let state: u64 = match state {
         BrokerState::Starting => 1,
         BrokerState::Recovering => 2,
@@ -161,6 +178,12 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
             "Total size of the logs on this broker.";
         gauge "kafka_log_logmanager_offlinelogdirectorycount" = stats.offline_log_directories,
             "Log directories that failed.";
+        counter "ottla_log_dir_moved_bytes_total" = counters.moved_bytes,
+            "Bytes copied between this broker's log directories.";
+        counter "ottla_log_dir_moves_total" = counters.completed_moves,
+            "Replicas moved between this broker's log directories.";
+        counter "ottla_log_dir_abandoned_moves_total" = counters.abandoned_moves,
+            "Moves between log directories that this broker gave up.";
         counter "kafka_log_logflushstats_logflush_total" = counters.log_flushes,
             "Flushes to disk.";
         counter "kafka_log_logflushstats_logflushtime_seconds_total"

@@ -38,10 +38,9 @@ fn page(api: &'static str) -> String {
         series_max: 1,
     };
     let log_dir = LogDirInfo {
-        path: Default::default(),
-        failed: false,
         total_bytes: Some(2),
         usable_bytes: Some(1),
+        ..LogDirInfo::default()
     };
     let metrics = NodeMetrics {
         stale_for: None,

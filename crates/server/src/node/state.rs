@@ -142,7 +142,7 @@ impl NodeState {
             BrokerState::Recovering => {
                 "broker is recovering its logs or still fenced by the controller".to_owned()
             }
-            BrokerState::Running if broker.log_dirs().iter().any(|dir| dir.failed) => {
+            BrokerState::Running if broker.log_dirs().iter().all(|dir| dir.failed) => {
                 "broker's log directory has failed".to_owned()
             }
             BrokerState::Running => match (stale, broker.image().broker(broker.broker_id())) {

@@ -92,6 +92,9 @@ ROWS = [
     Row("DescribeConfigs", {G: Op.DESCRIBE_CONFIGS}, _configs(32, GROUP)),
     Row("AlterConfigs", {T: Op.ALTER_CONFIGS}, _configs(2, TOPIC)),
     Row("AlterConfigs", {C: Op.ALTER_CONFIGS}, _configs(4, "1", ValidateOnly=True)),
+    Row(
+        "AlterReplicaLogDirs", {C: Op.ALTER}, dict(Dirs=[dict(Path="/none", Topics=[dict(Name=TOPIC, Partitions=[0])])])
+    ),
     Row("DescribeLogDirs", {C: Op.DESCRIBE}, dict(Topics=None), since=3),
     Row("CreatePartitions", {T: Op.ALTER}, dict(Topics=[dict(Name=TOPIC, Count=1, Assignments=None)], **_TIMEOUT)),
     Row("DeleteGroups", {G: Op.DELETE}, dict(GroupsNames=[GROUP])),

@@ -20,7 +20,7 @@ use ottla_metadata::{
 use ottla_records::{BatchBuilder, BatchHeader, decode_records};
 use ottla_storage::testing::MemFiles;
 use ottla_types::{
-    BrokerId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
+    BrokerId, Level, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
 };
 
 use crate::support::controller::FakeController;
@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
     /// In-memory file systems by broker id. Other brokers use a temporary directory.
     pub(crate) memory: BTreeMap<i32, MemFiles>,
     /// The log directories of brokers that start with several, and with one shard.
-    pub(crate) disks: BTreeMap<i32, Vec<MemFiles>>,
+    pub(crate) disks: BTreeMap<i32, Vec<(&'static str, MemFiles)>>,
     /// Limit on queued batches per shard, for brokers started later.
     pub(crate) admission_entries_max: Option<usize>,
     /// Retention check interval, for brokers started later.
@@ -114,8 +114,8 @@ impl Cluster {
         }];
         config.server.threads.shards = 2;
         if let Some(disks) = self.disks.get(&id) {
-            let log_dir = |files: &MemFiles| LogDirConfig {
-                path: "/data".into(),
+            let log_dir = |(path, files): &(&str, MemFiles)| LogDirConfig {
+                path: path.into(),
                 files: Arc::new(files.clone()),
             };
             config.log_dirs = disks.iter().map(log_dir).collect();
@@ -146,6 +146,25 @@ impl Cluster {
         let broker = Broker::start(config).await.unwrap();
         broker.serve_peers(followers, tonic::service::Routes::default());
         self.brokers.insert(id, broker);
+    }
+
+    /// Starts or restarts a broker on these log directories, without waiting for it.
+    pub(crate) async fn start_on_disks(&mut self, id: i32, disks: &[(&'static str, &MemFiles)]) {
+        let levels = [(Level::FEATURE.to_owned(), Level::V2.0)].into();
+        self.controller.apply(Command::UpdateFeatures {
+            levels,
+            validate_only: false,
+        });
+        if self.brokers.contains_key(&id) {
+            self.stop(id).await;
+        }
+        let disks = disks
+            .iter()
+            .map(|(path, files)| (*path, MemFiles::clone(files)));
+        self.disks.insert(id, disks.collect());
+        let dir = self._root.path().join(format!("broker-{id}"));
+        self.dirs.insert(id, dir);
+        self.start_broker(id).await;
     }
 
     pub(crate) async fn wait_running(&self, id: i32) {

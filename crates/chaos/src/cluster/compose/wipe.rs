@@ -10,10 +10,10 @@ use crate::error::{ChaosError, Result};
 
 fn directories(configured: &Configured) -> Vec<&Path> {
     let server = &configured.server;
-    let logs = server.roles.broker.then_some(&*server.log_dir);
+    let logs = server.log_dirs.iter().filter(|_| server.roles.broker);
     let metadata = server.roles.controller.then_some(&*server.metadata_log_dir);
-    let mut directories: Vec<&Path> = logs.into_iter().chain(metadata).collect();
-    directories.dedup();
+    let mut directories: Vec<&Path> = logs.map(|it| &**it).collect();
+    directories.extend(metadata.filter(|it| !directories.contains(it)));
     directories
 }
 

@@ -47,6 +47,8 @@ struct Replica<'a> {
     role: &'static str,
     status: Status,
     size_bytes: Option<i64>,
+    /// The log directory, and the target of a move.
+    location: String,
 }
 
 fn columns<'a>() -> [Column<Replica<'a>>; 5] {
@@ -81,7 +83,16 @@ pub(in crate::pages) async fn show(
     };
     let (reports, dirs) = tokio::join!(Reports::gather(&cx), dirs);
     let reports = reports?;
+    let has_failed_disk = dirs.iter().any(|dir| dir.error.is_some());
+    (cx.failed_disks).get_or_init(|| Vec::from_iter(has_failed_disk.then_some(id)));
     for row in &mut rows {
+        let current = dirs
+            .iter()
+            .filter(|dir| dir.replicas.contains_key(&row.key));
+        let future = dirs
+            .iter()
+            .filter(|dir| dir.future_replicas.contains_key(&row.key));
+        row.location = Vec::from_iter(current.chain(future).map(|dir| &*dir.path)).join(" → ");
         let replica = dirs.iter().find_map(|dir| dir.replicas.get(&row.key));
         row.size_bytes = replica.map(|replica| replica.size_bytes);
         // It is known only now which brokers are unreachable.
@@ -130,6 +141,7 @@ fn replicas_of<'a>(
                     role: replicas::role(cx, state, &id),
                     status: replicas::status(cx, &name, state),
                     size_bytes: None,
+                    location: String::new(),
                 });
             }
         }

@@ -1,0 +1,192 @@
+//! Opens the log directories, and decides which copy counts if several hold one partition (ADR 47).
+//!
+//! # Invariants
+//! * A copy in a directory that the metadata rules out never wins over one that it names (P-61).
+//! * Only the source of an interrupted move is deleted. Any other losing copy becomes a stray (S-20).
+
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+
+use tracing::{error, warn};
+
+use ottla_metadata::Image;
+use ottla_storage::{Disposal, LogDir, LogDirError, OpenedDir};
+use ottla_types::PartitionId;
+
+use super::{Parts, StartError};
+use crate::{
+    config::BrokerConfig,
+    disk::Disks,
+    disk_faults::drop_disk,
+    recovery::{FoundLog, Recovered, hand_to_shards},
+};
+
+/// Opens the log directories and checks their cluster id, or adopts that id if none is configured.
+/// Those with an I/O error are left out, unless all have one.
+pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedDir)>, StartError> {
+    let mut all: Vec<(LogDir, OpenedDir)> = Vec::new();
+    let count = config.log_dirs.len();
+    for dir in std::mem::take(&mut config.log_dirs) {
+        let opened =
+            LogDir::open_one_of(count, &dir.path, config.broker_id, Arc::clone(&dir.files));
+        let (mut log_dir, opened) = match opened {
+            Err(LogDirError::Disk(error)) if config.unusable_dirs.len() + 1 < count => {
+                error!(path = %dir.path.display(), ?error, "log directory cannot be opened, starting without it");
+                config.unusable_dirs.push(dir.path);
+                continue;
+            }
+            opened => opened?,
+        };
+        log_dir.enable_journal(config.journal);
+        if let Some(found) = opened.cluster_id.clone() {
+            let expected = (config.server.cluster_id)
+                .get_or_insert(found.clone())
+                .clone();
+            if expected != found {
+                return Err(StartError::ClusterId { expected, found });
+            }
+        }
+        if let Some((original, _)) = all
+            .iter()
+            .find(|it| it.1.directory_id == opened.directory_id)
+        {
+            return Err(StartError::SameId(dir.path, original.path().to_owned()));
+        }
+        config.log_dirs.push(dir);
+        all.push((log_dir, opened));
+    }
+    Ok(all)
+}
+
+/// Measures the disks and completes the moves that were switching when the last process ended.
+/// Returns the moves that were still copying.
+pub(super) fn prepare(disks: &Disks) -> Vec<(usize, String, PartitionId)> {
+    let mut unfinished = Vec::new();
+    for disk in disks {
+        for other in disks.iter().filter(|it| it.number != disk.number) {
+            if let Err(error) = disk.log_dir.finish_moves_to(&other.log_dir) {
+                warn!(%error, "complete interrupted moves");
+            }
+        }
+        *disk.space.measured.lock() = disk.log_dir.space().ok();
+        let copies = disk.log_dir.list_copies().unwrap_or_default();
+        unfinished.extend(
+            copies
+                .into_iter()
+                .map(|(topic, id)| (disk.number, topic, id)),
+        );
+    }
+    unfinished
+}
+
+impl Parts {
+    /// Hands the logs of several disks to the shards, once the metadata can tell which of them count.
+    /// Returns `None` if the broker cannot start.
+    pub(super) async fn adopt_held_logs(
+        self: &Arc<Self>,
+        mut recovered: Recovered,
+    ) -> Option<Recovered> {
+        if self.disks.len() == 1 {
+            return Some(recovered);
+        }
+        let has_failed = |number: usize| self.disks[number].log_dir.failed();
+        if (0..self.disks.len()).all(has_failed) {
+            return None;
+        }
+        // What such a disk holds is unknown, so the controller must treat it as absent.
+        for number in (0..self.disks.len()).filter(|number| has_failed(*number)) {
+            recovered.held.remove(&number);
+            drop_disk(&self.shared, &self.disks[number], true);
+        }
+        let (image, parts) = (self.current_image().await, Arc::clone(self));
+        let adopt = move || {
+            let mut held = std::mem::take(&mut recovered.held);
+            parts.set_aside_duplicates(&image, &mut held)?;
+            for (number, logs) in held {
+                let disk = (number, &*parts.disks[number].log_dir);
+                hand_to_shards(logs, disk, &parts.shared.router, &mut recovered);
+            }
+            Ok(recovered)
+        };
+        let adopted = self.shared.io_pool.run(adopt).await?;
+        adopted
+            .map_err(|reason| self.shared.start_error.set(reason))
+            .ok()
+    }
+
+    /// Leaves at most one log of each partition in `held`.
+    fn set_aside_duplicates(
+        &self,
+        image: &Image,
+        held: &mut BTreeMap<usize, Vec<FoundLog>>,
+    ) -> Result<(), String> {
+        let mut holders: BTreeMap<(PartitionId, Arc<str>), Vec<usize>> = BTreeMap::new();
+        for (number, logs) in held.iter() {
+            for (topic, id, _) in logs {
+                holders
+                    .entry((*id, Arc::clone(topic)))
+                    .or_default()
+                    .push(*number);
+            }
+        }
+        let mut winners = BTreeMap::new();
+        for ((id, topic), disks) in holders.into_iter().filter(|(_, disks)| disks.len() > 1) {
+            let Some(winner) = self.winner(image, id, &disks) else {
+                let path =
+                    |number: &usize| self.disks[*number].log_dir.path().display().to_string();
+                return Err(format!(
+                    "partition {topic}-{} is in several log directories ({}), and nothing shows which \
+                     copy is current: move the others out of the log directories",
+                    id.partition,
+                    Vec::from_iter(disks.iter().map(path)).join(", ")
+                ));
+            };
+            winners.insert(id, winner);
+        }
+        for (number, logs) in held {
+            let log_dir = &self.disks[*number].log_dir;
+            let loses = |(_, id, _): &mut FoundLog| winners.get(id).is_some_and(|it| it != number);
+            for (topic, id, opened) in logs.extract_if(.., loses) {
+                if let Ok(Some((log, _))) = opened {
+                    log_dir.release_log(*log);
+                }
+                // Without the rename, the next start could no longer tell the copies apart.
+                match log_dir.dispose(&topic, id, Disposal::KeepAsStray) {
+                    Err(error) if !log_dir.failed() => {
+                        return Err(format!(
+                            "cannot set aside an outdated copy of {topic}-{}: {error}",
+                            id.partition
+                        ));
+                    }
+                    Ok(_) | Err(_) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the one of `disks` whose copy of a partition counts, or `None` if several may.
+    fn winner(&self, image: &Image, id: PartitionId, disks: &[usize]) -> Option<usize> {
+        let broker_id = self.shared.config.broker_id;
+        let opened = |number: &usize| &self.disks[*number].opened;
+        let record = image
+            .partition(id)
+            .filter(|it| it.replicas.contains(&broker_id));
+        let mut current = Vec::new();
+        if let Some(record) = record {
+            let awaited = record.awaited_directories(broker_id);
+            let may_count = |number: &&usize| {
+                awaited.is_none_or(|it| it.contains(&opened(number).directory_id))
+            };
+            current.extend(disks.iter().filter(may_count));
+        }
+        match current[..] {
+            // No copy will be served as it is.
+            [] => disks
+                .iter()
+                .copied()
+                .min_by_key(|it| Reverse(opened(it).recorded_broker_epoch)),
+            [only] => Some(only),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Chooses the disks of new replicas, and holds the moves that were asked for (ADR 47).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use ottla_metadata::{ConfigResource, Image};
+use ottla_types::{Offset, PartitionId, PartitionIndex};
+
+use crate::{config::BrokerConfig, disk::Disk};
+
+/// A replica that should be on another disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Move {
+    pub(crate) target: usize,
+    /// Whether the broker chose the move itself, to balance its disks.
+    pub(crate) is_automatic: bool,
+    /// The size and end of the copy so far.
+    pub(crate) size_bytes: u64,
+    pub(crate) end_offset: Offset,
+}
+
+impl Move {
+    pub(crate) fn to(target: usize) -> Move {
+        Move {
+            target,
+            ..Move::default()
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Wishes {
+    pub(crate) moves: BTreeMap<PartitionId, Move>,
+    /// The disks that were asked for replicas which are not on this broker yet.
+    pub(crate) awaited: BTreeMap<(String, PartitionIndex), usize>,
+    /// Replicas that an operator has placed, and that balancing leaves alone.
+    pub(crate) pinned: BTreeSet<PartitionId>,
+}
+
+#[derive(Default)]
+pub(crate) struct DiskChoice {
+    pub(crate) wishes: Mutex<Wishes>,
+    pub(crate) wishes_changed: Notify,
+    /// How many new replicas each disk is owed.
+    credits: Mutex<Vec<f64>>,
+}
+
+impl DiskChoice {
+    /// Returns the disk for a new replica: the one that was asked for, or one by free space.
+    pub(crate) fn for_new(
+        &self,
+        (config, image): (&BrokerConfig, &Image),
+        disks: &[Arc<Disk>],
+        id: PartitionId,
+    ) -> usize {
+        // The replica must exist somewhere, so only the worst disks are ruled out.
+        let drawbacks = |disk: &Disk| {
+            let is_cordoned = is_cordoned(config, image, disk.log_dir.path());
+            (disk.log_dir.failed(), is_cordoned, !disk.accepts_logs())
+        };
+        let drawbacks = Vec::from_iter(disks.iter().map(|disk| drawbacks(disk)));
+        let is_fit = |number: &usize| drawbacks.get(*number) == drawbacks.iter().min();
+        let topic = image.topic_name(id.topic_id).unwrap_or_default();
+        let key = (topic.to_owned(), id.partition);
+        let asked = self.wishes.lock().awaited.get(&key).copied();
+        asked.filter(is_fit).unwrap_or_else(|| {
+            let free =
+                |disk: &Arc<Disk>| disk.space.measured.lock().map_or(0, |it| it.usable_bytes);
+            let weight = |disk: &Arc<Disk>| is_fit(&disk.number).then(|| free(disk).max(1));
+            take_turn(
+                &mut self.credits.lock(),
+                &Vec::from_iter(disks.iter().map(weight)),
+            )
+        })
+    }
+}
+
+/// Picks among the disks with a weight, so that over time each is picked in proportion to it. Always
+/// taking the emptiest would put a whole new topic on one disk.
+fn take_turn(credits: &mut Vec<f64>, weights: &[Option<u64>]) -> usize {
+    credits.resize(weights.len(), 0.0);
+    let total: f64 = weights.iter().flatten().map(|it| *it as f64).sum();
+    let mut best: Option<usize> = None;
+    for (number, weight) in weights.iter().enumerate() {
+        if let Some(weight) = weight {
+            credits[number] += *weight as f64 / total;
+            best = best
+                .filter(|best| credits[*best] >= credits[number])
+                .or(Some(number));
+        }
+    }
+    let best = best.unwrap_or(0);
+    credits[best] -= 1.0;
+    best
+}
+
+/// Returns whether `cordoned.log.dirs` names the directory (KIP-1066).
+pub(crate) fn is_cordoned(config: &BrokerConfig, image: &Image, path: &Path) -> bool {
+    let own = image.configs_of(&ConfigResource::Broker(config.broker_id));
+    config.server.is_cordoned(own, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_is_spread_in_proportion_to_free_space() {
+        let (mut credits, mut counts) = (Vec::new(), [0; 3]);
+        let weights = [Some(100), None, Some(300)];
+        assert_eq!(take_turn(&mut Vec::new(), &weights), 2);
+        for _ in 0..8 {
+            counts[take_turn(&mut credits, &weights)] += 1;
+        }
+        assert_eq!(counts, [2, 0, 6]);
+        // A disk that was left out has no claim to make up for it.
+        let turns = [(); 3].map(|()| take_turn(&mut credits, &[Some(1); 3]));
+        assert_eq!(turns, [0, 1, 2]);
+    }
+}

@@ -1,0 +1,188 @@
+//! Tells the controller which replicas a failed, absent, full or stalled disk affects (ADR 47).
+//!
+//! The reports are the difference between the local state and the metadata image, so a report that
+//! is lost or outdated is simply made again. Conditions of all disks go into the heartbeat instead.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
+
+use tracing::{error, info, warn};
+
+use ottla_metadata::{
+    Command, DiskFault, Image, PartitionRecord, ReplicaCondition, ReportedReplicas,
+};
+
+use crate::{
+    disk::{Disk, Disks},
+    handle::Shared,
+    mailbox::Input,
+};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long to wait for a change of the disks while the metadata has no mark of this broker.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Waits for the log directory to fail, then notifies the controller and the shards.
+pub(crate) async fn watch_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
+    disk.failed.notified().await;
+    let (directory_id, path) = (disk.opened.directory_id, disk.log_dir.path().display());
+    error!(%directory_id, %path, "log directory failed");
+    if shared.any_disk(|it| !it.log_dir.failed()) {
+        drop_disk(&shared, &disk, false);
+    } else {
+        shared.link.report_offline_directory(directory_id);
+    }
+    (shared.router).post_all(|| Input::DirectoryFailed { disk: disk.number });
+}
+
+/// Goes on without a failed disk. With `now`, registers again for that.
+pub(crate) fn drop_disk(shared: &Shared, disk: &Disk, now: bool) {
+    shared.link.drop_directory(disk.opened.directory_id, now);
+    disk.is_dropped.store(true, SeqCst);
+    on_disk_changed(shared);
+}
+
+/// Reports a change of a disk's condition. The whole broker is affected only if all disks are.
+pub(crate) fn on_disk_changed(shared: &Shared) {
+    let _in_order = shared.disk_reports.lock();
+    let has_good_disk = shared.any_disk(|it| !it.is_dropped.load(SeqCst) && !it.is_impaired());
+    shared.link.set_no_space(!has_good_disk);
+    shared.disk_changed.notify_one();
+}
+
+/// Keeps the metadata's marks of this broker's replicas true.
+pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
+    let (clock, link) = (&shared.clock, &shared.link);
+    let has_several = disks.len() > 1;
+    loop {
+        link.fed().await;
+        let has_marks = |image: &Image| {
+            let mut own = image.partitions_of(shared.config.broker_id);
+            own.any(|(_, record)| record.disk_faults.contains_key(&shared.config.broker_id))
+        };
+        let is_marked = has_marks(&link.metadata().load());
+        if !has_several && !is_marked {
+            return; // Only a start with fewer directories marks the replicas of a single disk.
+        }
+        let index = link.metadata().load().index;
+        if !report(&shared, &disks).await {
+            clock.sleep(RETRY_DELAY).await;
+            continue;
+        }
+        let is_troubled = is_marked
+            || disks
+                .iter()
+                .any(|it| it.is_impaired() || it.is_dropped.load(SeqCst));
+        let epoch = link.broker_epoch();
+        let has_news =
+            |image: &Image| image.index > index && (is_troubled || link.broker_epoch() != epoch);
+        let news = async {
+            link.metadata().until(has_news).await;
+            // Each round visits every partition.
+            clock.sleep(RETRY_DELAY).await;
+        };
+        tokio::select! {
+            biased;
+            () = shared.disk_changed.notified() => {}
+            () = news => {}
+            () = clock.sleep(IDLE_INTERVAL) => {}
+        }
+    }
+}
+
+/// Sends what the metadata does not show yet. Returns whether there was nothing.
+async fn report(shared: &Shared, disks: &Disks) -> bool {
+    let (link, broker_id) = (&shared.link, shared.config.broker_id);
+    // In this order, the image has every replica that was placed on a disk before it failed.
+    let dropped = Vec::from_iter(disks.iter().map(|disk| disk.is_dropped.load(SeqCst)));
+    let image = link.metadata().load_full();
+    let own = image.broker(broker_id);
+    let Some(own) = own.filter(|own| Some(own.epoch) == link.broker_epoch()) else {
+        return false;
+    };
+    if disks.iter().all(|disk| disk.log_dir.failed()) {
+        return true;
+    }
+    let is_unreported = |disk: &&Arc<Disk>| {
+        dropped[disk.number] && own.directory_ids.contains(&disk.opened.directory_id)
+    };
+    let failure = disks.iter().find(is_unreported);
+    let failure = failure.map(|disk| ReplicaCondition::Failed(disk.opened.directory_id));
+    if failure.is_none() {
+        // A log that a shard has yet to adopt must not count as lost.
+        shared.wait_for_shards().await;
+    }
+    let mut reports: BTreeMap<_, ReportedReplicas> = failure
+        .map(|it| (it, BTreeMap::new()))
+        .into_iter()
+        .collect();
+    let hosted = shared.registry.all();
+    for (id, record) in image.partitions_of(broker_id) {
+        let disk = hosted.get(&id).map(|handle| &*disks[handle.disk()]);
+        let condition = match failure {
+            Some(_) => failure.filter(|_| disk.is_none_or(|disk| disk.log_dir.failed())),
+            None => condition(shared, record, disk, &dropped),
+        };
+        if let Some(condition) = condition {
+            let partitions = reports.entry(condition).or_default().entry(id.topic_id);
+            partitions
+                .or_default()
+                .push((id.partition, record.partition_epoch));
+        }
+    }
+    let is_done = reports.is_empty();
+    for (condition, replicas) in reports {
+        let count: usize = replicas.values().map(Vec::len).sum();
+        let command = Command::ReportReplicas {
+            broker_id,
+            broker_epoch: own.epoch,
+            condition,
+            replicas,
+        };
+        let deadline = shared.clock.instant() + REQUEST_TIMEOUT;
+        match link.execute(command, deadline).await {
+            Ok((index, _)) => {
+                info!(
+                    ?condition,
+                    replicas = count,
+                    "reported replicas to the controller"
+                );
+                let applied = link.metadata().until(|image| image.index >= index);
+                let _ = shared.clock.timeout_at(deadline, applied).await;
+            }
+            Err(error) => warn!(%error, ?condition, "report replicas to the controller"),
+        }
+    }
+    is_done
+}
+
+/// Returns what to report about a replica that is open on `disk`, or not at all.
+fn condition(
+    shared: &Shared,
+    record: &PartitionRecord,
+    disk: Option<&Disk>,
+    dropped: &[bool],
+) -> Option<ReplicaCondition> {
+    let fault = record.disk_faults.get(&shared.config.broker_id);
+    let lost = record.leader.map(|_| ReplicaCondition::Lost);
+    let Some(disk) = disk else {
+        return lost.filter(|_| record.is_offline_on(shared.config.broker_id));
+    };
+    let id = disk.opened.directory_id;
+    match fault {
+        // The shard lets go of the replica when it sees the mark.
+        Some(DiskFault::Offline { .. }) if disk.log_dir.failed() => None,
+        _ if disk.log_dir.failed() => dropped[disk.number].then_some(ReplicaCondition::Failed(id)),
+        Some(DiskFault::Offline { directories, .. }) if directories.contains(&id) => {
+            Some(ReplicaCondition::Found(id))
+        }
+        // An outdated log is of use only to a follower.
+        Some(DiskFault::Offline { .. }) => lost,
+        Some(DiskFault::Full) => (!disk.is_impaired()).then_some(ReplicaCondition::Writable),
+        None => (disk.is_impaired() && dropped.len() > 1).then_some(ReplicaCondition::Full),
+    }
+}

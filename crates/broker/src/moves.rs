@@ -1,0 +1,352 @@
+//! Moves replicas between the broker's disks, on request and to balance them (ADR 47).
+//!
+//! Copying runs on the target's flush pool while the replica serves as usual. Its shard then copies
+//! the last records and switches in one step, so the replica never leaves the ISR.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::sync::oneshot;
+use tracing::{error, info, warn};
+
+use ottla_storage::{LogCopy, LogDirError};
+use ottla_types::{MonotonicMs, PartitionId};
+
+use crate::{
+    disk::{Disk, Disks, Writer},
+    disk_balance::{DiskUse, next_move},
+    disk_choice::{Move, is_cordoned},
+    handle::Shared,
+    mailbox::{Input, Switch},
+    throttle,
+    view::PartitionHandle,
+};
+
+const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+const AUTOMATIC_BYTES_PER_SECOND: usize = 32 << 20;
+const STEP_BYTES: usize = 1 << 20;
+/// Moves that take turns. More than one, so that a log which grows faster than it is copied does not
+/// hold up all others.
+const CONCURRENT_MAX: usize = 2;
+const PAUSE: Duration = Duration::from_millis(200);
+/// A move is given up after this many errors in a row. One may just be a concurrent truncation.
+const FAILURES_MAX: u32 = 25;
+/// How long fetches may go on reading a source after the switch.
+const PURGE_DELAY_MS: u64 = 2_000;
+/// The time without a move before the disks are compared, which lets their free space settle.
+const BALANCE_DELAY_MS: u64 = 10_000;
+
+struct Running {
+    target: Arc<Disk>,
+    /// `None` only if a job that had it was lost.
+    copy: Option<LogCopy>,
+    failures: u32,
+}
+
+struct Mover {
+    shared: Arc<Shared>,
+    disks: Arc<Disks>,
+    running: BTreeMap<PartitionId, Running>,
+    /// Bytes that were copied and that the throttle has not yet waited for.
+    debt_bytes: u64,
+    /// When to remove the sources of completed moves, by disk.
+    purges: BTreeMap<usize, MonotonicMs>,
+    balance_at: MonotonicMs,
+}
+
+/// Runs the moves, beginning with `unfinished`: the copies that an earlier process left on each disk.
+pub(crate) async fn run(
+    shared: Arc<Shared>,
+    disks: Arc<Disks>,
+    unfinished: Vec<(usize, String, PartitionId)>,
+) {
+    shared.link.fed().await;
+    shared.wait_for_shards().await;
+    let mut mover = Mover {
+        balance_at: shared.clock.now().plus_ms(BALANCE_DELAY_MS),
+        shared,
+        disks,
+        running: BTreeMap::new(),
+        debt_bytes: 0,
+        purges: BTreeMap::new(),
+    };
+    for (target, topic, id) in unfinished {
+        let disk = &mover.disks[target];
+        let mut copy = disk.log_dir.begin_copy(&topic, id);
+        disk.flush_pool.run(move || copy.discard()).await;
+        let mut wishes = mover.shared.disk_choice.wishes.lock();
+        wishes.moves.entry(id).or_insert(Move::to(target));
+    }
+    loop {
+        let mut is_busy = false;
+        for (handle, wish) in mover.reconcile().await {
+            is_busy |= mover.advance(&handle, wish).await;
+        }
+        mover.purge_sources();
+        mover.balance();
+        if !is_busy {
+            let Shared {
+                clock, disk_choice, ..
+            } = &*mover.shared;
+            let pause = if mover.running.is_empty() {
+                5 * PAUSE
+            } else {
+                PAUSE
+            };
+            let changed = disk_choice.wishes_changed.notified();
+            let _ = clock.timeout_at(clock.instant() + pause, changed).await;
+        }
+    }
+}
+
+impl Mover {
+    /// Begins and ends copies to match the wishes. Returns the moves whose turn it is.
+    async fn reconcile(&mut self) -> Vec<(Arc<PartitionHandle>, Move)> {
+        let wanted = self.wanted();
+        let is_wanted = |(id, running): &(PartitionId, Running)| {
+            wanted
+                .get(id)
+                .is_some_and(|(_, wish)| wish.target == running.target.number)
+        };
+        let ended: BTreeMap<_, _>;
+        (self.running, ended) = std::mem::take(&mut self.running)
+            .into_iter()
+            .partition(is_wanted);
+        for Running { target, copy, .. } in ended.into_values() {
+            if let Some(mut copy) = copy.filter(|_| !target.log_dir.failed())
+                && let Some(Err(error)) = target.flush_pool.run(move || copy.discard()).await
+            {
+                warn!(%error, "remove the copy of a cancelled move");
+            }
+        }
+        for (id, (handle, wish)) in &wanted {
+            if !self.running.contains_key(id) {
+                let target = Arc::clone(&self.disks[wish.target]);
+                let mut copy = target.log_dir.begin_copy(&handle.topic, *id);
+                info!(topic = %handle.topic, partition = %id.partition, to = %target.log_dir.path().display(),
+                    automatic = wish.is_automatic, "moving replica");
+                // The directory lets a restart resume the move. The first step reports any error.
+                let create = move || (copy.create(), copy).1;
+                let copy = target.flush_pool.run(create).await;
+                self.running.insert(
+                    *id,
+                    Running {
+                        target,
+                        copy,
+                        failures: 0,
+                    },
+                );
+            }
+        }
+        let is_responsive = |(handle, wish): &(Arc<PartitionHandle>, Move)| {
+            !self.disks[handle.disk()].space.stalled() && !self.disks[wish.target].space.stalled()
+        };
+        wanted
+            .into_values()
+            .filter(is_responsive)
+            .take(CONCURRENT_MAX)
+            .collect()
+    }
+
+    /// Drops the wishes that are fulfilled or impossible, and returns the others.
+    fn wanted(&self) -> BTreeMap<PartitionId, (Arc<PartitionHandle>, Move)> {
+        let (shared, image) = (&self.shared, self.shared.image.load_full());
+        let wishes = &mut *shared.disk_choice.wishes.lock();
+        wishes.awaited.retain(|(topic, partition), target| {
+            let id = image.topic_ids.get(topic).map(|&topic_id| PartitionId {
+                topic_id,
+                partition: *partition,
+            });
+            let arrived = id.filter(|id| shared.registry.contains(*id));
+            wishes
+                .moves
+                .extend(arrived.map(|id| (id, Move::to(*target))));
+            wishes.pinned.extend(arrived);
+            arrived.is_none()
+        });
+        let mut wanted = BTreeMap::new();
+        wishes.moves.retain(|id, wish| {
+            let handle = shared.registry.get(*id);
+            let Some(handle) = handle.filter(|it| it.disk() != wish.target) else {
+                return false;
+            };
+            let target = &self.disks[wish.target];
+            let reason = if target.log_dir.failed() || handle.view.load().failed {
+                "a log directory has failed"
+            } else if target.space.is_blocked(Writer::Producer) {
+                "the target is full"
+            } else if is_cordoned(&shared.config, &image, target.log_dir.path()) {
+                "the target is cordoned"
+            } else if self.running.get(id).is_some_and(|it| it.failures >= FAILURES_MAX) {
+                "the log cannot be copied"
+            } else {
+                wanted.insert(*id, (handle, *wish));
+                return true;
+            };
+            error!(topic = %handle.topic, partition = %id.partition, reason, "gave up moving replica");
+            shared.metrics.abandoned_moves.inc();
+            if wish.is_automatic {
+                wishes.pinned.insert(*id);
+            }
+            false
+        });
+        wanted
+    }
+
+    /// Waits for the throttle, or does one step of a move. Returns false if nothing progressed.
+    async fn advance(&mut self, handle: &PartitionHandle, wish: Move) -> bool {
+        let (shared, id) = (Arc::clone(&self.shared), handle.id);
+        let rate = throttle::rate(&shared.image.load(), shared.config.broker_id, RATE);
+        let rate = rate.or(wish.is_automatic.then_some(AUTOMATIC_BYTES_PER_SECOND));
+        if rate == Some(0) {
+            return false;
+        }
+        if let Some(rate) = rate.map(|it| it as u64).filter(|_| self.debt_bytes > 0) {
+            // Wait in short steps, so that a new rate or a cancellation applies at once.
+            let bytes = self.debt_bytes.min(rate.div_ceil(5));
+            self.debt_bytes -= bytes;
+            shared
+                .clock
+                .sleep(Duration::from_secs_f64(bytes as f64 / rate as f64))
+                .await;
+            if self.debt_bytes > 0 {
+                return true;
+            }
+        }
+        let bytes_max = rate.map_or(STEP_BYTES, |rate| rate.div_ceil(5).min(STEP_BYTES));
+        let Some(mut running) = self.running.remove(&id) else {
+            return false;
+        };
+        let source = handle.disk();
+        let result = self.step(handle, &mut running, bytes_max as u64).await;
+        if handle.disk() != source {
+            info!(topic = %handle.topic, partition = %id.partition,
+                to = %running.target.log_dir.path().display(), "moved replica");
+            shared.metrics.completed_moves.inc();
+            (self.purges)
+                .entry(source)
+                .or_insert(shared.clock.now().plus_ms(PURGE_DELAY_MS));
+            return true;
+        }
+        running.failures = if result.is_ok() {
+            0
+        } else {
+            running.failures + 1
+        };
+        if let (Err(error), 1 | FAILURES_MAX) = (&result, running.failures) {
+            warn!(topic = %handle.topic, partition = %id.partition, ?error, "copy replica");
+        }
+        self.running.insert(id, running);
+        if result.is_err() {
+            shared.clock.sleep(PAUSE).await;
+        }
+        result.unwrap_or(false)
+    }
+
+    /// Copies more, and switches if the copy has caught up. Returns whether more is left to copy.
+    async fn step(
+        &mut self,
+        handle: &PartitionHandle,
+        running: &mut Running,
+        bytes_max: u64,
+    ) -> Result<bool, LogDirError> {
+        let (shared, id, target) = (&self.shared, handle.id, Arc::clone(&running.target));
+        let begin = || target.log_dir.begin_copy(&handle.topic, id);
+        let (mut copy, view) = (
+            running.copy.take().unwrap_or_else(begin),
+            handle.view.load(),
+        );
+        if let Some(log) = view.reader.clone().filter(|_| !view.is_unwritten) {
+            let step = move || (copy.step(&log, bytes_max), copy.end_offset(&log), copy);
+            let Some((stepped, end_offset, returned)) = target.flush_pool.run(step).await else {
+                return Ok(false);
+            };
+            if let Some(wish) = shared.disk_choice.wishes.lock().moves.get_mut(&id) {
+                (wish.size_bytes, wish.end_offset) = (returned.size_bytes(), end_offset);
+            }
+            let (bytes, is_complete) = stepped.as_ref().map_or((0, false), |it| *it);
+            self.debt_bytes = bytes;
+            shared.metrics.moved_bytes.add(bytes);
+            target
+                .space
+                .on_appended(usize::try_from(bytes).unwrap_or(0));
+            if !is_complete {
+                running.copy = Some(returned);
+                return Ok(stepped.map(|_| true)?);
+            }
+            copy = returned;
+        }
+        let (reply, response) = oneshot::channel();
+        let switch = Switch {
+            id,
+            target: target.number,
+            copy,
+            reply,
+        };
+        shared.router.of(id).post(Input::Switch(Box::new(switch)));
+        let Ok((copy, result)) = response.await else {
+            return Ok(false);
+        };
+        running.copy = Some(copy);
+        result.map(|()| false)
+    }
+
+    fn purge_sources(&mut self) {
+        let now = self.shared.clock.now();
+        self.purges.retain(|number, due| {
+            if *due <= now {
+                self.disks[*number].purge_due.notify_one();
+            }
+            *due > now
+        });
+    }
+
+    /// Starts one move if the disks are used unevenly and no other move is under way.
+    fn balance(&mut self) {
+        let (shared, now) = (&self.shared, self.shared.clock.now());
+        let is_moving = !self.running.is_empty() || !self.purges.is_empty();
+        if !is_moving && now < self.balance_at {
+            return;
+        }
+        self.balance_at = now.plus_ms(BALANCE_DELAY_MS);
+        if is_moving {
+            return;
+        }
+        let (image, all) = (shared.image.load_full(), shared.registry.all());
+        let mut wishes = shared.disk_choice.wishes.lock();
+        wishes.pinned.retain(|id| all.contains_key(id));
+        let describe = |disk: &Arc<Disk>| {
+            let is_usable = !disk.log_dir.failed() && !disk.space.stalled();
+            let space = disk.space.measured.lock().filter(|_| is_usable)?;
+            let replicas = all
+                .values()
+                .filter(|it| it.disk() == disk.number && !wishes.pinned.contains(&it.id));
+            // A replica outside the ISR is being filled, so its size says little.
+            let is_in_sync = |id| {
+                image
+                    .partition(id)
+                    .is_some_and(|it| it.isr.contains(&shared.config.broker_id))
+            };
+            let replicas = replicas.filter(|it| is_in_sync(it.id));
+            Some(DiskUse {
+                number: disk.number,
+                space,
+                accepts_logs: disk.accepts_logs()
+                    && !is_cordoned(&shared.config, &image, disk.log_dir.path()),
+                replicas: replicas
+                    .map(|it| (it.view.load().size_bytes, it.id))
+                    .collect(),
+            })
+        };
+        let disks = Vec::from_iter(self.disks.iter().filter_map(describe));
+        if let Some((id, target)) =
+            next_move(&disks, shared.config.server.storage.imbalance_percent_max)
+        {
+            let wish = Move {
+                is_automatic: true,
+                ..Move::to(target)
+            };
+            wishes.moves.entry(id).or_insert(wish);
+            shared.disk_choice.wishes_changed.notify_one();
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Tests of a broker that loses one of its two disks (P-60, P-61).
+
+use std::collections::BTreeMap;
+
+use crate::support::cluster::{Cluster, partition, read_all, wait_for};
+use ottla_broker::Reader;
+use ottla_metadata::{Command, CreateTopic, ElectLeaders, ElectionKind, PartitionRecord};
+use ottla_storage::testing::{Faults, MemFiles};
+use ottla_types::{BrokerId, PartitionId, TopicId};
+
+pub(crate) const ONE: BrokerId = BrokerId(1);
+
+/// Broker 1 on `/a` and `/b`, and broker 2 on one disk.
+pub(crate) struct Rig {
+    pub(crate) cluster: Cluster,
+    pub(crate) a: MemFiles,
+    pub(crate) b: MemFiles,
+}
+
+impl Rig {
+    pub(crate) async fn start() -> Rig {
+        let [a, b, other] = [1, 2, 3].map(MemFiles::with_seed);
+        let mut rig = Rig {
+            cluster: Cluster::start(0).await,
+            a,
+            b,
+        };
+        rig.cluster.start_on_disks(2, &[("/data", &other)]).await;
+        rig.restart(&[("/a", &rig.a.clone()), ("/b", &rig.b.clone())])
+            .await;
+        rig.cluster.wait_running(2).await;
+        rig
+    }
+
+    pub(crate) async fn restart(&mut self, disks: &[(&'static str, &MemFiles)]) {
+        self.cluster.start_on_disks(1, disks).await;
+        self.cluster.wait_running(1).await;
+    }
+
+    /// Creates a topic with one partition and one record, whose replica on broker 1 is at `path`.
+    pub(crate) async fn create(&self, name: &str, replicas: &[i32], path: &str) -> PartitionId {
+        self.cluster
+            .handle(1)
+            .move_replica(name, 0, path)
+            .unwrap_err();
+        let topic_id = TopicId::new(uuid::Uuid::new_v4()).unwrap();
+        let configs = [("min.insync.replicas", "1"), ("segment.bytes", "2000")];
+        let topics = vec![CreateTopic {
+            name: name.to_owned(),
+            topic_id,
+            partitions: None,
+            replication_factor: None,
+            assignments: BTreeMap::from([(0, replicas.iter().copied().map(BrokerId).collect())]),
+            configs: configs
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .into(),
+            seed: 0,
+            owner: String::new(),
+        }];
+        (self.cluster.controller).apply(Command::CreateTopics {
+            topics,
+            validate_only: false,
+        });
+        let id = partition(topic_id, 0);
+        self.cluster.produce_all(id, "first").await;
+        self.cluster.wait_in_sync(id, replicas.len()).await;
+        assert_eq!(self.path_of(id).as_deref(), Some(path));
+        id
+    }
+
+    pub(crate) fn path_of(&self, id: PartitionId) -> Option<String> {
+        let dir = self.cluster.handle(1).partition_dir(id)?;
+        Some(dir.parent()?.display().to_string())
+    }
+
+    pub(crate) fn record(&self, id: PartitionId) -> PartitionRecord {
+        self.cluster
+            .controller
+            .image()
+            .partition(id)
+            .cloned()
+            .unwrap()
+    }
+
+    pub(crate) async fn values(&self, id: PartitionId) -> Vec<String> {
+        read_all(
+            &self.cluster.leader(id).await,
+            id,
+            Reader::Consumer { rack: None },
+        )
+        .await
+    }
+
+    async fn wait_rebuilt(&self, id: PartitionId) {
+        wait_for("the rebuild", || self.path_of(id).as_deref() == Some("/a")).await;
+        self.cluster.wait_in_sync(id, 2).await;
+    }
+}
+
+pub(crate) fn has_path(disk: &MemFiles, part: &str) -> bool {
+    (disk.paths("/".as_ref()).iter()).any(|path| path.to_string_lossy().contains(part))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p60_a_failed_disk_is_replaced_by_the_other_and_loses_when_it_returns() {
+    let mut rig = Rig::start().await;
+    let healthy = rig.create("healthy", &[1, 2], "/a").await;
+    let shared = rig.create("shared", &[1, 2], "/b").await;
+    let only = rig.create("only", &[1], "/b").await;
+    let before = rig.record(healthy);
+    rig.b.set_faults(Faults {
+        fail_writes: true,
+        ..Faults::default()
+    });
+    rig.cluster.produce_all(shared, "second").await;
+    rig.wait_rebuilt(shared).await;
+    assert_eq!(rig.record(healthy), before);
+    assert!(rig.cluster.handle(1).is_ready());
+    assert!(rig.record(only).leader.is_none() && !has_path(&rig.a, "only-0"));
+
+    // Broker 1 alone gets this record, so its rebuilt log must win.
+    rig.cluster.stop(2).await;
+    rig.cluster.produce_all(shared, "third").await;
+    let (a, b) = (rig.a.clone(), rig.b.after_kill());
+    rig.restart(&[("/b", &b), ("/a", &a)]).await;
+    assert_eq!(rig.values(shared).await, ["first", "second", "third"]);
+    assert_eq!(rig.values(only).await, ["first"]);
+    let strays = rig.cluster.handle(1).list_strays().await.unwrap();
+    assert_eq!(
+        Vec::from_iter(strays.iter().map(|it| &it.topic)),
+        ["shared"]
+    );
+    assert!(has_path(&b, "-stray/"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p61_a_dropped_empty_or_unreadable_directory_makes_no_empty_leader() {
+    let mut rig = Rig::start().await;
+    let healthy = rig.create("healthy", &[1], "/a").await;
+    let shared = rig.create("shared", &[1, 2], "/b").await;
+    let only = rig.create("only", &[1], "/b").await;
+    let (a, b, empty) = (rig.a.clone(), rig.b.clone(), MemFiles::with_seed(9));
+    let broken = MemFiles::new();
+    broken.set_faults(Faults {
+        fail_writes: true,
+        ..Faults::default()
+    });
+    for disks in [
+        &[("/a", &a)][..],
+        &[("/a", &a), ("/b", &empty)],
+        &[("/b", &broken), ("/a", &a)],
+    ] {
+        rig.restart(disks).await;
+        assert_eq!(rig.values(healthy).await, ["first"]);
+        rig.wait_rebuilt(shared).await;
+        assert!(rig.record(only).leader.is_none());
+        assert!(!has_path(&a, "only-0") && !has_path(&empty, "only-0"));
+    }
+    assert!(rig.cluster.handle(1).log_dirs()[1].failed);
+    rig.restart(&[("/a", &a), ("/b", &b)]).await;
+    assert_eq!(rig.values(only).await, ["first"]);
+    assert_eq!(rig.record(only).last_unclean_epoch, None);
+
+    rig.restart(&[("/a", &a)]).await;
+    let partitions = Some(vec![("only".to_owned(), only.partition)]);
+    let request = ElectLeaders {
+        kind: ElectionKind::Unclean,
+        partitions,
+    };
+    rig.cluster
+        .controller
+        .apply(Command::ElectLeaders { request });
+    assert_eq!(rig.values(only).await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
+    let rig = Rig::start().await;
+    let healthy = rig.create("healthy", &[1, 2], "/a").await;
+    let full = rig.create("full", &[1, 2], "/b").await;
+    rig.b.set_faults(Faults {
+        space_left: Some(0),
+        ..Faults::default()
+    });
+    rig.cluster.produce_all(full, "second").await;
+    assert_eq!(
+        [healthy, full].map(|id| rig.record(id).leader),
+        [Some(ONE), Some(BrokerId(2))]
+    );
+    assert!(!rig.cluster.controller.image().brokers[&ONE].no_space);
+    rig.b.set_faults(Faults::default());
+    wait_for("the end of the mark", || {
+        rig.record(full).disk_faults.is_empty()
+    })
+    .await;
+    rig.cluster.wait_in_sync(full, 2).await;
+}

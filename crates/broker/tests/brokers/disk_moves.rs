@@ -1,0 +1,131 @@
+//! Tests of moves between the disks of a running broker (S-40).
+
+use crate::disk_faults::{ONE, Rig, has_path};
+use crate::support::cluster::{entry, soon, wait_for};
+use ottla_broker::{Acks, MoveError};
+use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource};
+
+const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+async fn configure(rig: &Rig, key: &str, value: &str) {
+    let alteration = ConfigAlteration {
+        resource: ConfigResource::Broker(ONE),
+        ops: vec![(key.to_owned(), AlterConfigOp::Set(value.to_owned()))],
+    };
+    let command = Command::AlterConfigs {
+        alterations: vec![alteration],
+        validate_only: false,
+    };
+    let (index, _) = rig.cluster.controller.apply(command);
+    assert!(rig.cluster.handle(1).wait_for_image(index, soon()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn s40_leader_and_follower_move_under_load_without_an_error_or_isr_change() {
+    let rig = Rig::start().await;
+    for (name, replicas) in [("led", [1, 2]), ("followed", [2, 1])] {
+        let id = rig.create(name, &replicas, "/a").await;
+        let (before, leader) = (rig.record(id), rig.cluster.leader(id).await);
+        let send = |sequence: i32| {
+            let batch = entry(id, &sequence.to_string(), Some((7, 0, sequence)));
+            leader.produce(vec![batch], Acks::All, soon())
+        };
+        let (mut sent, deadline) = (0, soon());
+        for path in ["/b", "/a", "/b"] {
+            rig.cluster.handle(1).move_replica(name, 0, path).unwrap();
+            let mut is_moved = false;
+            while !is_moved {
+                assert!(tokio::time::Instant::now() < deadline);
+                is_moved = rig.path_of(id).as_deref() == Some(path);
+                for pending in [send(sent), send(sent + 1), send(sent + 2)] {
+                    pending.await.remove(0).unwrap();
+                }
+                sent += 3;
+            }
+        }
+        assert_eq!(rig.record(id), before);
+        if name == "followed" {
+            rig.cluster.wait_in_sync(id, 2).await;
+            continue;
+        }
+        send(sent - 1).await.remove(0).unwrap();
+        let expected = Vec::from_iter((0..sent).map(|it| it.to_string()));
+        assert_eq!(
+            rig.values(id).await[1..],
+            expected,
+            "a retry is not stored twice"
+        );
+    }
+    wait_for("the removal of the sources", || !has_path(&rig.a, "ed-0")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_throttled_move_is_listed_survives_a_restart_and_ends_with_its_reason() {
+    let mut rig = Rig::start().await;
+    let [resumed, cancelled, deleted] = [
+        rig.create("resumed", &[1], "/a").await,
+        rig.create("cancelled", &[1], "/a").await,
+        rig.create("deleted", &[1], "/a").await,
+    ];
+    configure(&rig, RATE, "1").await;
+    for name in ["resumed", "cancelled", "deleted"] {
+        rig.cluster.handle(1).move_replica(name, 0, "/b").unwrap();
+    }
+    let future = |rig: &Rig, id| {
+        rig.cluster
+            .handle(1)
+            .replica_location(id)
+            .and_then(|it| it.1)
+    };
+    wait_for("the first bytes", || has_path(&rig.b, "-future/")).await;
+    let listed = future(&rig, resumed).unwrap();
+    assert_eq!((listed.log_dir, listed.offset_lag), (1, 1));
+    let (a, b) = (rig.a.clone(), rig.b.clone());
+    rig.restart(&[("/a", &a), ("/b", &b)]).await;
+    let all = [resumed, cancelled, deleted];
+    wait_for("the moves to resume", || {
+        all.iter().all(|id| future(&rig, *id).is_some())
+    })
+    .await;
+
+    rig.cluster
+        .handle(1)
+        .move_replica("cancelled", 0, "/a")
+        .unwrap();
+    rig.cluster.delete_topic(deleted.topic_id).await;
+    configure(&rig, RATE, "1000000").await;
+    wait_for("the move", || rig.path_of(resumed).as_deref() == Some("/b")).await;
+    wait_for("the cleanup", || {
+        !has_path(&b, "-future") && !has_path(&b, "deleted")
+    })
+    .await;
+    assert_eq!(rig.path_of(cancelled).as_deref(), Some("/a"));
+    assert_eq!(rig.values(resumed).await, ["first"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cordoned_directory_gets_nothing_and_an_unwritten_log_can_move() {
+    let rig = Rig::start().await;
+    let broker = rig.cluster.handle(1);
+    configure(&rig, "cordoned.log.dirs", "/b").await;
+    rig.cluster.create_topic("new", 4, 2, &[]).await;
+    wait_for("the replicas", || broker.local_partitions().len() == 4).await;
+    let ids = broker.local_partitions();
+    assert!(ids.iter().all(|id| broker.log_dir_of(*id) == Some(0)));
+    assert_eq!(
+        broker.move_replica("new", 0, "/b"),
+        Err(MoveError::Cordoned)
+    );
+    assert_eq!(
+        broker.move_replica("new", 0, "/a/"),
+        Err(MoveError::UnknownDirectory)
+    );
+    assert_eq!(
+        broker.move_replica("new", 9, "/a"),
+        Err(MoveError::UnknownPartition)
+    );
+    configure(&rig, "cordoned.log.dirs", "").await;
+    broker.move_replica("new", 0, "/b").unwrap();
+    wait_for("the move", || broker.log_dir_of(ids[0]) == Some(1)).await;
+    rig.cluster.produce_all(ids[0], "first").await;
+}

@@ -1,0 +1,158 @@
+"""docs/operations/disks.md: brokers with several log directories (P-60, P-61, S-40)."""
+
+import json
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from faults.operations.steps import Operator
+from harness import http, kafka, topics
+from harness.disks import SmallDisk
+from harness.ottla import Launch, OttlaProcesses
+from harness.shim import Shim
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+Start = Callable[..., OttlaProcesses]
+RATE = "replica.alter.log.dirs.io.max.bytes.per.second"
+
+
+def log_dirs(*paths: Path) -> dict[str, str]:
+    return {"log.dirs": ",".join(map(str, paths))}
+
+
+def placed(site: Operator, topic: str, future: bool = False) -> dict[int, Path]:
+    """Returns the log directory of each replica of broker 1, or of each copy that a move is filling."""
+    dirs = site.json(f"cluster log-dirs --broker 1 --topic {topic}")
+    return {row["partition"]: Path(it["path"]) for it in dirs for row in it["partitions"] if row["future"] == future}
+
+
+def restart(cluster: OttlaProcesses, *paths: Path) -> None:
+    cluster.stop(1)
+    cluster.reconfigure(1, log_dirs(*paths))
+    cluster.restart(1)
+
+
+def test_directories_are_added_reordered_emptied_and_removed(
+    binary: Path, start_cluster: Start, workspace: Path
+) -> None:
+    a, b = workspace / "a", workspace / "b"
+    cluster = start_cluster(log_dirs(a), brokers=1)
+    site = Operator(binary, cluster)
+    site.run("topic create old")
+    old = site.write("old", "old")
+    restart(cluster, b, a)
+    assert not (b / "__cluster_metadata").exists()
+    site.run("topic create orders -p 4")
+    written = site.write("orders", "kept")
+    assert sorted(placed(site, "orders").values()) == [a, a, b, b]
+    assert f'ottla_log_dir_offline{{path="{b}"}} 0' in http.get(cluster.nodes[1].http, "/metrics", 10)[1]
+
+    site.run("topic delete-records -y orders --before-offset 3")
+    assert "LOG_DIR_NOT_FOUND" in site.run(f"cluster move-replica orders:0 --broker 1 --to {b}/", code=1)
+    site.run(f"cluster move-replica orders:0 orders:1 orders:2 orders:3 --broker 1 --to {a} --wait")
+    cluster.kill(1)
+    cluster.reconfigure(1, log_dirs(a))
+    cluster.restart(1)
+    assert site.read("orders") == {place: value for place, value in written.items() if place[1] >= 3}
+    assert site.read("old") == old
+
+
+def test_refused_starts(binary: Path, start_cluster: Start, workspace: Path) -> None:
+    a, b, copy, foreign = (workspace / name for name in ("a", "b", "copy", "foreign"))
+    cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a, b)}, brokers=1)
+    site = Operator(binary, cluster)
+    site.run("topic create orders -p 2")
+    written = site.write("orders", "kept")
+    cluster.stop(1)
+
+    def refusal(*paths: Path) -> str:
+        process, log = cluster.start_with_changes(1, log_dirs(*paths))
+        try:
+            assert process.wait(60) not in (0, None), log.read_text()
+        finally:
+            process.signal(9)
+        return log.read_text()
+
+    assert "is the same directory as" in refusal(a, b, a)
+    assert "is inside" in refusal(a, b, a / "inner")
+    shutil.copytree(b, copy)
+    assert "same directory.id" in refusal(a, b, copy)
+    foreign.mkdir()
+    (foreign / "meta.properties").write_text("version=1\nnode.id=7\n")
+    assert "belongs to node 7" in refusal(a, b, foreign)
+    (foreign / "meta.properties").write_text("version=1\nnode.id=1\ncluster.id=another\n")
+    assert "belongs to cluster" in refusal(a, b, foreign)
+    (log,) = a.glob("orders-*")
+    shutil.copytree(log, b / log.name)
+    assert f"partition {log.name} is in several log directories" in refusal(a, b)
+    shutil.rmtree(log)
+    cluster.restart(1)
+    assert site.read("orders") == written
+
+
+def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) -> None:
+    a, b = workspace / "a", workspace / "b"
+    cluster, shim = OttlaProcesses(binary, only={1: log_dirs(a, b)}), Shim(workspace, b)
+    cluster.launch[1] = shim.launch
+    with cluster:
+        site = Operator(binary, cluster)
+        topics.create(cluster.bootstrap, "orders", 6)
+        written = site.write("orders", "before")
+        assert set(placed(site, "orders").values()) == {a, b}
+        shim.plan("sync-eio")
+        written |= site.write("orders", "after")
+        until("the rebuild", 60, lambda: placed(site, "orders") == dict.fromkeys(range(6), a))
+        assert site.read("orders") == written
+        assert http.is_ready(cluster.nodes[1].http)
+        site.run("cluster health", code=1)
+        cluster.launch[1] = Launch()
+        restart(cluster, a, b)
+        assert site.read("orders") == written
+        assert len(list(b.glob("orders-*-stray"))) == 3 and len(list(a.glob("orders-?"))) == 6
+        site.run("cluster debug-check")
+
+
+def test_kafkas_tool_moves_a_replica_that_is_not_there_yet(
+    binary: Path, start_cluster: Start, workspace: Path
+) -> None:
+    home = kafka.kafka_home()
+    if home is None:
+        pytest.skip("needs KAFKA_HOME")
+    a, b = workspace / "a", workspace / "b"
+    cluster = start_cluster(brokers=2, only={1: log_dirs(a, b)})
+    site = Operator(binary, cluster)
+    site.run("topic create orders --replicas 1 --replicas 2")
+    written = site.write("orders", "kept")
+    target = b if placed(site, "orders") == {0: a} else a
+    rows = [dict(topic="orders", partition=index, replicas=[1], log_dirs=[str(target)]) for index in (0, 1)]
+    plan = workspace / "plan.json"
+    plan.write_text(json.dumps(dict(version=1, partitions=rows)))
+
+    def reassign(*arguments: str) -> str:
+        common = ["--bootstrap-server", cluster.bootstrap, "--reassignment-json-file", str(plan)]
+        return kafka.tool(home, "kafka-reassign-partitions.sh", *common, *arguments, limit_s=120)
+
+    reassign("--execute", "--replica-alter-log-dirs-throttle", "1")
+    assert placed(site, "orders", future=True) == {0: target}
+    site.run(f"config set broker/1 {RATE}=1000000")
+    until("the moves", 60, lambda: placed(site, "orders") == {0: target, 1: target})
+    assert reassign("--verify").count("completed successfully") == 2
+    assert site.read("orders") == written
+
+
+@pytest.mark.isolated("mount")
+def test_a_filling_disk_gives_replicas_to_the_other(binary: Path, start_cluster: Start, workspace: Path) -> None:
+    a, b = SmallDisk(workspace, "a", 512), SmallDisk(workspace, "b", 512)
+    settings = {"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a.path, b.path)}
+    cluster = start_cluster(settings, brokers=1)
+    site = Operator(binary, cluster)
+    site.run("topic create orders -p 2")
+    written = site.write("orders", "x" * 10_000, count=200)
+    assert set(placed(site, "orders").values()) == {a.path, b.path}
+    a.fill(leave_mib=100)
+    until("the move", 90, lambda: set(placed(site, "orders").values()) == {b.path})
+    assert site.read("orders") == written
