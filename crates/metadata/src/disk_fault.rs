@@ -26,6 +26,9 @@ pub enum DiskFault {
         directories: BTreeSet<Uuid>,
         /// The broker epoch that they all held. With a lower one, a directory is an older copy.
         recorded: Option<BrokerEpoch>,
+        /// The directories of which an older copy was used, each with the two broker epochs that the
+        /// original may hold. The copy has recorded later epochs, so `recorded` no longer tells.
+        displaced: BTreeMap<Uuid, [Option<BrokerEpoch>; 2]>,
     },
 }
 

@@ -141,7 +141,7 @@ pub(crate) fn complete(record: &mut PartitionRecord, electable: &Electable, rule
     let leader = if target.contains(&leader) {
         leader
     } else {
-        let Some(successor) = electable.first_of(&in_sync) else {
+        let Some(successor) = electable.for_partition(record).first_of(&in_sync) else {
             return;
         };
         successor

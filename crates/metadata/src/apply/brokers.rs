@@ -195,7 +195,7 @@ impl Draft<'_> {
             |topic, id, rules, record| {
                 let min_isr = rules.min_isr_of(record);
                 forget_report(record, broker_id);
-                offline::on_registration(record, registration);
+                offline::on_registration(record, former, registration, broker_epoch);
                 if let Some(change) = change {
                     change.mark(record, former, registration);
                 }

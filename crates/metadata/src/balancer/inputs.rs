@@ -123,7 +123,7 @@ impl Balancer {
         let is_abandoned = |id: &BrokerId| {
             let is_pending = record.adding_replicas.contains(id) && !record.isr.contains(id);
             let is_unfit = || image.broker(*id).is_some_and(|it| self.is_unfit(it, now));
-            record.balancing && is_pending && is_unfit()
+            record.balancing && is_pending && (is_unfit() || record.is_full_on(*id))
         };
         let is_stuck = replicas.extract_if(.., |id| is_abandoned(id)).count() > 0;
         let lagging = replicas.iter().filter(|id| !record.isr.contains(id));

@@ -139,6 +139,7 @@ impl Balancer {
                 it.has(BrokerFlag::Decommissioning)
                     || (it.is_leaving() && view.settings.is_enabled)
                     || (record.balancing && self.is_unfit(it, now))
+                    || (record.balancing && record.is_full_on(it.broker_id))
             })
         };
         let stuck = (0..view.records.len()).filter(|at| is_stuck(view.records[*at].1));

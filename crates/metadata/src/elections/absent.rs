@@ -15,10 +15,22 @@ impl AbsentLog {
     /// Returns whether the registering broker runs on this directory. The directory id does not
     /// suffice, because an older copy has the same id and may since have recorded a later epoch.
     pub(crate) fn is_back(&self, registration: &Registration) -> bool {
-        let found = registration.directory_epoch.recorded;
-        self.broker_id == registration.broker_id
-            && self.directory_ids == registration.directory_ids
-            && (found == self.recorded || found == Some(self.registered))
+        self.epoch_in(registration)
+            .is_some_and(|found| found == self.recorded || found == Some(self.registered))
+    }
+
+    /// Returns the broker epoch in the registration's directory with this id, if it has one.
+    fn epoch_in(&self, registration: &Registration) -> Option<Option<BrokerEpoch>> {
+        if self.broker_id != registration.broker_id {
+            None
+        } else if registration.directory_epochs.is_empty() {
+            (self.directory_ids == registration.directory_ids)
+                .then_some(registration.directory_epoch.recorded)
+        } else {
+            // Only a broker that ran on a single directory leaves an absent log.
+            let mut present = registration.directories();
+            present.find_map(|(id, found)| (self.directory_ids == [id]).then_some(found))
+        }
     }
 }
 
@@ -50,7 +62,7 @@ pub(crate) fn recognize(
         if !log.is_back(registration) {
             return true;
         }
-        log.recorded = registration.directory_epoch.recorded;
+        log.recorded = log.epoch_in(registration).flatten();
         log.registered = broker_epoch;
         !lost_records
     });

@@ -1,6 +1,6 @@
 //! Marks replicas as offline when their broker's log directories fail or change (ADR 47).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
@@ -22,6 +22,11 @@ impl PartitionRecord {
         self.awaited_directories(broker_id).is_some()
     }
 
+    /// Returns whether the replica's disk is full or stalled, whatever the broker's others are.
+    pub(crate) fn is_full_on(&self, broker_id: BrokerId) -> bool {
+        self.disk_faults.get(&broker_id) == Some(&DiskFault::Full)
+    }
+
     /// Takes a replica offline. An earlier mark stays, because no log has been current since.
     pub(crate) fn mark_offline<'a>(
         &mut self,
@@ -32,6 +37,7 @@ impl PartitionRecord {
             let fault = DiskFault::Offline {
                 directories: directories.copied().collect(),
                 recorded: broker.directory_epoch.recorded,
+                displaced: BTreeMap::new(),
             };
             self.disk_faults.insert(broker.broker_id, fault);
         }
@@ -83,28 +89,63 @@ impl DirectoryChange {
         former: &BrokerRecord,
         registration: &Registration,
     ) {
-        if (self.has_absent || self.has_outdated) && !record.is_offline_on(former.broker_id) {
-            let is_older = |id: &Uuid| {
-                let mut present = registration.directories();
-                present.any(|(it, epoch)| it == *id && epoch < former.directory_epoch.recorded)
-            };
-            let current = former.directory_ids.iter().filter(|id| !is_older(id));
-            record.mark_offline(former, current.chain(&self.added));
+        let (broker_id, recorded) = (former.broker_id, former.directory_epoch.recorded);
+        let is_marked = record.is_offline_on(broker_id);
+        if !(self.has_absent || self.has_outdated || is_marked) {
+            return;
         }
+        let added = self.added.iter().copied();
+        let mut logs = record.absent_logs.iter();
+        let fault = if let Some(log) = logs.find(|log| log.is_back(registration)) {
+            // The partition has had no leader since, so the directories used meanwhile got nothing.
+            DiskFault::Offline {
+                directories: log.directory_ids.iter().copied().chain(added).collect(),
+                recorded: log.recorded,
+                displaced: BTreeMap::new(),
+            }
+        } else if is_marked {
+            return;
+        } else {
+            let older = (registration.directories())
+                .filter(|(id, found)| former.directory_ids.contains(id) && *found < recorded);
+            let displaced =
+                BTreeMap::from_iter(older.map(|(id, _)| (id, [recorded, Some(former.epoch)])));
+            let current = (former.directory_ids.iter()).filter(|id| !displaced.contains_key(id));
+            DiskFault::Offline {
+                directories: current.copied().chain(added).collect(),
+                recorded,
+                displaced,
+            }
+        };
+        record.disk_faults.insert(broker_id, fault);
     }
 }
 
 /// Updates a replica's mark for a new registration: the broker reports a full disk again, and an
-/// older copy of a directory does not count as that directory.
-pub(crate) fn on_registration(record: &mut PartitionRecord, registration: &Registration) {
+/// older copy of a directory does not count as that directory, while the original does again.
+pub(crate) fn on_registration(
+    record: &mut PartitionRecord,
+    former: &BrokerRecord,
+    registration: &Registration,
+    broker_epoch: BrokerEpoch,
+) {
     match record.disk_faults.get_mut(&registration.broker_id) {
         Some(DiskFault::Offline {
             directories,
             recorded,
+            displaced,
         }) => {
             for (id, found) in registration.directories() {
-                if found < *recorded {
-                    directories.remove(&id);
+                if found < *recorded && directories.contains(&id) {
+                    (displaced.entry(id)).or_insert([*recorded, Some(former.epoch)]);
+                }
+                match displaced.get_mut(&id) {
+                    Some(original) if original.contains(&found) => {
+                        *original = [found, Some(broker_epoch)];
+                        directories.insert(id);
+                    }
+                    Some(_) => drop(directories.remove(&id)),
+                    None => {}
                 }
             }
         }

@@ -195,6 +195,53 @@ fn r22_an_older_copy_of_one_directory_does_not_count() {
 }
 
 #[test]
+fn r22_a_directory_counts_again_after_an_older_copy_ran_in_its_place() {
+    for is_absent_first in [false, true] {
+        let mut rig = Rig::new();
+        let old = rig.recorded[&B];
+        rig.start(&[A, B]);
+        if is_absent_first {
+            rig.start(&[A]);
+        }
+        let mut unmounted = old;
+        // The copy and the original take turns, and each is started twice.
+        for is_original in [false, true, false, true] {
+            unmounted = rig.recorded.insert(B, unmounted).unwrap();
+            for _ in 0..2 {
+                rig.start(&[A, B]);
+                let record = rig.world.record(rig.only);
+                let awaited = record.awaited_directories(ONE);
+                assert_eq!(awaited.unwrap().contains(&B), is_original);
+            }
+        }
+        assert!(!rig.report(Found(B), rig.only));
+        assert_eq!(rig.leaders()[1], Some(1));
+    }
+}
+
+#[test]
+fn r26_an_absent_log_wins_when_it_returns_next_to_its_replacement() {
+    for between in [&[C][..], &[C, Uuid::max()]] {
+        let mut rig = Rig::new();
+        rig.start(&[A]);
+        rig.report(Found(A), rig.only);
+        rig.start(&[C]);
+        rig.start(between);
+        assert_eq!(rig.leaders()[1], None);
+        for _ in 0..2 {
+            rig.start(&[A, C]);
+            assert!(rig.report(Found(C), rig.only), "its log is empty");
+        }
+        assert!(!rig.report(Found(A), rig.only));
+        let record = rig.world.record(rig.only);
+        assert_eq!(
+            (record.leader, record.last_unclean_epoch),
+            (Some(ONE), None)
+        );
+    }
+}
+
+#[test]
 fn a_delayed_report_does_not_end_a_later_mark() {
     let mut rig = Rig::new();
     rig.start(&[A, C]);
@@ -231,6 +278,9 @@ fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
         preferred(&mut rig),
         [Err(CommandError::PreferredLeaderNotAvailable)]
     );
+    let due = |rig: &Rig| rig.world.folded.due_elections(&rig.world.live, true);
+    assert_eq!(due(&rig), []);
     rig.report(Writable, rig.shared);
+    assert_eq!(due(&rig), [rig.shared]);
     assert_eq!(preferred(&mut rig), [Ok(())]);
 }
