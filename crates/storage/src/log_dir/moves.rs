@@ -65,6 +65,24 @@ impl LogDir {
         let marker = log.path().join(MOVING);
         let created = source.state.files.open(&marker, Access::Create);
         source.state.check_read("create", &marker, created)?;
+        let moved = self.switch((source, log), copy, high_watermark, now);
+        if moved.is_err() {
+            // The source stays current, so a twin on a disk that has just failed must not replace it.
+            source.state.remove_file(&marker)?;
+            source.state.sync_dir(log.path())?;
+        }
+        moved.map(Some)
+    }
+
+    fn switch(
+        &self,
+        (source, log): (&LogDir, &mut Log),
+        copy: &mut LogCopy,
+        high_watermark: Offset,
+        now: WallClockMs,
+    ) -> Result<Log, LogDirError> {
+        let reader = log.reader();
+        let shared = reader.shared();
         log.sync_all()?;
         copy.finish(shared, &list(shared)?)?;
         // The source lacks this file if its disk was full.
@@ -93,7 +111,7 @@ impl LogDir {
         }
         // If this fails the disk, the controller learns that its logs are outdated (P-61).
         let _ = loser.state.sync_dir(loser.path());
-        moved.map(Some)
+        moved
     }
 
     fn rename_copy(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_types::BrokerId;
 
 use super::{EAGER, compacted};
+use crate::files::{Access, Files as _};
 use crate::testing::{Faults, MemFiles, Seeded};
 use crate::tests::support::{NOW, TOPIC, TestLog, config, fill, id, idempotent, offset, read_all};
 use crate::{Log, LogCopy, LogDir, LogDirError};
@@ -188,6 +189,7 @@ fn a_failed_switch_leaves_the_source_in_use_and_can_be_repeated() {
         faulty.set_faults(faults);
         assert!(switch(&mut rig, &target, &mut copy).is_err());
         assert_eq!(target.list_partitions().unwrap(), []);
+        assert_eq!(rig.files.content(&rig.log.path().join("moving.tmp")), None);
         faulty.set_faults(Faults::default());
         rig.append("later", 1);
         rig.flush();
@@ -204,12 +206,8 @@ fn a_marked_source_with_other_records_than_its_twin_is_kept() {
     let (mut rig, files) = (TestLog::new(config()), MemFiles::new());
     let target = open("/other", &files);
     fill(&mut rig, 3);
-    files.set_faults(Faults {
-        fail_renames: true,
-        ..Faults::default()
-    });
-    assert!(switch(&mut rig, &target, &mut target.begin_copy(TOPIC, id())).is_err());
-    files.set_faults(Faults::default());
+    let marker = rig.log.path().join("moving.tmp");
+    rig.files.open(&marker, Access::Create).unwrap();
     drop(target.open_log(TOPIC, id(), config(), NOW).unwrap());
     let source = open("/data", &rig.files.after_kill());
     source.finish_moves_to(&target).unwrap();
