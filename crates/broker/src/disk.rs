@@ -89,6 +89,14 @@ impl Disk {
         !self.log_dir.failed() && !self.space.stalled() && !self.space.is_blocked(Writer::Producer)
     }
 
+    /// Returns whether a move can add `bytes` and stay clear of the free space at which deleted topics
+    /// are purged early and producers are blocked. True if the disk cannot be measured.
+    pub(crate) fn has_room_for(&self, bytes: u64, produce_free_bytes_min: u64) -> bool {
+        let needed = bytes.saturating_add(produce_free_bytes_min.saturating_mul(2));
+        !self.space.is_blocked(Writer::Producer)
+            && (self.space.measured.lock()).is_none_or(|it| it.usable_bytes >= needed)
+    }
+
     pub(crate) fn count_in(&self, sum: &mut MetricsSnapshot) {
         let (log_dir, journal) = (&self.log_dir, self.log_dir.journal_stats());
         sum.offline_log_directories += usize::from(log_dir.failed());

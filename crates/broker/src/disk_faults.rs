@@ -23,6 +23,8 @@ use crate::{
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a round waits for the shards. One may be blocked on the disk that must be reported.
+const SHARDS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for a change of the disks while the metadata has no mark of this broker.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -112,10 +114,9 @@ async fn report(shared: &Shared, disks: &Disks) -> bool {
     };
     let failure = disks.iter().find(is_unreported);
     let failure = failure.map(|disk| ReplicaCondition::Failed(disk.opened.directory_id));
-    if failure.is_none() {
-        // A log that a shard has yet to adopt must not count as lost.
-        shared.wait_for_shards().await;
-    }
+    let deadline = shared.clock.instant() + SHARDS_TIMEOUT;
+    let shards = shared.clock.timeout_at(deadline, shared.wait_for_shards());
+    let is_settled = failure.is_none() && shards.await.is_ok();
     let mut reports: BTreeMap<_, ReportedReplicas> = failure
         .map(|it| (it, BTreeMap::new()))
         .into_iter()
@@ -134,7 +135,11 @@ async fn report(shared: &Shared, disks: &Disks) -> bool {
                 .push((id.partition, record.partition_epoch));
         }
     }
-    let is_done = reports.is_empty();
+    if !is_settled {
+        // A log that a shard has yet to adopt must not count as lost.
+        reports.remove(&ReplicaCondition::Lost);
+    }
+    let is_done = is_settled && reports.is_empty();
     for (condition, replicas) in reports {
         let count: usize = replicas.values().map(Vec::len).sum();
         let command = Command::ReportReplicas {

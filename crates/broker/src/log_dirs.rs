@@ -9,7 +9,7 @@ use ottla_types::{PartitionId, PartitionIndex, validate_topic_name};
 
 use crate::{
     api::LogDirInfo,
-    disk::{Disk, Writer},
+    disk::Disk,
     disk_choice::{Move, is_cordoned},
     handle::BrokerHandle,
 };
@@ -22,7 +22,7 @@ const AWAITED_MAX: usize = 10_000;
 pub enum MoveError {
     #[error("the path is not in `log.dirs`")]
     UnknownDirectory,
-    #[error("the log directory or the replica is offline, or the log directory is full")]
+    #[error("the log directory or the replica is offline, or the replica does not fit")]
     Storage,
     #[error("the log directory is cordoned")]
     Cordoned,
@@ -138,8 +138,15 @@ impl BrokerHandle {
             id.and_then(|id| shared.registry.get(id)),
         );
         let stays = handle.as_ref().is_some_and(|it| it.disk() == target.number);
+        let location = id.and_then(|id| self.replica_location(id));
+        let copy = location
+            .and_then(|it| it.1)
+            .filter(|it| it.log_dir == target.number);
+        let missing_bytes = (handle.as_ref().map_or(0, |it| it.view.load().size_bytes))
+            .saturating_sub(copy.map_or(0, |it| it.size_bytes));
+        let free_bytes_min = shared.config.server.storage.produce_free_bytes_min;
         if target.log_dir.failed()
-            || (!stays && target.space.is_blocked(Writer::Producer))
+            || !(stays || target.has_room_for(missing_bytes, free_bytes_min))
             || record.is_some_and(|it| it.is_offline_on(self.broker_id()))
             || handle.as_ref().is_some_and(|it| it.view.load().failed)
         {

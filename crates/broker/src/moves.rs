@@ -3,6 +3,9 @@
 //! Copying runs on the target's flush pool while the replica serves as usual. Its shard then copies
 //! the last records and switches in one step, so the replica never leaves the ISR.
 
+mod leftovers;
+mod progress;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::oneshot;
@@ -11,8 +14,9 @@ use tracing::{error, info, warn};
 use ottla_storage::{LogCopy, LogDirError};
 use ottla_types::{MonotonicMs, PartitionId};
 
+use self::{leftovers::Leftover, progress::Progress};
 use crate::{
-    disk::{Disk, Disks, Writer},
+    disk::{Disk, Disks},
     disk_balance::{DiskUse, next_move},
     disk_choice::{Move, is_cordoned},
     handle::Shared,
@@ -40,12 +44,15 @@ struct Running {
     /// `None` only if a job that had it was lost.
     copy: Option<LogCopy>,
     failures: u32,
+    progress: Progress,
 }
 
 struct Mover {
     shared: Arc<Shared>,
     disks: Arc<Disks>,
     running: BTreeMap<PartitionId, Running>,
+    /// The copies that no move is filling, by partition and disk.
+    leftovers: BTreeMap<(PartitionId, usize), Leftover>,
     /// Bytes that were copied and that the throttle has not yet waited for.
     debt_bytes: u64,
     /// When to remove the sources of completed moves, by disk.
@@ -66,15 +73,16 @@ pub(crate) async fn run(
         shared,
         disks,
         running: BTreeMap::new(),
+        leftovers: BTreeMap::new(),
         debt_bytes: 0,
         purges: BTreeMap::new(),
     };
     for (target, topic, id) in unfinished {
         let disk = &mover.disks[target];
-        let mut copy = disk.log_dir.begin_copy(&topic, id);
-        disk.flush_pool.run(move || copy.discard()).await;
-        let mut wishes = mover.shared.disk_choice.wishes.lock();
-        wishes.moves.entry(id).or_insert(Move::to(target));
+        let copy = disk.log_dir.begin_copy(&topic, id);
+        mover
+            .leftovers
+            .insert((id, target), Leftover::interrupted(copy));
     }
     loop {
         let mut is_busy = false;
@@ -111,16 +119,14 @@ impl Mover {
         (self.running, ended) = std::mem::take(&mut self.running)
             .into_iter()
             .partition(is_wanted);
-        for Running { target, copy, .. } in ended.into_values() {
-            if let Some(mut copy) = copy.filter(|_| !target.log_dir.failed())
-                && let Some(Err(error)) = target.flush_pool.run(move || copy.discard()).await
-            {
-                warn!(%error, "remove the copy of a cancelled move");
-            }
+        for (id, Running { target, copy, .. }) in ended {
+            (self.leftovers).extend(copy.map(|it| ((id, target.number), Leftover::ended(it))));
         }
+        leftovers::sweep(&mut self.leftovers, &self.shared, &self.disks).await;
         for (id, (handle, wish)) in &wanted {
             if !self.running.contains_key(id) {
                 let target = Arc::clone(&self.disks[wish.target]);
+                self.leftovers.remove(&(*id, wish.target));
                 let mut copy = target.log_dir.begin_copy(&handle.topic, *id);
                 info!(topic = %handle.topic, partition = %id.partition, to = %target.log_dir.path().display(),
                     automatic = wish.is_automatic, "moving replica");
@@ -133,6 +139,7 @@ impl Mover {
                         target,
                         copy,
                         failures: 0,
+                        progress: Progress::default(),
                     },
                 );
             }
@@ -169,15 +176,19 @@ impl Mover {
             let Some(handle) = handle.filter(|it| it.disk() != wish.target) else {
                 return false;
             };
-            let target = &self.disks[wish.target];
-            let reason = if target.log_dir.failed() || handle.view.load().failed {
+            let (target, view) = (&self.disks[wish.target], handle.view.load());
+            let missing_bytes = view.size_bytes.saturating_sub(wish.size_bytes);
+            let (storage, running) = (&shared.config.server.storage, self.running.get(id));
+            let reason = if target.log_dir.failed() || view.failed {
                 "a log directory has failed"
-            } else if target.space.is_blocked(Writer::Producer) {
-                "the target is full"
+            } else if !target.has_room_for(missing_bytes, storage.produce_free_bytes_min) {
+                "the replica does not fit on the target"
             } else if is_cordoned(&shared.config, &image, target.log_dir.path()) {
                 "the target is cordoned"
-            } else if self.running.get(id).is_some_and(|it| it.failures >= FAILURES_MAX) {
+            } else if running.is_some_and(|it| it.failures >= FAILURES_MAX) {
                 "the log cannot be copied"
+            } else if running.is_some_and(|it| it.progress.is_stuck()) {
+                "the log is damaged, or grows faster than it is copied"
             } else {
                 wanted.insert(*id, (handle, *wish));
                 return true;
@@ -227,6 +238,9 @@ impl Mover {
                 .or_insert(shared.clock.now().plus_ms(PURGE_DELAY_MS));
             return true;
         }
+        let copied_bytes = running.copy.as_ref().map_or(0, LogCopy::size_bytes);
+        let missing_bytes = handle.view.load().size_bytes.saturating_sub(copied_bytes);
+        running.progress.on_step(shared.clock.now(), missing_bytes);
         running.failures = if result.is_ok() {
             0
         } else {

@@ -58,9 +58,10 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         {
             let _purging = shared.purging.lock().await;
             let (log_dir, shared) = (Arc::clone(&disk.log_dir), Arc::clone(shared));
+            let number = disk.number;
             let removed = disk
                 .io_pool
-                .run(move || remove_ended(&log_dir, &shared))
+                .run(move || remove_ended((number, &log_dir), &shared))
                 .await;
             if let Some(Err(error)) = removed {
                 warn!(%error, "remove the logs of purged topics");
@@ -172,11 +173,12 @@ fn largest(image: &Image, local: &BTreeMap<TopicId, LocalLogs>) -> Option<Deleti
 }
 
 /// Disposes of the retained logs that no undelete can use any more.
-fn remove_ended(log_dir: &LogDir, shared: &Shared) -> Result<(), LogDirError> {
+fn remove_ended((disk, log_dir): (usize, &LogDir), shared: &Shared) -> Result<(), LogDirError> {
     let ids: Vec<PartitionId> = log_dir.with_retained(|logs| logs.keys().copied().collect());
     let image = shared.image.load_full();
     for id in ids {
-        if let Some(disposal) = disposal(&image, id, shared.config.broker_id) {
+        let is_elsewhere = shared.registry.get(id).is_some_and(|it| it.disk() != disk);
+        if let Some(disposal) = disposal(&image, id, shared.config.broker_id, is_elsewhere) {
             log_dir.dispose_retained(id, disposal)?;
         }
     }
@@ -188,11 +190,20 @@ fn remove_ended(log_dir: &LogDir, shared: &Shared) -> Result<(), LogDirError> {
 }
 
 /// Returns `None` for a log that is still retained, or that its shard is about to restore (S-20).
-fn disposal(image: &Image, id: PartitionId, broker_id: BrokerId) -> Option<Disposal> {
+/// With `is_elsewhere`, the partition is open on another disk.
+fn disposal(
+    image: &Image,
+    id: PartitionId,
+    broker_id: BrokerId,
+    is_elsewhere: bool,
+) -> Option<Disposal> {
     let is_assigned = image
         .partition(id)
         .is_some_and(|record| record.replicas.contains(&broker_id));
-    if is_assigned || image.retained_topics.contains_key(&id.topic_id) {
+    if is_assigned && is_elsewhere {
+        // It was undeleted without this disk. A later undelete must not find this outdated log.
+        Some(Disposal::KeepAsStray)
+    } else if is_assigned || image.retained_topics.contains_key(&id.topic_id) {
         None
     } else if image.deleted_topics.contains(&id.topic_id)
         || image.last_removal(id, broker_id).is_some()
@@ -224,16 +235,20 @@ impl BrokerHandle {
                 let _permit = shared.lookup_permits.acquire().await;
                 let (disks, name, ids) = (shared.disks.upgrade()?, topic.name.clone(), ids.clone());
                 let check = move || {
-                    let intact = disks
-                        .iter()
-                        .filter(|disk| !disk.log_dir.failed())
-                        .map(|disk| check_logs(&disk.log_dir, &name, &ids));
-                    Some(
-                        Option::<Vec<_>>::from_iter(intact)?
-                            .into_iter()
-                            .flatten()
-                            .collect(),
-                    )
+                    let log_dirs = || disks.iter().map(|it| &it.log_dir).filter(|it| !it.failed());
+                    let mut intact = BTreeSet::new();
+                    for log_dir in log_dirs() {
+                        intact.extend(check_logs(log_dir, &name, &ids)?);
+                    }
+                    // Nothing shows which of two retained logs is the current one.
+                    for id in &ids {
+                        let holders =
+                            log_dirs().filter(|it| it.with_retained(|logs| logs.contains_key(id)));
+                        if holders.count() > 1 {
+                            intact.remove(&id.partition);
+                        }
+                    }
+                    Some(intact)
                 };
                 if let Some(partitions) = shared.io_pool.run(check).await? {
                     let broker_id = self.broker_id();

@@ -27,9 +27,9 @@ impl Partition {
             return Ok(());
         };
         let (source, high_watermark) = ((&*self.disk.log_dir, log), self.replica.high_watermark());
-        let moved = target
-            .log_dir
-            .take_over(source, copy, high_watermark, now.wall);
+        let switch = || (target.log_dir).take_over(source, copy, high_watermark, now.wall);
+        // Either disk can block the shard here, which must count as a stall (P-24).
+        let moved = (self.disk.flushes).during(now.at, || target.flushes.during(now.at, switch));
         for disk in [&self.disk, &target]
             .into_iter()
             .filter(|it| it.log_dir.failed())

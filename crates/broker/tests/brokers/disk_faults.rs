@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::cluster::{Cluster, partition, read_all, wait_for};
+use crate::support::cluster::{Cluster, partition, read_all, soon, wait_for};
 use ottla_broker::Reader;
-use ottla_metadata::{Command, CreateTopic, ElectLeaders, ElectionKind, PartitionRecord};
+use ottla_metadata::{
+    Command, CreateTopic, DeleteDelay, DeleteTopic, ElectLeaders, ElectionKind, PartitionRecord,
+    TopicRef,
+};
 use ottla_storage::testing::{Faults, MemFiles};
-use ottla_types::{BrokerId, PartitionId, TopicId};
+use ottla_types::{BrokerId, PartitionId, TopicId, WallClockMs};
 
 pub(crate) const ONE: BrokerId = BrokerId(1);
 
@@ -194,4 +197,64 @@ async fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
     })
     .await;
     rig.cluster.wait_in_sync(full, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r26_a_directory_that_returns_next_to_its_empty_replacement_keeps_its_logs() {
+    let mut rig = Rig::start().await;
+    let only = rig.create("only", &[1], "/a").await;
+    let (a, empty) = (rig.a.clone(), MemFiles::with_seed(9));
+    rig.restart(&[("/a", &a)]).await;
+    assert_eq!(rig.values(only).await, ["first"]);
+    rig.restart(&[("/x", &empty)]).await;
+    wait_for("the empty log", || has_path(&empty, "only-0")).await;
+    rig.restart(&[("/x", &empty), ("/a", &a)]).await;
+    assert_eq!(rig.values(only).await, ["first"]);
+    assert!(!has_path(&a, "-stray"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p39_a_retained_log_that_missed_an_undelete_becomes_a_stray() {
+    let mut rig = Rig::start().await;
+    let id = rig.create("back", &[2, 1], "/b").await;
+    let (a, b) = (rig.a.clone(), rig.b.clone());
+    let topics = vec![DeleteTopic {
+        topic: TopicRef::Id(id.topic_id),
+        delay: Some(DeleteDelay {
+            deleted_at: WallClockMs(0),
+            is_confirmed: false,
+            delay_ms: 1 << 50,
+            requester: 0,
+        }),
+    }];
+    (rig.cluster.controller).apply(Command::DeleteTopics { topics });
+    wait_for("the deletion", || has_path(&b, "-retained")).await;
+    rig.restart(&[("/a", &a)]).await;
+    let deletion = rig.cluster.controller.image().retained_topics[&id.topic_id].deletion;
+    let logs = rig.cluster.handle(2).intact_logs(deletion, soon()).await;
+    let logs = vec![logs.unwrap()];
+    (rig.cluster.controller).apply(Command::UndeleteTopic(deletion, logs));
+    rig.wait_rebuilt(id).await;
+    rig.restart(&[("/b", &b), ("/a", &a)]).await;
+    wait_for("the stray", || {
+        has_path(&b, "-stray") && !has_path(&b, "-retained")
+    })
+    .await;
+    assert_eq!(rig.path_of(id).as_deref(), Some("/a"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p60_a_disk_is_reported_while_a_shard_is_blocked() {
+    let rig = Rig::start().await;
+    let id = rig.create("led", &[1, 2], "/a").await;
+    // The switch of a move syncs its source on the shard.
+    rig.a.set_faults(Faults {
+        hold_syncs: true,
+        ..Faults::default()
+    });
+    rig.cluster.handle(1).move_replica("led", 0, "/b").unwrap();
+    wait_for("the switch", || has_path(&rig.a, "moving.tmp")).await;
+    wait_for("the mark", || rig.record(id).disk_faults.contains_key(&ONE)).await;
+    assert_eq!(rig.record(id).leader, Some(BrokerId(2)));
+    rig.a.set_faults(Faults::default());
 }

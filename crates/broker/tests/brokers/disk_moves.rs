@@ -4,6 +4,7 @@ use crate::disk_faults::{ONE, Rig, has_path};
 use crate::support::cluster::{entry, soon, wait_for};
 use ottla_broker::{Acks, MoveError};
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource};
+use ottla_storage::testing::Faults;
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
@@ -128,4 +129,49 @@ async fn a_cordoned_directory_gets_nothing_and_an_unwritten_log_can_move() {
     broker.move_replica("new", 0, "/b").unwrap();
     wait_for("the move", || broker.log_dir_of(ids[0]) == Some(1)).await;
     rig.cluster.produce_all(ids[0], "first").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_that_does_not_fit_is_given_up_and_refused() {
+    let rig = Rig::start().await;
+    let (id, broker) = (rig.create("large", &[1], "/a").await, rig.cluster.handle(1));
+    for _ in 0..10 {
+        rig.cluster.produce_all(id, &"x".repeat(1_000)).await;
+    }
+    configure(&rig, RATE, "1").await;
+    broker.move_replica("large", 0, "/b").unwrap();
+    wait_for("the first bytes", || has_path(&rig.b, "-future/")).await;
+    rig.b.set_faults(Faults {
+        space_left: Some(5_000),
+        ..Faults::default()
+    });
+    wait_for("the end of the move", || !has_path(&rig.b, "-future")).await;
+    assert_eq!(
+        broker.move_replica("large", 0, "/b"),
+        Err(MoveError::Storage)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn s20_a_copy_is_kept_while_its_source_is_absent() {
+    let mut rig = Rig::start().await;
+    let only = rig.create("only", &[1], "/a").await;
+    rig.create("shared", &[1, 2], "/a").await;
+    configure(&rig, RATE, "1").await;
+    let (a, b) = (rig.a.clone(), rig.b.clone());
+    let has_copy = |name: &str| has_path(&b, &format!("{name}-0."));
+    for name in ["only", "shared"] {
+        rig.cluster.handle(1).move_replica(name, 0, "/b").unwrap();
+        wait_for("the copy", || has_copy(name)).await;
+    }
+    rig.restart(&[("/b", &b)]).await;
+    wait_for("the rebuilt replica to replace its copy", || {
+        has_path(&b, "shared-0/") && !has_copy("shared")
+    })
+    .await;
+    assert!(has_copy("only"));
+    configure(&rig, RATE, "1000000").await;
+    rig.restart(&[("/a", &a), ("/b", &b)]).await;
+    wait_for("the move", || rig.path_of(only).as_deref() == Some("/b")).await;
+    assert_eq!(rig.values(only).await, ["first"]);
 }

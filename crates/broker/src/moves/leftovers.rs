@@ -1,0 +1,83 @@
+//! Removes the copies of moves that were cancelled, given up or interrupted by a restart.
+//!
+//! # Invariant
+//! A copy is removed only while the replica is healthy here, or once the metadata shows that it was
+//! deleted or reassigned (S-20). Until then, the copy may hold the only readable records.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use tracing::warn;
+
+use ottla_storage::LogCopy;
+use ottla_types::PartitionId;
+
+use crate::{disk::Disks, disk_choice::Move, handle::Shared};
+
+pub(super) struct Leftover {
+    copy: LogCopy,
+    /// Whether to begin the move again once the copy is removed.
+    resumes: bool,
+}
+
+impl Leftover {
+    pub(super) fn interrupted(copy: LogCopy) -> Leftover {
+        Leftover {
+            copy,
+            resumes: true,
+        }
+    }
+
+    pub(super) fn ended(copy: LogCopy) -> Leftover {
+        Leftover {
+            copy,
+            resumes: false,
+        }
+    }
+}
+
+/// Removes the copies that nobody can need, and keeps the others for a later call.
+pub(super) async fn sweep(
+    leftovers: &mut BTreeMap<(PartitionId, usize), Leftover>,
+    shared: &Shared,
+    disks: &Disks,
+) {
+    leftovers.retain(|(_, disk), _| !disks[*disk].log_dir.failed());
+    let due: BTreeMap<_, _>;
+    (due, *leftovers) = (std::mem::take(leftovers).into_iter())
+        .partition(|((id, disk), _)| !disks[*disk].space.stalled() && is_expendable(shared, *id));
+    for ((id, target), Leftover { mut copy, resumes }) in due {
+        let (disk, log_dir) = (&disks[target], Arc::clone(&disks[target].log_dir));
+        // The next move needs to know that the space is free.
+        let discard = move || copy.discard().map(|()| log_dir.space().ok());
+        match disk.flush_pool.run(discard).await {
+            Some(Ok(Some(space))) => *disk.space.measured.lock() = Some(space),
+            Some(Err(error)) => warn!(%error, "remove the copy of an unfinished move"),
+            Some(Ok(None)) | None => {}
+        }
+        let mut wishes = shared.disk_choice.wishes.lock();
+        if resumes && !wishes.pinned.contains(&id) {
+            // Nothing shows who chose the move, so it gets the throttle of the broker's own.
+            let wish = Move {
+                is_automatic: true,
+                ..Move::to(target)
+            };
+            wishes.moves.entry(id).or_insert(wish);
+            shared.disk_choice.wishes_changed.notify_one();
+        }
+    }
+}
+
+fn is_expendable(shared: &Shared, id: PartitionId) -> bool {
+    let (image, broker_id) = (shared.image.load_full(), shared.config.broker_id);
+    let record = image.partition(id);
+    let Some(record) = record.filter(|it| it.replicas.contains(&broker_id)) else {
+        // Apache Kafka's copies have a random id in their name, so they never get past this.
+        return image.deleted_topics.contains(&id.topic_id)
+            || image.retained_topics.contains_key(&id.topic_id)
+            || image.last_removal(id, broker_id).is_some();
+    };
+    let view = shared.registry.get(id).map(|it| it.view.load());
+    record.leader.is_some()
+        && !record.is_offline_on(broker_id)
+        && view.is_some_and(|it| !it.failed && !it.has_lost_records)
+}
