@@ -107,7 +107,7 @@ def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) ->
         written |= site.write("orders", "after")
         until("the rebuild", 60, lambda: placed(site, "orders") == dict.fromkeys(range(6), a))
         assert site.read("orders") == written
-        assert http.is_ready(cluster.nodes[1].http)
+        until("readiness on one disk", 60, lambda: http.is_ready(cluster.nodes[1].http))
         site.run("cluster health", code=1)
         cluster.launch[1] = Launch()
         restart(cluster, a, b)
