@@ -160,7 +160,9 @@ def test_a_secured_cluster_in_three_zones_grows_and_shrinks(pods: Pods, monkeypa
         _wait(pods, "the new brokers have replicas", lambda: holders() == set(range(replicas)))
 
     release, bootstrap = pods.release, "kafka-0.example.com:9094,kafka-1.example.com:9094"
-    release.apply(**_secure(pods, monkeypatch), zones={"label": ZONE}, config={"ottla.balancer.delay.ms": 1000})
+    # All pods share one disk, which may be nearly full.
+    config = {"ottla.balancer.delay.ms": 1000, "ottla.balancer.disk.percent.max": 100}
+    release.apply(**_secure(pods, monkeypatch), zones={"label": ZONE}, config=config)
     _wait_for_rollout(pods)
     admin = topics.admin(f"{_SERVICE}:9092")
     with _checked_load(pods, bootstrap):
