@@ -183,7 +183,10 @@ impl FaultKind {
     pub(crate) fn cuts_power(self) -> bool {
         matches!(
             self,
-            FaultKind::PowerCut | FaultKind::PowerCutAll | FaultKind::PowerCutInCall
+            FaultKind::PowerCut
+                | FaultKind::PowerCutAll
+                | FaultKind::PowerCutInCall
+                | FaultKind::PowerCutAfterTruncation
         )
     }
 }
