@@ -5,12 +5,12 @@ Every operation and its result is recorded in the history.
 
 import logging
 import threading
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, TopicPartition
 
 from harness import topics
 from harness.groups import recorded, verdict
@@ -55,9 +55,7 @@ class Load:
         debug = _debug_config("eos", directory / "librdkafka.log")
         client = {**SHORT_TIMEOUTS, "message.timeout.ms": _DELIVERY_TIMEOUT_MS, **debug}
         self._steady = SteadyLoad(bootstrap, THEIRS, PARTITIONS, rate, _RECORD_BYTES, client=client, history=history)
-        # These debug contexts help to diagnose a stuck consumer.
-        debug = _debug_config("cgrp,topic,metadata", directory / "reader.log")
-        self._tail = Tail(bootstrap, THEIRS, Polls(history, f"reader-{THEIRS}", THEIRS, number_in), debug)
+        self._tail = Tail(bootstrap, THEIRS, Polls(history, f"reader-{THEIRS}", THEIRS, number_in), directory)
         self.group = Group(GROUP, bootstrap, THEIRS, PARTITIONS, directory, config=SHORT_TIMEOUTS)
 
     def __enter__(self) -> "Load":
@@ -88,6 +86,7 @@ class Load:
         found += self.group.leave()
         found += self._tail.catch_up(self._steady.acks.places().values())
         self._tail.stop()
+        found += self._tail.errors
         reading = verdict.read(self.group)
         recorded.write(self._history.path, self.group)
         return found + reading.violations[:20]
@@ -96,8 +95,12 @@ class Load:
 class Tail:
     """A librdkafka consumer that tails a topic and records its polls."""
 
-    def __init__(self, bootstrap: str, topic: str, polls: Polls, debug: Mapping[str, Any]) -> None:
+    def __init__(self, bootstrap: str, topic: str, polls: Polls, directory: Path) -> None:
         self._topic, self._polls = topic, polls
+        #: The consumer has lost its position on these partitions, and fetches them no more.
+        self.errors: list[str] = []
+        # These debug contexts help to diagnose a stuck consumer.
+        debug = _debug_config("broker,topic,metadata", directory / f"reader-{topic}.log")
         settings: dict[str, Any] = {
             "bootstrap.servers": bootstrap, "group.id": f"reader-{topic}", "enable.auto.commit": False,
             "auto.offset.reset": "error", "check.crcs": True, "fetch.wait.max.ms": 200,
@@ -135,4 +138,8 @@ class Tail:
             messages = self._consumer.consume(500, timeout=0.3)
             self._polls.end_poll(messages)
             self._read |= {it.partition(): it.offset() for it in messages if it.error() is None}
+            self.errors += [
+                f"P-29: the reader of {self._topic}-{it.partition()}: {error.str()}"
+                for it in messages if (error := it.error()) and error.code() == KafkaError._AUTO_OFFSET_RESET
+            ]
         self._consumer.close()

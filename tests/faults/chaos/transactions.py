@@ -81,7 +81,7 @@ class CopyJob:
         self._directory.mkdir()
         topics.create(rig.cluster.bootstrap, self.output, PARTITIONS)
         self._polls = _OutputPolls(history, self.output)
-        self._tail = Tail(rig.cluster.bootstrap, self.output, self._polls, {"log_level": 2})
+        self._tail = Tail(rig.cluster.bootstrap, self.output, self._polls, directory)
         self._random = Random(f"{seed}-{client}")
         #: Every process that was started, and the current process of each instance.
         self._started: list[Process] = []
@@ -113,10 +113,10 @@ class CopyJob:
         try:
             until(f"{inputs} records in {self.output}", _CATCH_UP_LIMIT_S, lambda: len(self._polls.copied) >= inputs)
         except LimitExceeded as error:
-            return [f"P-53: {error}; found {len(self._polls.copied)}"]
+            return [f"P-53: {error}; found {len(self._polls.copied)}", *self._tail.errors]
         finally:
             self.__exit__()
-        return []
+        return self._tail.errors
 
     def final_read(self) -> None:
         """Reads the whole output into the history. No transaction may be open."""
