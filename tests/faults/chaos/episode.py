@@ -16,6 +16,7 @@ from faults.chaos.offsets import Offsets
 from faults.chaos.queue import Queue
 from faults.chaos.rig import Rig
 from faults.chaos.transactions import CopyJob
+from features.racks.layout import SELECTOR
 from harness import history as histories
 from harness import topics
 from harness.cluster import Violation
@@ -40,7 +41,7 @@ def properties(arguments: argparse.Namespace) -> dict[str, str]:
         # A broker whose clock was set back would reject records as too far in the future.
         "log.message.timestamp.after.max.ms": _NEVER,
     }
-    return often | ({"log.flush.interval.messages": _NEVER} if arguments.page else {})
+    return often | SELECTOR | ({"log.flush.interval.messages": _NEVER} if arguments.page else {})
 
 
 def play(rig: Rig, arguments: argparse.Namespace, options: list[str], log: Callable[[str], None]) -> None:

@@ -93,9 +93,9 @@ class Load:
 
 
 class Tail:
-    """A librdkafka consumer that tails a topic and records its polls."""
+    """A librdkafka consumer that tails a topic and records its polls. With a `rack`, it also reads from followers."""
 
-    def __init__(self, bootstrap: str, topic: str, polls: Polls, directory: Path) -> None:
+    def __init__(self, bootstrap: str, topic: str, polls: Polls, directory: Path, rack: str = "") -> None:
         self._topic, self._polls = topic, polls
         #: The consumer has lost its position on these partitions, and fetches them no more.
         self.errors: list[str] = []
@@ -104,7 +104,7 @@ class Tail:
         settings: dict[str, Any] = {
             "bootstrap.servers": bootstrap, "group.id": f"reader-{topic}", "enable.auto.commit": False,
             "auto.offset.reset": "error", "check.crcs": True, "fetch.wait.max.ms": 200,
-            "isolation.level": "read_committed", **CLIENT, **SHORT_TIMEOUTS, **debug,
+            "isolation.level": "read_committed", "client.rack": rack, **CLIENT, **SHORT_TIMEOUTS, **debug,
         }
         self._consumer = Consumer(settings)
         self._read = dict.fromkeys(range(PARTITIONS), -1)

@@ -81,8 +81,9 @@ class CopyJob:
         self._directory.mkdir()
         topics.create(rig.cluster.bootstrap, self.output, PARTITIONS)
         self._polls = _OutputPolls(history, self.output)
-        self._tail = Tail(rig.cluster.bootstrap, self.output, self._polls, directory)
         self._random = Random(f"{seed}-{client}")
+        rack = str(self._random.choice(rig.cluster.node_ids))
+        self._tail = Tail(rig.cluster.bootstrap, self.output, self._polls, directory, rack)
         #: Every process that was started, and the current process of each instance.
         self._started: list[Process] = []
         self._current: dict[int, Process] = {}
