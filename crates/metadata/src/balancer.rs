@@ -8,6 +8,7 @@
 //!   usage.
 //! * A round on unchanged inputs, before [`Round::recheck_at`], decides nothing new.
 
+mod disk_faults;
 mod inputs;
 mod round;
 mod status;
@@ -16,6 +17,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
+use self::disk_faults::DiskFaults;
 pub use self::inputs::{BalancerSettings, ReplicaUsage, Usage};
 pub use self::status::{
     BrokerBalance, MoveState, PartitionBalance, Request, Scope, Status, Survey, Totals,
@@ -42,6 +44,7 @@ pub struct Balancer {
     usage: BTreeMap<BrokerId, Usage>,
     /// Since when each broker has been down, or else up.
     since: BTreeMap<BrokerId, (bool, Duration)>,
+    disk_faults: DiskFaults,
     /// The brokers that stay, with their epochs and whether they were available.
     members: Vec<(BrokerId, BrokerEpoch, bool)>,
     /// When `members` last changed; `None` if an operator has asked not to wait.
@@ -93,6 +96,7 @@ impl Balancer {
     pub fn start_now(&mut self, image: &Image, now: Duration) {
         self.observe(image, now);
         (self.changed_at, self.is_leveling) = (None, true);
+        self.disk_faults.end_backoffs();
     }
 
     fn observe(&mut self, image: &Image, now: Duration) {
@@ -115,6 +119,7 @@ impl Balancer {
         }
         if self.members != members {
             (self.members, self.changed_at) = (members, Some(now));
+            self.disk_faults.end_backoffs();
         }
         self.moved.retain(|_, (at, _)| now < *at + SIZE_MEMORY);
         self.optional_moves.retain(|_, times| {
@@ -164,6 +169,7 @@ impl Balancer {
         let spent = self.optional_moves.values();
         let spent = spent.filter(|times| times.len() >= OPTIONAL_MOVES_MAX);
         let deadlines = brokers
+            .chain(self.disk_faults.deadlines(settings.repair_delay))
             .chain(self.changed_at.map(|at| at.saturating_add(settings.delay)))
             .chain(spent.map(|times| times[0] + MOVE_WINDOW));
         deadlines.filter(|at| *at > now).min()

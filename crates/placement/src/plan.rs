@@ -38,6 +38,10 @@ pub struct Disk {
     pub total_bytes: u64,
     /// The space that is used by anything but the listed partitions.
     pub other_bytes: u64,
+    /// The free space on those of the broker's disks that accept no replica.
+    pub closed_bytes: u64,
+    /// The most free space on any one of the others. A replica cannot span disks.
+    pub largest_free_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -46,6 +50,8 @@ pub struct Partition {
     pub replicas: Vec<BrokerId>,
     /// The replicas that are not in sync. They are the first to go if there are too many.
     pub lagging: Vec<BrokerId>,
+    /// The brokers that stay, but must not hold this partition. Their replicas are replaced.
+    pub unfit: Vec<BrokerId>,
     pub replication_factor: usize,
     /// The size of one replica.
     pub bytes: u64,
@@ -60,7 +66,7 @@ pub struct Partition {
 pub enum Mobility {
     #[default]
     Free,
-    /// Moves only off a leaving broker, or to reach its replication factor.
+    /// Moves only off a leaving or unfit broker, or to reach its replication factor.
     IfRequired,
     /// Only counts towards the load of its brokers.
     Fixed,
@@ -80,6 +86,7 @@ pub struct Goals {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     Leaving(BrokerId),
+    Unfit(BrokerId),
     ReplicationFactor,
     Racks,
     DiskSpace,

@@ -53,6 +53,10 @@ pub struct Usage {
     /// The size of the log directories that have not failed; zero if unknown.
     pub total_bytes: u64,
     pub usable_bytes: u64,
+    /// The part of `usable_bytes` in directories that accept no replica: cordoned, full or stalled.
+    pub closed_bytes: u64,
+    /// The most usable bytes in any one of the other directories.
+    pub largest_free_bytes: u64,
     /// The replicas that are not empty, sorted by topic and partition.
     pub topics: Vec<(TopicId, Vec<ReplicaUsage>)>,
 }
@@ -75,6 +79,8 @@ impl Usage {
         (self.total_bytes > 0).then(|| Disk {
             total_bytes: self.total_bytes,
             other_bytes: replicas.fold(used, |rest, it| rest.saturating_sub(it.1)),
+            closed_bytes: self.closed_bytes,
+            largest_free_bytes: self.largest_free_bytes,
         })
     }
 }
@@ -88,6 +94,11 @@ impl Balancer {
 
     /// Without `repairs`, a lost broker keeps its replicas.
     pub(super) fn brokers<'a>(&self, image: &'a Image, repairs: bool) -> Vec<Broker<'a>> {
+        let accepts = |record: &BrokerRecord| {
+            let usage = self.usage_of(record);
+            let has_disk = usage.is_none_or(|it| it.total_bytes == 0 || it.largest_free_bytes > 0);
+            record.in_service() && record.flags.is_empty() && !record.no_space && has_disk
+        };
         let broker = |record: &'a BrokerRecord| Broker {
             site: Site {
                 broker: record.broker_id,
@@ -95,7 +106,7 @@ impl Balancer {
             },
             state: if record.has(BrokerFlag::Decommissioning) || (repairs && record.is_leaving()) {
                 BrokerState::Leaving
-            } else if record.in_service() && record.flags.is_empty() && !record.no_space {
+            } else if accepts(record) {
                 BrokerState::Open
             } else {
                 BrokerState::Closed
@@ -105,12 +116,14 @@ impl Balancer {
         image.brokers.values().map(|it| broker(it)).collect()
     }
 
+    /// Replicas with a disk fault since `repair_cutoff` are to be replaced.
     pub(super) fn partition(
         &self,
         image: &Image,
         id: PartitionId,
         record: &PartitionRecord,
         now: Duration,
+        repair_cutoff: Option<Duration>,
     ) -> Partition {
         let reports = record.replicas.iter();
         let reports = reports.filter_map(|broker| self.usage.get(broker)?.of(id));
@@ -128,10 +141,18 @@ impl Balancer {
         let is_stuck = replicas.extract_if(.., |id| is_abandoned(id)).count() > 0;
         let lagging = replicas.iter().filter(|id| !record.isr.contains(id));
         let lagging = Vec::from_iter(lagging.copied());
-        let leaves = |id: &BrokerId| image.broker(*id).is_some_and(BrokerRecord::is_leaving);
+        let faults = &self.disk_faults;
+        let is_overdue =
+            |it: &BrokerId| repair_cutoff.is_some_and(|at| faults.is_overdue(image, (id, *it), at));
+        let backed_off = faults.backed_off(id, now);
+        let mut unfit = Vec::from_iter(backed_off.filter(|it| !replicas.contains(it)));
+        unfit.extend(lagging.iter().copied().filter(is_overdue));
+        let leaves = |id: &BrokerId| {
+            unfit.contains(id) || image.broker(*id).is_some_and(BrokerRecord::is_leaving)
+        };
         let moves = self.optional_moves.get(&id).map_or(0, Vec::len);
         let is_settled = lagging.is_empty() && !record.is_reassigning();
-        // A reassignment that keeps a replica on a leaving broker may never complete.
+        // A reassignment that keeps a replica which must go may never complete.
         let is_busy = record.is_reassigning() && !is_stuck && !replicas.iter().any(leaves);
         Partition {
             mobility: if record.leader.is_none() || is_busy {
@@ -145,6 +166,7 @@ impl Balancer {
             replication_factor: record.final_replication_factor(),
             replicas,
             lagging,
+            unfit,
             bytes,
             bytes_per_second,
         }

@@ -42,16 +42,9 @@ impl Balancer {
             return Round::default();
         }
         self.observe(image, now);
-        let settings = image.balancer_settings();
-        let records = Vec::from_iter(image.partitions());
-        let partition = |&(id, record): &_| self.partition(image, id, record, now);
-        let view = View {
-            partitions: records.iter().map(partition).collect(),
-            electable: electable(image, live),
-            image,
-            records,
-            settings,
-        };
+        self.disk_faults.observe(image, now);
+        let view = self.view(image, live, now, false);
+        let settings = view.settings;
         for at in (0..view.records.len()).filter(|at| view.records[*at].1.is_reassigning()) {
             self.remember_size(&view, at, now);
         }
@@ -70,6 +63,7 @@ impl Balancer {
         let mut survey = Survey::new(self, &view, plan, hold);
         let totals = survey.totals(Scope::Cluster);
         if preview && hold.is_some() {
+            let view = self.view(image, live, now, true);
             survey.add_preview(Survey::new(self, &view, self.plan(&view, true, true), hold));
         }
         Round {
@@ -77,6 +71,28 @@ impl Balancer {
             survey,
             totals,
             recheck_at: self.next_deadline(&settings, now),
+        }
+    }
+
+    /// With `is_preview`, the view also allows the moves that may not start yet.
+    fn view<'a>(
+        &self,
+        image: &'a Image,
+        live: &BTreeSet<BrokerId>,
+        now: Duration,
+        is_preview: bool,
+    ) -> View<'a> {
+        let settings = image.balancer_settings();
+        let cutoff = now.checked_sub(settings.repair_delay);
+        let cutoff = cutoff.filter(|_| settings.is_enabled || is_preview);
+        let records = Vec::from_iter(image.partitions());
+        let partition = |&(id, record): &_| self.partition(image, id, record, now, cutoff);
+        View {
+            partitions: records.iter().map(partition).collect(),
+            electable: electable(image, live),
+            image,
+            records,
+            settings,
         }
     }
 
@@ -163,8 +179,9 @@ impl Balancer {
         };
         let leaves = |id: &BrokerId| view.image.broker(*id).is_some_and(BrokerRecord::is_leaving);
         for (_, record) in view.records.iter().filter(|(_, it)| it.balancing) {
-            let is_repair =
-                record.wanted_replicas.is_some() || record.removing_replicas.iter().any(leaves);
+            let is_repair = record.wanted_replicas.is_some()
+                || (record.removing_replicas.iter())
+                    .any(|id| leaves(id) || !record.isr.contains(id));
             let pending = record.adding_replicas.iter();
             for id in pending.filter(|id| !record.isr.contains(id)) {
                 count(&mut copying, *id, is_repair);

@@ -320,6 +320,9 @@ impl Cause {
             Cause::Planned(Reason::Leaving(id)) => {
                 return format!("broker {id} is lost or decommissioning");
             }
+            Cause::Planned(Reason::Unfit(id)) => {
+                return format!("the replica's disk on broker {id} is full, stalled or offline");
+            }
             Cause::NoSuccessor(id) => {
                 return format!("broker {id} is in maintenance, but no other replica can lead");
             }

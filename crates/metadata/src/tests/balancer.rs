@@ -14,6 +14,7 @@ use crate::{
 };
 use BrokerFlag::{Cordoned, Decommissioning, Lost, Maintenance};
 
+mod disk_faults;
 mod mistakes;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -104,6 +105,8 @@ impl Site {
                 broker_epoch: broker.epoch,
                 total_bytes: 0,
                 usable_bytes: 0,
+                closed_bytes: 0,
+                largest_free_bytes: 0,
                 topics: vec![(topic_id(1), held.collect())],
             });
         }
@@ -135,13 +138,19 @@ impl Site {
             let live = record
                 .replicas
                 .iter()
-                .filter(|it| self.world.live.contains(it));
+                .filter(|it| self.can_sync(&record, **it));
             let live = Vec::from_iter(live.map(|it| it.get()));
             if record.leader.is_some() && live.len() > record.isr.len() {
                 self.world.set_isr(id, &live).unwrap();
                 self.assert_no_copy_lost(&[(id, record)]);
             }
         }
+    }
+
+    fn can_sync(&self, record: &PartitionRecord, id: BrokerId) -> bool {
+        let is_full = || self.world.state.image().brokers[&id].no_space;
+        self.world.live.contains(&id)
+            && (record.isr.contains(&id) || !(is_full() || record.disk_faults.contains_key(&id)))
     }
 
     /// Lets time pass, and then runs rounds until one has nothing to do.

@@ -27,16 +27,21 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Returns whether the disk is at most `percent` full after `bytes` were added.
-    pub(super) fn stays_within(&self, bytes: u64, percent: u64) -> bool {
+    /// Returns whether the disks are at most `percent` full.
+    pub(super) fn is_within(&self, percent: u64) -> bool {
         self.disk.is_none_or(|disk| {
-            let used = u128::from(disk.other_bytes) + u128::from(self.bytes) + u128::from(bytes);
-            used * 100 <= u128::from(disk.total_bytes) * u128::from(percent)
+            let used = disk.other_bytes.saturating_add(self.bytes);
+            is_within(used, disk.total_bytes, percent)
         })
     }
 
+    /// Returns whether a replica of `bytes` leaves the disks that accept it at most `percent` full.
     pub(super) fn has_space(&self, bytes: u64, percent: u64) -> bool {
-        bytes == 0 || self.stays_within(bytes, percent)
+        self.disk.filter(|_| bytes > 0).is_none_or(|disk| {
+            let used = disk.other_bytes.saturating_add(self.bytes + bytes);
+            let total = disk.total_bytes.saturating_sub(disk.closed_bytes);
+            is_within(used, total, percent) && is_within(bytes, disk.largest_free_bytes, percent)
+        })
     }
 }
 
@@ -125,11 +130,17 @@ impl<'a> Layout<'a> {
     /// Returns why a partition has to change.
     pub(super) fn need(&self, partition: usize) -> Option<Reason> {
         let replicas = &self.replicas[partition];
-        let mut nodes = replicas.iter().map(|node| &self.nodes[*node]);
-        match nodes.find(|node| node.state == BrokerState::Leaving) {
-            Some(node) => Some(Reason::Leaving(node.id)),
-            None => (replicas.len() != self.partitions[partition].replication_factor)
-                .then_some(Reason::ReplicationFactor),
+        let is_incomplete = replicas.len() != self.partitions[partition].replication_factor;
+        (replicas.iter().find_map(|it| self.eviction(partition, *it)))
+            .or(is_incomplete.then_some(Reason::ReplicationFactor))
+    }
+
+    /// Returns why a broker must not hold the partition.
+    pub(super) fn eviction(&self, partition: usize, node: usize) -> Option<Reason> {
+        let Node { id, state, .. } = self.nodes[node];
+        match state {
+            BrokerState::Leaving => Some(Reason::Leaving(id)),
+            _ => (self.partitions[partition].unfit.contains(&id)).then_some(Reason::Unfit(id)),
         }
     }
 
@@ -147,12 +158,12 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Counts a partition's replicas in the rack of `node`, without those that are leaving.
+    /// Counts a partition's replicas in the rack of `node`, without those that must go.
     pub(super) fn in_rack_of(&self, partition: usize, node: usize) -> usize {
         let rack = self.nodes[node].rack;
-        let nodes = self.replicas[partition].iter().map(|it| &self.nodes[*it]);
+        let nodes = self.replicas[partition].iter().copied();
         nodes
-            .filter(|it| it.rack == rack && it.state != BrokerState::Leaving)
+            .filter(|it| self.nodes[*it].rack == rack && self.eviction(partition, *it).is_none())
             .count()
     }
 
@@ -161,11 +172,15 @@ impl<'a> Layout<'a> {
             || self.in_rack_of(partition, to) < self.in_rack_of(partition, from)
     }
 
-    /// Returns the open brokers that have no replica of the partition.
+    /// Returns the brokers that may get a replica of the partition, if they have the space.
     pub(super) fn candidates(&self, partition: usize) -> impl Iterator<Item = usize> + Clone {
-        (0..self.nodes.len()).filter(move |node| {
-            self.nodes[*node].state == BrokerState::Open && !self.replicas[partition].contains(node)
-        })
+        (0..self.nodes.len()).filter(move |node| self.is_candidate(partition, *node))
+    }
+
+    pub(super) fn is_candidate(&self, partition: usize, node: usize) -> bool {
+        self.nodes[node].state == BrokerState::Open
+            && !self.replicas[partition].contains(&node)
+            && self.eviction(partition, node).is_none()
     }
 
     /// Removes a replica, adds one, or with both puts the new one in the place of the old one.
@@ -233,6 +248,10 @@ impl<'a> Layout<'a> {
         };
         self.changed.iter().filter_map(to_move).collect()
     }
+}
+
+fn is_within(part: u64, whole: u64, percent: u64) -> bool {
+    u128::from(part) * 100 <= u128::from(whole) * u128::from(percent)
 }
 
 /// A bijection that scatters consecutive numbers without a pattern that striping could share.

@@ -78,7 +78,7 @@ impl Layout<'_> {
                     Reason::Bytes => narrows(weight, gap),
                     _ => weight == 0 || narrows(weight, gap),
                 };
-                helps && !replicas.contains(&to) && layout.fits(partition, to)
+                helps && layout.is_candidate(partition, to) && layout.fits(partition, to)
             });
             let Some(at) = found else {
                 return false;

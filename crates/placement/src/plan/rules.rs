@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::{BrokerState, Mobility, Obstacle, Reason, layout::Layout};
+use super::{Mobility, Obstacle, Reason, layout::Layout};
 
 /// A required move may fill a disk this far, whatever the configured limit.
 const REQUIRED_PERCENT_MAX: u64 = 95;
@@ -31,7 +31,7 @@ impl Layout<'_> {
                 lagging.contains(&self.nodes[node].id)
             };
             let dispensable = replicas.iter().copied().max_by_key(|&node| {
-                let is_leaving = self.nodes[node].state == BrokerState::Leaving;
+                let is_leaving = self.eviction(partition, node).is_some();
                 let crowd = self.in_rack_of(partition, node);
                 (
                     is_leaving,
@@ -107,7 +107,7 @@ impl Layout<'_> {
         let (limit, mut moved) = (self.goals.disk_percent_max, false);
         for from in 0..self.nodes.len() {
             for at in 0..self.nodes[from].movable.len() {
-                if self.nodes[from].stays_within(0, limit) {
+                if self.nodes[from].is_within(limit) {
                     break;
                 }
                 let partition = self.nodes[from].movable[at];

@@ -41,6 +41,16 @@ fn on(replicas: &[i32], bytes: u64) -> Partition {
     }
 }
 
+/// Returns a single disk with this many MiB.
+fn disk(total: u64) -> Disk {
+    Disk {
+        total_bytes: total * MIB,
+        other_bytes: 0,
+        closed_bytes: 0,
+        largest_free_bytes: total * MIB,
+    }
+}
+
 /// Returns partitions of 1 to 100 MiB as a new topic would have them.
 fn striped(brokers: &[Broker<'_>], count: usize) -> Vec<Partition> {
     let sites = Vec::from_iter(brokers.iter().map(|it| it.site));
@@ -122,24 +132,29 @@ fn cluster() -> impl Strategy<Value = (Vec<Broker<'static>>, Vec<Partition>)> {
         for (broker, (_, state, total)) in brokers.iter_mut().zip(drawn) {
             broker.state = state;
             broker.disk = total.map(|total| Disk {
-                total_bytes: total * MIB,
                 other_bytes: 50 * MIB,
+                ..disk(total)
             });
         }
         let ids = Vec::from_iter((0..).take(brokers.len() + 1));
         let partition = (
-            prop::sample::subsequence(ids, 1..=3).prop_shuffle(),
+            prop::sample::subsequence(ids.clone(), 1..=3).prop_shuffle(),
+            prop::option::weighted(0.2, prop::sample::select(ids)),
             prop::option::weighted(0.2, 1..=4_usize),
             prop_oneof![Just(0), 0..MIB, 0..100 * MIB],
             0..4 * MIB,
             prop::sample::select(&[Free, Free, Free, IfRequired, Fixed][..]),
         );
-        let partition = partition.prop_map(|(replicas, factor, bytes, rate, mobility)| Partition {
-            replication_factor: factor.unwrap_or(replicas.len()),
-            bytes_per_second: rate,
-            mobility,
-            ..on(&replicas, bytes)
-        });
+        let partition =
+            partition.prop_map(
+                |(replicas, unfit, factor, bytes, rate, mobility)| Partition {
+                    unfit: Vec::from_iter(unfit.map(BrokerId)),
+                    replication_factor: factor.unwrap_or(replicas.len()),
+                    bytes_per_second: rate,
+                    mobility,
+                    ..on(&replicas, bytes)
+                },
+            );
         (Just(brokers), prop::collection::vec(partition, 0..60))
     })
 }
@@ -154,13 +169,13 @@ proptest! {
         };
         let is_complete = |it: &Partition| {
             it.replicas.len() == it.replication_factor
-                && it.replicas.iter().all(|id| state(id) != BrokerState::Leaving)
+                && it.replicas.iter().all(|id| state(id) != BrokerState::Leaving && !it.unfit.contains(id))
         };
         let mut after = partitions.clone();
         apply(&mut after, moves);
         for (at, (old, new)) in partitions.iter().zip(&after).enumerate() {
             let mut added = new.replicas.iter().filter(|id| !old.replicas.contains(id));
-            prop_assert!(added.all(|id| state(id) == BrokerState::Open));
+            prop_assert!(added.all(|id| state(id) == BrokerState::Open && !old.unfit.contains(id)));
             prop_assert_eq!(BTreeSet::from_iter(&new.replicas).len(), new.replicas.len());
             prop_assert!(new.replicas.len() >= old.replicas.len().min(old.replication_factor));
             if old.mobility == Mobility::Fixed || (old.mobility != Mobility::Free && is_complete(old)) {
@@ -250,10 +265,6 @@ fn empty_partitions_are_leveled_by_count_beside_a_large_one() {
 #[test]
 fn a_full_disk_is_relieved_within_its_rack_or_not_at_all() {
     let mut brokers = open([1, 2, 2]);
-    let disk = |total: u64| Disk {
-        total_bytes: total * MIB,
-        other_bytes: 0,
-    };
     brokers[0].disk = Some(disk(110));
     brokers[1].disk = Some(disk(30));
     let mut partitions = [
@@ -270,14 +281,26 @@ fn a_full_disk_is_relieved_within_its_rack_or_not_at_all() {
 fn a_partition_that_cannot_be_placed_is_named_with_the_cause() {
     let mut brokers = open([0; 3]);
     brokers[0].state = BrokerState::Leaving;
-    brokers[2].disk = Some(Disk {
-        total_bytes: 10 * MIB,
-        other_bytes: 0,
-    });
+    brokers[2].disk = Some(disk(10));
     let partitions = [on(&[0, 1], 20 * MIB), on(&[0, 1, 2], MIB), on(&[0, 1], 0)];
     let Plan { moves, blocked } = plan(&brokers, &partitions, GOALS);
     assert_eq!(blocked, [(0, Obstacle::NoSpace), (1, Obstacle::NoBroker)]);
     assert_eq!(Vec::from_iter(moves.iter().map(|it| it.partition)), [2]);
+}
+
+#[test]
+fn a_replica_must_fit_on_one_disk_that_accepts_it() {
+    let mut brokers = open([0; 2]);
+    brokers[0].state = BrokerState::Leaving;
+    for (closed, largest, blocked) in [(0, 50, 0), (0, 30, 2), (50, 50, 1)] {
+        brokers[1].disk = Some(Disk {
+            closed_bytes: closed * MIB,
+            largest_free_bytes: largest * MIB,
+            ..disk(100)
+        });
+        let plan = plan(&brokers, &[on(&[0], 40 * MIB), on(&[0], 40 * MIB)], GOALS);
+        assert_eq!(plan.blocked.len(), blocked, "{closed} {largest}");
+    }
 }
 
 #[test]

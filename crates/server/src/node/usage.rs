@@ -1,11 +1,11 @@
 //! Keeps the controller's balancer informed of this broker: its disk space, the size and write rate
 //! of its replicas, and whether it is cordoned. Nothing is sent while nothing changes.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, os::unix::fs::MetadataExt as _, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use ottla_broker::BrokerHandle;
+use ottla_broker::{BrokerHandle, LogDirInfo};
 use ottla_config::ServerConfig;
 use ottla_metadata::{
     BalanceCommand, BrokerFlag, BrokerRecord, Command, ConfigResource, Image,
@@ -26,6 +26,13 @@ const SPACE_STEPS: u64 = 200;
 type Samples = BTreeMap<PartitionId, (u64, u64)>;
 
 pub(super) async fn report(broker: BrokerHandle, config: Arc<ServerConfig>) {
+    let dirs = broker.log_dirs();
+    let device = |dir: LogDirInfo| Some(std::fs::metadata(dir.path).ok()?.dev());
+    let devices = tokio::task::spawn_blocking(move || {
+        let working = dirs.into_iter().map(|dir| (!dir.failed).then_some(dir));
+        Vec::from_iter(working.map(|dir| device(dir?)))
+    });
+    let devices = devices.await.unwrap_or_default();
     let mut images = broker.image_changes();
     let (mut samples, mut sampled_at) = (Samples::new(), Instant::now());
     let (mut sent, mut recipient, mut due) = (None::<Usage>, None, Instant::now());
@@ -51,7 +58,7 @@ pub(super) async fn report(broker: BrokerHandle, config: Arc<ServerConfig>) {
                 replicas.iter().map(|it| (it.id, it.size_bytes)),
                 elapsed,
             );
-            let usage = usage(&broker, own, &samples);
+            let usage = usage(own, &file_systems(&broker.log_dirs(), &devices), &samples);
             if current != recipient || !sent.as_ref().is_some_and(|sent| is_alike(sent, &usage)) {
                 let request = Request::Report(usage.clone());
                 let result = broker
@@ -114,28 +121,56 @@ fn advance(
     sizes.filter(|(_, bytes)| *bytes > 0).map(sample).collect()
 }
 
-fn usage(broker: &BrokerHandle, own: &BrokerRecord, samples: &Samples) -> Usage {
+#[derive(Debug, Default, PartialEq, Eq)]
+struct FileSystem {
+    total_bytes: u64,
+    usable_bytes: u64,
+    /// Whether one of its log directories accepts new replicas.
+    is_open: bool,
+}
+
+/// Returns the file systems of the working directories. `devices` has the device of each directory.
+fn file_systems(dirs: &[LogDirInfo], devices: &[Option<u64>]) -> Vec<FileSystem> {
+    let mut found = BTreeMap::<_, FileSystem>::new();
+    for (number, dir) in dirs.iter().enumerate().filter(|(_, dir)| !dir.failed) {
+        let device = devices.get(number).copied().flatten();
+        let entry = found.entry(device.ok_or(number)).or_default();
+        if let Some(space) = dir.total_bytes.zip(dir.usable_bytes) {
+            (entry.total_bytes, entry.usable_bytes) = space;
+        }
+        entry.is_open |= !(dir.cordoned || dir.full || dir.stalled);
+    }
+    found.into_values().collect()
+}
+
+fn usage(own: &BrokerRecord, disks: &[FileSystem], samples: &Samples) -> Usage {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (id, &(bytes, rate)) in samples {
         // Rounded, so that the reports end soon after the writes.
         let replica = (id.partition, bytes, rate & !0x3fff);
         topics.entry(id.topic_id).or_default().push(replica);
     }
-    let dirs = broker.log_dirs();
-    let working = || dirs.iter().filter(|dir| !dir.failed);
+    let usable = |is_open: bool| {
+        let disks = disks.iter().filter(move |it| it.is_open == is_open);
+        disks.map(|it| it.usable_bytes)
+    };
     Usage {
         broker_id: own.broker_id,
         broker_epoch: own.epoch,
-        total_bytes: working().filter_map(|dir| dir.total_bytes).sum(),
-        usable_bytes: working().filter_map(|dir| dir.usable_bytes).sum(),
+        total_bytes: disks.iter().map(|it| it.total_bytes).sum(),
+        usable_bytes: disks.iter().map(|it| it.usable_bytes).sum(),
+        closed_bytes: usable(false).sum(),
+        largest_free_bytes: usable(true).max().unwrap_or(0),
         topics: topics.into_iter().collect(),
     }
 }
 
 fn is_alike(one: &Usage, other: &Usage) -> bool {
     let step = (one.total_bytes / SPACE_STEPS).max(1);
+    let free = |it: &Usage| [it.usable_bytes, it.closed_bytes, it.largest_free_bytes];
+    let is_near = |(one, other): (u64, u64)| one.abs_diff(other) < step && (one > 0) == (other > 0);
     (one.total_bytes, &one.topics) == (other.total_bytes, &other.topics)
-        && one.usable_bytes.abs_diff(other.usable_bytes) < step
+        && free(one).into_iter().zip(free(other)).all(is_near)
 }
 
 #[cfg(test)]
@@ -143,6 +178,32 @@ mod tests {
     use ottla_types::PartitionIndex;
 
     use super::*;
+
+    #[test]
+    fn a_file_system_counts_once_and_is_open_if_one_of_its_directories_is() {
+        let dir = |failed, cordoned, stalled| LogDirInfo {
+            failed,
+            cordoned,
+            stalled,
+            total_bytes: Some(100),
+            usable_bytes: Some(40),
+            ..LogDirInfo::default()
+        };
+        let dirs = [
+            dir(false, false, false),
+            dir(false, true, false),
+            dir(false, true, false),
+            dir(false, false, true),
+            dir(true, false, false),
+        ];
+        let found = file_systems(&dirs, &[1, 1, 2, 3, 4].map(Some));
+        let expected = [true, false, false].map(|is_open| FileSystem {
+            total_bytes: 100,
+            usable_bytes: 40,
+            is_open,
+        });
+        assert_eq!(found, expected);
+    }
 
     #[test]
     fn the_rate_follows_growth_and_ignores_retention() {

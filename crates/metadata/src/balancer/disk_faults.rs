@@ -1,0 +1,82 @@
+//! Tracks the replicas that are out of sync because their disk is full, stalled or offline, while
+//! their broker runs. They are rebuilt elsewhere after the repair delay.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ottla_types::{BrokerId, PartitionId};
+
+use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
+
+/// A broker whose disk could not take a partition is not tried again for the first time, which
+/// doubles with each failure up to the second.
+const BACKOFF: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(24 * 3600)];
+
+type Replica = (PartitionId, BrokerId);
+
+#[derive(Debug, Default)]
+pub(super) struct DiskFaults {
+    /// The first fault of each replica since it left the ISR. A disk that accepts a few writes
+    /// between faults therefore does not restart the delay.
+    since: BTreeMap<Replica, Duration>,
+    /// The end and the length of the backoff after a failed copy.
+    backoffs: BTreeMap<Replica, (Duration, Duration)>,
+}
+
+impl DiskFaults {
+    pub(super) fn observe(&mut self, image: &Image, now: Duration) {
+        let ([least, most], earlier) = (BACKOFF, std::mem::take(&mut self.since));
+        self.backoffs.retain(|_, (end, _)| now < *end + most);
+        for (id, record) in image.partitions() {
+            let lagging = record.replicas.iter().filter(|it| !record.isr.contains(it));
+            for broker in lagging.filter_map(|it| running(image, *it)) {
+                let replica = (id, broker.broker_id);
+                if let Some(since) = earlier.get(&replica) {
+                    self.since.insert(replica, *since);
+                } else if has_fault(record, broker) {
+                    self.since.insert(replica, now);
+                    if record.adding_replicas.contains(&broker.broker_id) {
+                        let (end, wait) = self.backoffs.entry(replica).or_default();
+                        *wait = (*wait * 2).clamp(least, most);
+                        *end = now + *wait;
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn end_backoffs(&mut self) {
+        self.backoffs.clear();
+    }
+
+    /// Returns whether a replica has a fault, and has been out of sync since one at `cutoff`.
+    pub(super) fn is_overdue(&self, image: &Image, replica: Replica, cutoff: Duration) -> bool {
+        let state = || image.partition(replica.0).zip(running(image, replica.1));
+        self.since.get(&replica).is_some_and(|it| *it <= cutoff)
+            && state().is_some_and(|(record, broker)| has_fault(record, broker))
+    }
+
+    /// Returns the brokers to which a partition may not be copied again yet.
+    pub(super) fn backed_off(
+        &self,
+        id: PartitionId,
+        now: Duration,
+    ) -> impl Iterator<Item = BrokerId> {
+        let all = (self.backoffs).range((id, BrokerId(0))..=(id, BrokerId(i32::MAX)));
+        all.filter_map(move |((_, broker), (end, _))| (now < *end).then_some(*broker))
+    }
+
+    pub(super) fn deadlines(&self, repair_delay: Duration) -> impl Iterator<Item = Duration> {
+        let repairs = (self.since.values()).map(move |it| it.saturating_add(repair_delay));
+        repairs.chain(self.backoffs.values().map(|(end, _)| *end))
+    }
+}
+
+/// Returns the broker unless it is down, which has its own delay, or in maintenance.
+fn running(image: &Image, id: BrokerId) -> Option<&BrokerRecord> {
+    let broker = image.broker(id);
+    broker.filter(|it| it.in_service() && !it.has(BrokerFlag::Maintenance))
+}
+
+fn has_fault(record: &PartitionRecord, broker: &BrokerRecord) -> bool {
+    broker.no_space || record.disk_faults.contains_key(&broker.broker_id)
+}
