@@ -11,6 +11,7 @@
 mod disk_faults;
 mod inputs;
 mod round;
+mod slots;
 mod status;
 
 use std::{collections::BTreeMap, time::Duration};

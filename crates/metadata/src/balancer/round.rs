@@ -1,16 +1,13 @@
 //! One round of the balancer: plans, and chooses the commands that may be proposed now.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use ottla_placement::{Goals, Move, Partition, Plan, Reason};
 use ottla_types::{BrokerId, Level, PartitionId};
 
-use super::{Balancer, BalancerSettings, Hold, REMOVAL_WAIT, Round, Scope, Survey};
+use super::{Balancer, BalancerSettings, Hold, REMOVAL_WAIT, Round, Scope, Survey, slots::Slots};
 use crate::elections::{Electable, electable};
-use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord, PlannedMove};
+use crate::{BalanceCommand, BrokerFlag, Image, PartitionRecord, PlannedMove};
 
 /// Leveling starts when two brokers differ by the first percentage of the mean, and continues to
 /// the second.
@@ -50,13 +47,14 @@ impl Balancer {
         }
         let hold = self.hold(image, &settings, now);
         let plan = self.plan(&view, settings.is_enabled, hold.is_none());
-        let is_moving = view.records.iter().any(|(_, record)| record.balancing);
+        let slots = Slots::new(image, settings.moves_max);
+        let is_moving = !slots.is_empty();
         if is_moving || !plan.moves.is_empty() || hold.is_none() {
             self.is_leveling = is_moving || !plan.moves.is_empty();
         }
         let mut moves = self.cancellations(&view, now);
         if moves.is_empty() && !matches!(hold, Some(Hold::Starting(_))) {
-            moves = self.admit(&view, &plan.moves, is_moving, now);
+            moves = self.admit(&view, &plan.moves, slots, now);
         }
         let mut commands = self.broker_commands(&view, now);
         commands.extend((!moves.is_empty()).then_some(BalanceCommand::Move(moves)));
@@ -168,27 +166,11 @@ impl Balancer {
         &mut self,
         view: &View<'_>,
         moves: &[Move],
-        is_moving: bool,
+        mut slots: Slots<'_>,
         now: Duration,
     ) -> Vec<PlannedMove> {
-        // The copies to each broker: all of them, and the repairs, which do not wait for leveling.
-        let mut copying = BTreeMap::<(BrokerId, bool), u64>::new();
-        let count = |copying: &mut BTreeMap<_, u64>, id, is_repair: bool| {
-            *copying.entry((id, false)).or_default() += 1;
-            *copying.entry((id, true)).or_default() += u64::from(is_repair);
-        };
-        let leaves = |id: &BrokerId| view.image.broker(*id).is_some_and(BrokerRecord::is_leaving);
-        for (_, record) in view.records.iter().filter(|(_, it)| it.balancing) {
-            let is_repair = record.wanted_replicas.is_some()
-                || (record.removing_replicas.iter())
-                    .any(|id| leaves(id) || !record.isr.contains(id));
-            let pending = record.adding_replicas.iter();
-            for id in pending.filter(|id| !record.isr.contains(id)) {
-                count(&mut copying, *id, is_repair);
-            }
-        }
         // Leaders change last, because copies move leaders too.
-        let is_copying = is_moving || moves.iter().any(|it| it.reason < Reason::Leaders);
+        let is_copying = !slots.is_empty() || moves.iter().any(|it| it.reason < Reason::Leaders);
         let moves = moves.iter();
         let mut moves =
             Vec::from_iter(moves.filter(|it| !is_copying || it.reason < Reason::Leaders));
@@ -204,15 +186,11 @@ impl Balancer {
                 .iter()
                 .filter(|it| !record.replicas.contains(it));
             let is_repair = !step.reason.is_optional();
-            let has_slot = |id: &BrokerId| {
-                let copies = copying.get(&(*id, is_repair)).copied().unwrap_or_default();
-                copies < view.settings.moves_max
-            };
             if admitted.len() < MOVES_PER_ROUND_MAX
-                && added.clone().all(has_slot)
+                && added.clone().all(|it| slots.admits(id, *it, is_repair))
                 && let Some(checked) = view.checked(step.partition, Some(step.replicas.clone()))
             {
-                added.for_each(|id| count(&mut copying, *id, is_repair));
+                added.for_each(|it| slots.take(id, *it, is_repair));
                 if step.reason.is_optional() {
                     self.optional_moves.entry(id).or_default().push(now);
                 }

@@ -1,0 +1,50 @@
+//! What one tenant's topics may not do to the repair and leveling of the others'.
+
+use super::*;
+
+/// Creates topic `t<number>` for a tenant, with `count` partitions on the same brokers.
+fn create_owned(site: &mut Site, number: u128, count: i32, replicas: &[i32]) {
+    let topic = CreateTopic {
+        partitions: None,
+        replication_factor: None,
+        assignments: (0..count).map(|at| (at, ids(replicas))).collect(),
+        owner: "User:mallory".to_owned(),
+        ..new_topic(number)
+    };
+    assert_eq!(site.world.create(vec![topic]), [Ok(())]);
+}
+
+#[test]
+fn moves_without_a_leader_delay_neither_repair_nor_the_leveling_of_leaders() {
+    let mut site = Site::new(4, 12);
+    site.configure("moves.max", "1");
+    site.world.create_on(2, &[4]);
+    site.flag(4, Decommissioning, true);
+    site.round();
+    site.world.fence(4);
+    site.settle(10 * MINUTE);
+    assert_eq!((site.held(4), site.moving()), (1, 1));
+    for at in 0..12 {
+        site.world.reassign(part(1, at), Some(&[1, 2, 3])).unwrap();
+    }
+    let adopt = BalanceCommand::Adopt(vec![topic_id(1)]);
+    site.world.apply(Command::Balance(adopt));
+    assert_eq!(site.settle(MINUTE).brokers[0].leaders, 4);
+}
+
+#[test]
+fn x20_a_tenant_with_more_urgent_repairs_leaves_slots_for_the_others() {
+    let mut site = Site::new(3, 10);
+    site.world.start(4);
+    create_owned(&mut site, 2, 100, &[3]);
+    site.flag(3, Decommissioning, true);
+    site.round();
+    site.round();
+    let copied_to_4 = |number| {
+        let mut records = site.records();
+        records
+            .retain(|(id, it)| id.topic_id == topic_id(number) && it.adding_replicas == ids(&[4]));
+        records.len()
+    };
+    assert_eq!((copied_to_4(1), copied_to_4(2)), (5, 15));
+}
