@@ -3,8 +3,8 @@
 //! Leaders push records, so they enforce both sides of a throttle. A follower's rate is divided
 //! equally among the brokers that lead its throttled, out-of-sync replicas.
 //!
-//! The replicas that the balancer adds have a rate of their own, on both sides, which no config of
-//! the operator's changes. What is appended meanwhile is not counted, so that a move always ends.
+//! The replicas that the balancer adds have only a rate of their own, on both sides: a topic's owner
+//! could otherwise hold them up. What is appended meanwhile is not counted, so that a move always ends.
 //!
 //! # Invariant
 //! Traffic to a member of the ISR is neither delayed nor counted.
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 use ottla_access::{Burst, RateMeter};
 use ottla_config::{ThrottledReplicas, TopicConfig};
-use ottla_metadata::{Changed, ConfigResource, Image};
+use ottla_metadata::{Changed, ConfigResource, Image, PartitionRecord};
 use ottla_types::{BrokerId, MonotonicMs, PartitionId};
 
 use crate::settings::Settings;
@@ -104,7 +104,7 @@ impl ReplicationThrottle {
         (state.balancing).extend(changed.partitions.iter().copied().filter(is_balancing));
         let mut growth = std::mem::take(&mut state.growth);
         for (replica, limits) in balancer_limits(image, &state.balancing, local) {
-            state.limits.entry(replica).or_default().extend(limits);
+            state.limits.insert(replica, limits.into());
             (state.growth).insert(replica, growth.remove(&replica).unwrap_or_default());
         }
         if state.limits.is_empty() {
@@ -132,8 +132,7 @@ impl ReplicationThrottle {
         };
         let bytes = bytes.min(log_bytes).min(rate / READS_PER_SECOND).max(1);
         let has_credit = (state.growth.get(&replica)).is_some_and(|it| it.credit >= bytes as f64);
-        let exceeded = state.record(replica, now, 0.0);
-        if exceeded.operator || (exceeded.balancer && !has_credit) {
+        if state.record(replica, now, 0.0) && !has_credit {
             return Grant::Wait;
         }
         state.record(replica, now, bytes as f64);
@@ -154,34 +153,25 @@ impl ReplicationThrottle {
     }
 }
 
-/// Whose limits on a replica are exceeded.
-#[derive(Default)]
-struct Exceeded {
-    operator: bool,
-    balancer: bool,
-}
-
 impl State {
-    /// Charges `bytes` to a replica's limits.
-    fn record(&mut self, replica: FollowerReplica, now: MonotonicMs, bytes: f64) -> Exceeded {
-        let (mut exceeded, mut exempt) = (Exceeded::default(), 0.0);
+    /// Charges `bytes` to a replica's limits, and returns whether one of them is exceeded.
+    fn record(&mut self, replica: FollowerReplica, now: MonotonicMs, mut bytes: f64) -> bool {
         if let Some(growth) = self.growth.get_mut(&replica) {
-            exempt = bytes.clamp(0.0, growth.credit);
+            let exempt = bytes.clamp(0.0, growth.credit);
             growth.credit -= exempt;
+            bytes -= exempt;
         }
+        let mut is_exceeded = false;
         for limit in self.limits.get(&replica).into_iter().flatten() {
-            let is_move = limit.origin == Origin::Balancer;
             let meter = self.meters.entry((limit.broker, limit.origin)).or_default();
             meter.record(
                 Duration::from_millis(now.0),
                 limit.bytes_per_second as f64,
-                if is_move { bytes - exempt } else { bytes },
+                bytes,
             );
-            let is_exceeded = !meter.delay(BURST).is_zero();
-            exceeded.balancer |= is_exceeded && is_move;
-            exceeded.operator |= is_exceeded && !is_move;
+            is_exceeded |= !meter.delay(BURST).is_zero();
         }
-        exceeded
+        is_exceeded
     }
 }
 
@@ -224,8 +214,7 @@ fn limits(settings: &Settings, local: BrokerId) -> BTreeMap<FollowerReplica, Vec
     limits
 }
 
-/// Returns the limits on the replicas that the balancer copies from `local`. A partition that cannot
-/// accept writes without its new replica has none.
+/// Returns the limits on the replicas that the balancer copies from `local`.
 fn balancer_limits(
     image: &Image,
     balancing: &BTreeSet<PartitionId>,
@@ -235,10 +224,9 @@ fn balancer_limits(
     for &id in balancing {
         if let (Some(record), Some(topic)) = (image.partition(id), image.topic_name(id.topic_id))
             && let Some(leader) = record.leader
-            && record.isr.len() >= image.min_insync_replicas(topic, record.replication_factor())
+            && !is_emergency(image, topic, record)
         {
-            let adding = record.adding_replicas.iter();
-            for &follower in adding.filter(|it| !record.isr.contains(it)) {
+            for follower in record.balancer_targets() {
                 leaders.entry(follower).or_default().insert(leader);
                 own.extend((leader == local).then_some((id, follower)));
             }
@@ -257,6 +245,15 @@ fn balancer_limits(
         )
     };
     own.into_iter().map(limits).collect()
+}
+
+/// Returns whether a partition accepts no writes, and most of its replicas have failed. Its owner
+/// can bring about the first with `min.insync.replicas`, but not the second.
+fn is_emergency(image: &Image, topic: &str, record: &PartitionRecord) -> bool {
+    let has_failed = |id: &&BrokerId| image.is_replica_offline(**id) || record.is_offline_on(**id);
+    let replicas = record.original_replicas();
+    record.isr.len() < image.min_insync_replicas(topic, record.replication_factor())
+        && replicas.iter().filter(has_failed).count() * 2 > replicas.len()
 }
 
 /// Returns a broker's throttled rate in bytes per second, if one is set.
@@ -314,7 +311,8 @@ fn listed_replicas(settings: &Settings, side: Side) -> Vec<(FollowerReplica, Bro
                 } else {
                     follower
                 };
-                if is_listed(partition, broker) {
+                let is_moved = record.balancer_targets().any(|it| it == follower);
+                if !is_moved && is_listed(partition, broker) {
                     replicas.push(((id, follower), leader));
                 }
             }
