@@ -31,8 +31,8 @@ const USAGE_WAIT: Duration = Duration::from_secs(10);
 const TARGET_WAIT: Duration = Duration::from_secs(30);
 /// A drained broker is removed this long after its fencing, by when a stopping one has exited.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
-/// A partition makes at most this many optional moves in [`MOVE_WINDOW`].
-const OPTIONAL_MOVES_MAX: usize = 4;
+/// A partition makes at most this many moves of each [`Leveling`] in [`MOVE_WINDOW`].
+const LEVELING_MOVES_MAX: usize = 4;
 const MOVE_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
 /// How long a moved partition's earlier size counts. Its old replicas may report their deletion
@@ -54,7 +54,8 @@ pub struct Balancer {
     is_outage: bool,
     /// Whether moves have begun, so that leveling continues to the narrower tolerance.
     is_leveling: bool,
-    optional_moves: BTreeMap<PartitionId, Vec<Duration>>,
+    /// The times of each partition's recent moves, since a broker last changed.
+    leveling_moves: BTreeMap<(PartitionId, Leveling), Vec<Duration>>,
     /// When each partition was last seen moving, with its size and write rate.
     moved: BTreeMap<PartitionId, (Duration, (u64, u64))>,
 }
@@ -70,6 +71,13 @@ pub struct Round {
     pub recheck_at: Option<Duration>,
 }
 
+/// The moves that any tenant can cause by changing its load, and that are therefore limited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Leveling {
+    Replicas,
+    Leaders,
+}
+
 /// Why some moves may not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
@@ -83,6 +91,8 @@ enum Hold {
     Maintenance(BrokerId),
     NoUsage(BrokerId),
     Delay,
+    /// Only partitions that have made [`LEVELING_MOVES_MAX`] are left to move.
+    MoveLimit,
 }
 
 impl Balancer {
@@ -97,7 +107,17 @@ impl Balancer {
     pub fn start_now(&mut self, image: &Image, now: Duration) {
         self.observe(image, now);
         (self.changed_at, self.is_leveling) = (None, true);
+        self.reset_limits();
+    }
+
+    fn reset_limits(&mut self) {
+        self.leveling_moves.clear();
         self.disk_faults.end_backoffs();
+    }
+
+    /// Returns the times of the moves of each partition that has reached its limit.
+    fn limited(&self) -> impl Iterator<Item = &Vec<Duration>> {
+        (self.leveling_moves.values()).filter(|times| times.len() >= LEVELING_MOVES_MAX)
     }
 
     fn observe(&mut self, image: &Image, now: Duration) {
@@ -120,10 +140,10 @@ impl Balancer {
         }
         if self.members != members {
             (self.members, self.changed_at) = (members, Some(now));
-            self.disk_faults.end_backoffs();
+            self.reset_limits();
         }
         self.moved.retain(|_, (at, _)| now < *at + SIZE_MEMORY);
-        self.optional_moves.retain(|_, times| {
+        self.leveling_moves.retain(|_, times| {
             times.retain(|time| now < *time + MOVE_WINDOW);
             !times.is_empty()
         });
@@ -167,12 +187,10 @@ impl Balancer {
             };
             waits.map(|wait| self.after(id, wait))
         });
-        let spent = self.optional_moves.values();
-        let spent = spent.filter(|times| times.len() >= OPTIONAL_MOVES_MAX);
         let deadlines = brokers
             .chain(self.disk_faults.deadlines(settings.repair_delay))
             .chain(self.changed_at.map(|at| at.saturating_add(settings.delay)))
-            .chain(spent.map(|times| times[0] + MOVE_WINDOW));
+            .chain(self.limited().map(|times| times[0] + MOVE_WINDOW));
         deadlines.filter(|at| *at > now).min()
     }
 }

@@ -60,6 +60,10 @@ pub struct Partition {
     pub mobility: Mobility,
     /// Whether it is left out of the counts of replicas and leaders. It must not be free.
     pub is_ballast: bool,
+    /// Whether it may not be copied to level bytes or replicas. Racks and disk space still move it.
+    pub keeps_brokers: bool,
+    /// Whether its replicas may not be reordered to level leaders or their load.
+    pub keeps_leader: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -18,7 +18,7 @@ Examples:
   ottla cluster balance adopt orders
 
 The balancer runs by itself. Without --dry-run, this command only ends its wait for \
-ottla.balancer.delay.ms.";
+ottla.balancer.delay.ms, and resets the daily limit on each partition's moves.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use ottla_placement::{Broker, BrokerState, Disk, Mobility, Partition, Site};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
 
-use super::{Balancer, OPTIONAL_MOVES_MAX};
+use super::Balancer;
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 
 /// Reported sizes are capped at this, so that no sum overflows.
@@ -150,14 +150,13 @@ impl Balancer {
         let leaves = |id: &BrokerId| {
             unfit.contains(id) || image.broker(*id).is_some_and(BrokerRecord::is_leaving)
         };
-        let moves = self.optional_moves.get(&id).map_or(0, Vec::len);
         let is_settled = lagging.is_empty() && !record.is_reassigning();
         // A reassignment that keeps a replica which must go may never complete.
         let is_busy = record.is_reassigning() && !is_stuck && !replicas.iter().any(leaves);
         Partition {
             mobility: if record.leader.is_none() || is_busy {
                 Mobility::Fixed
-            } else if record.managed && is_settled && moves < OPTIONAL_MOVES_MAX {
+            } else if record.managed && is_settled {
                 Mobility::Free
             } else {
                 Mobility::IfRequired
@@ -169,6 +168,7 @@ impl Balancer {
             unfit,
             bytes,
             bytes_per_second,
+            ..Partition::default()
         }
     }
 }

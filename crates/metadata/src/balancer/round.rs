@@ -5,7 +5,10 @@ use std::{collections::BTreeSet, time::Duration};
 use ottla_placement::{Goals, Move, Partition, Plan, Reason};
 use ottla_types::{BrokerId, Level, PartitionId};
 
-use super::{Balancer, BalancerSettings, Hold, REMOVAL_WAIT, Round, Scope, Survey, slots::Slots};
+use super::{
+    Balancer, BalancerSettings, Hold, LEVELING_MOVES_MAX, Leveling, REMOVAL_WAIT, Round, Scope,
+    Survey, slots::Slots,
+};
 use crate::elections::{Electable, electable};
 use crate::{BalanceCommand, BrokerFlag, Image, PartitionRecord, PlannedMove};
 
@@ -58,11 +61,14 @@ impl Balancer {
         }
         let mut commands = self.broker_commands(&view, now);
         commands.extend((!moves.is_empty()).then_some(BalanceCommand::Move(moves)));
+        let is_limited = !self.is_leveling && self.limited().next().is_some();
         let mut survey = Survey::new(self, &view, plan, hold);
         let totals = survey.totals(Scope::Cluster);
-        if preview && hold.is_some() {
+        if preview && (hold.is_some() || is_limited) {
             let view = self.view(image, live, now, true);
-            survey.add_preview(Survey::new(self, &view, self.plan(&view, true, true), hold));
+            let plan = self.plan(&view, true, true);
+            let hold = hold.or((!plan.moves.is_empty()).then_some(Hold::MoveLimit));
+            survey.add_preview(Survey::new(self, &view, plan, hold));
         }
         Round {
             commands,
@@ -84,7 +90,15 @@ impl Balancer {
         let cutoff = now.checked_sub(settings.repair_delay);
         let cutoff = cutoff.filter(|_| settings.is_enabled || is_preview);
         let records = Vec::from_iter(image.partitions());
-        let partition = |&(id, record): &_| self.partition(image, id, record, now, cutoff);
+        let is_limited = |id, kind| {
+            let times = self.leveling_moves.get(&(id, kind));
+            !is_preview && times.is_some_and(|it| it.len() >= LEVELING_MOVES_MAX)
+        };
+        let partition = |&(id, record): &_| Partition {
+            keeps_brokers: is_limited(id, Leveling::Replicas),
+            keeps_leader: is_limited(id, Leveling::Leaders),
+            ..self.partition(image, id, record, now, cutoff)
+        };
         View {
             partitions: records.iter().map(partition).collect(),
             electable: electable(image, live),
@@ -191,8 +205,8 @@ impl Balancer {
                 && let Some(checked) = view.checked(step.partition, Some(step.replicas.clone()))
             {
                 added.for_each(|it| slots.take(id, *it, is_repair));
-                if step.reason.is_optional() {
-                    self.optional_moves.entry(id).or_default().push(now);
+                if let Some(kind) = leveling(step.reason) {
+                    self.leveling_moves.entry((id, kind)).or_default().push(now);
                 }
                 if step.reason < Reason::Leaders {
                     self.remember_size(view, step.partition, now);
@@ -201,6 +215,18 @@ impl Balancer {
             }
         }
         admitted
+    }
+}
+
+fn leveling(reason: Reason) -> Option<Leveling> {
+    match reason {
+        Reason::Bytes | Reason::Replicas => Some(Leveling::Replicas),
+        Reason::Leaders | Reason::Load => Some(Leveling::Leaders),
+        Reason::Leaving(_)
+        | Reason::Unfit(_)
+        | Reason::ReplicationFactor
+        | Reason::Racks
+        | Reason::DiskSpace => None,
     }
 }
 

@@ -180,7 +180,7 @@ impl Survey {
     }
 
     pub(super) fn add_preview(&mut self, preview: Survey) {
-        self.preview = Some(preview.rows);
+        (self.hold, self.preview) = (preview.hold, Some(preview.rows));
     }
 
     pub fn totals(&self, scope: Scope) -> Totals {
@@ -356,6 +356,9 @@ impl Hold {
             Hold::Unavailable(id) => format!("leveling waits while broker {id} is down"),
             Hold::Maintenance(id) => format!("leveling waits while broker {id} is in maintenance"),
             Hold::NoUsage(id) => format!("leveling waits for the disk usage of broker {id}"),
+            Hold::MoveLimit => "leveling waits because these partitions have made their moves for \
+                                the day: `ottla cluster balance` allows more"
+                .to_owned(),
             Hold::Delay => "leveling waits for ottla.balancer.delay.ms after a change of \
                                brokers or of the active controller"
                 .to_owned(),

@@ -135,7 +135,7 @@ impl Leaders<'_, '_> {
         };
         self.counts[leader] += u64::from(!self.layout.partitions[partition].is_ballast);
         self.rates[leader] += self.layout.partitions[partition].bytes_per_second;
-        if self.layout.is_free(partition) {
+        if self.layout.is_free(partition) && !self.layout.partitions[partition].keeps_leader {
             for &follower in followers {
                 self.offers[leader][follower].push(partition);
             }

@@ -78,7 +78,10 @@ impl Layout<'_> {
                     Reason::Bytes => narrows(weight, gap),
                     _ => weight == 0 || narrows(weight, gap),
                 };
-                helps && layout.is_candidate(partition, to) && layout.fits(partition, to)
+                helps
+                    && !layout.partitions[partition].keeps_brokers
+                    && layout.is_candidate(partition, to)
+                    && layout.fits(partition, to)
             });
             let Some(at) = found else {
                 return false;

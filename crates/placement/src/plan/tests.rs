@@ -304,6 +304,21 @@ fn a_replica_must_fit_on_one_disk_that_accepts_it() {
 }
 
 #[test]
+fn a_partition_that_has_made_its_moves_still_leaves_a_full_disk_or_a_crowded_rack() {
+    let limited = |replicas| Partition {
+        keeps_brokers: true,
+        keeps_leader: true,
+        ..on(replicas, 10 * MIB)
+    };
+    let mut brokers = open([1, 1, 2]);
+    brokers[0].disk = Some(disk(50));
+    let partitions = [vec![limited(&[0, 1])], vec![limited(&[0]); 5]].concat();
+    let moves = plan(&brokers, &partitions, GOALS).moves;
+    let reasons = Vec::from_iter(moves.iter().map(|it| it.reason));
+    assert_eq!(reasons, [Reason::Racks, Reason::DiskSpace]);
+}
+
+#[test]
 fn a_lower_replication_factor_drops_a_lagging_replica_and_then_a_crowded_rack() {
     let partition = Partition {
         lagging: vec![BrokerId(0)],

@@ -48,3 +48,48 @@ fn x20_a_tenant_with_more_urgent_repairs_leaves_slots_for_the_others() {
     };
     assert_eq!((copied_to_4(1), copied_to_4(2)), (5, 15));
 }
+
+/// Gives the two partitions of `t1` to broker 1 until the balancer has used up their moves.
+fn exhausted(brokers: i32, replicas: &[i32]) -> (Site, Status) {
+    let mut site = Site::new(brokers, 2);
+    site.set_factor(replicas.len().try_into().unwrap());
+    let mut status = site.settle(10 * MINUTE);
+    for _ in 0..12 {
+        pile_up(&mut site, replicas);
+        status = site.settle(MINUTE);
+    }
+    (site, status)
+}
+
+fn pile_up(site: &mut Site, replicas: &[i32]) {
+    for id in [part(1, 0), part(1, 1)] {
+        site.world.reassign(id, Some(replicas)).unwrap();
+    }
+    site.catch_up();
+    let adopt = BalanceCommand::Adopt(vec![topic_id(1)]);
+    site.world.apply(Command::Balance(adopt));
+}
+
+#[test]
+fn x20_changes_of_leaders_do_not_use_up_the_copies_of_a_partition() {
+    let (mut site, status) = exhausted(3, &[1, 2, 3]);
+    assert!(status.waiting.unwrap().contains("moves for the day"));
+    assert_eq!(status.totals.planned, 1);
+    pile_up(&mut site, &[1]);
+    site.settle(MINUTE);
+    assert_eq!(site.held(1), 1);
+}
+
+#[test]
+fn x20_a_new_broker_or_an_operator_ends_the_limit_on_moves() {
+    for is_added in [false, true] {
+        let (mut site, _) = exhausted(3, &[1]);
+        assert_eq!(site.held(1), 2);
+        match is_added {
+            true => site.world.start(4),
+            false => site.balancer.start_now(site.world.state.image(), site.now),
+        }
+        site.settle(5 * MINUTE);
+        assert_eq!(site.held(1), 1);
+    }
+}
