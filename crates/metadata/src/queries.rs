@@ -6,6 +6,7 @@ use ottla_placement::{Site, Striping};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use uuid::Uuid;
 
+use crate::elections::Electable;
 use crate::quorum::ERA_BITS;
 use crate::{
     BrokerFlag, BrokerRecord, Deletion, Image, PartitionRecord, QuotaAlteration, Record,
@@ -14,14 +15,27 @@ use crate::{
 
 impl Image {
     /// Returns the placement of new replicas on the brokers that accept them, of which `active` may
-    /// lead.
-    pub(crate) fn striping(&self, active: &BTreeSet<BrokerId>) -> Striping<'_> {
+    /// lead. Lost brokers are used only if the others are fewer than `replicas`.
+    pub(crate) fn striping(&self, active: &BTreeSet<BrokerId>, replicas: usize) -> Striping<'_> {
         let brokers = self.brokers.values().filter(|it| it.refusal().is_none());
+        let is_short = brokers.clone().filter(|it| !it.is_leaving()).count() < replicas;
+        let brokers = brokers.filter(|it| is_short || !it.is_leaving());
         let sites = brokers.map(|broker| Site {
             broker: broker.broker_id,
             rack: broker.rack.as_deref(),
         });
         Striping::new(&Vec::from_iter(sites), active)
+    }
+
+    /// Returns the brokers of which a new partition needs one. Those in maintenance may stop at any
+    /// time, so they count only if no other accepts replicas.
+    pub(crate) fn first_leaders(&self, startable: &Electable) -> BTreeSet<BrokerId> {
+        let working = &startable.brokers - &startable.in_maintenance;
+        let mut brokers = working.iter().filter_map(|id| self.broker(*id));
+        match brokers.any(|it| it.refusal().is_none()) {
+            true => working,
+            false => startable.brokers.clone(),
+        }
     }
 
     /// Counts the registered brokers that are not being decommissioned.

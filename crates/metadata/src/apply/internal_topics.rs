@@ -124,7 +124,7 @@ impl Draft<'_> {
                 continue;
             }
             let (electable, rules) = (electable(image, live), image.topic_rules(name));
-            let placement = image.striping(&(&electable.brokers - &electable.full));
+            let placement = image.striping(&(&electable.brokers - &electable.full), wanted);
             for (turn, (&partition, before)) in topic.partitions.iter().enumerate() {
                 let target = placement.extend(&before.replicas, turn, wanted);
                 // On the way to the wanted factor, skip one at which every replica must be in sync:

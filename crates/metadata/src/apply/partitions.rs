@@ -47,6 +47,7 @@ fn new_partition(replicas: Vec<BrokerId>, startable: &Electable) -> PartitionRec
 pub(super) struct Assignments<'a> {
     image: &'a Image,
     startable: &'a Electable,
+    leaders: BTreeSet<BrokerId>,
     replication_factor: Option<usize>,
 }
 
@@ -59,6 +60,7 @@ impl<'a> Assignments<'a> {
         Assignments {
             image,
             startable,
+            leaders: image.first_leaders(startable),
             replication_factor,
         }
     }
@@ -96,6 +98,9 @@ impl<'a> Assignments<'a> {
             .any(|replica| self.startable.brokers.contains(replica))
         {
             return invalid("all brokers of an assignment are fenced or shutting down".to_owned());
+        }
+        if !replicas.iter().any(|id| self.leaders.contains(id)) {
+            return invalid("all running brokers of an assignment are in maintenance".to_owned());
         }
         Ok(replicas.to_vec())
     }
@@ -155,7 +160,8 @@ impl Draft<'_> {
         let added = usize::try_from(request.count - present).unwrap_or(0);
         let startable = startable(self.image, live);
         let placed = if request.assignments.is_empty() {
-            let placement = self.image.striping(&startable.brokers);
+            let leaders = self.image.first_leaders(&startable);
+            let placement = self.image.striping(&leaders, replicas);
             check_capacity(self.image, &placement, replicas)?;
             // Offset the round-robin placement by the number of existing partitions.
             let seed = request

@@ -152,7 +152,6 @@ impl Draft<'_> {
             count <= PARTITIONS_PER_REQUEST_MAX,
             "checked for the whole request"
         );
-        let placement = self.image.striping(&startable.brokers);
         // Count fenced brokers too, so that a topic created during a restart gets all its replicas.
         let replicas = match topic.replication_factor {
             None => {
@@ -164,6 +163,8 @@ impl Draft<'_> {
             }
             Some(factor) => check_replication_factor(factor)?,
         };
+        let leaders = self.image.first_leaders(startable);
+        let placement = self.image.striping(&leaders, replicas);
         check_capacity(self.image, &placement, replicas)?;
         Ok(placement.place(topic.seed, count, replicas))
     }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::{Mobility, Obstacle, Reason, layout::Layout};
+use super::{BrokerState, Mobility, Obstacle, Reason, layout::Layout};
 
 /// A required move may fill a disk this far, whatever the configured limit.
 const REQUIRED_PERCENT_MAX: u64 = 95;
@@ -37,6 +37,7 @@ impl Layout<'_> {
                     is_leaving,
                     lags(node),
                     crowd,
+                    self.nodes[node].state == BrokerState::Closed,
                     self.load_for(partition, node),
                 )
             });

@@ -331,6 +331,22 @@ fn a_lower_replication_factor_drops_a_lagging_replica_and_then_a_crowded_rack() 
 }
 
 #[test]
+fn a_lower_replication_factor_keeps_a_replica_on_an_open_broker() {
+    for kept in 0..3 {
+        let mut brokers = open([1, 1, 2]);
+        for broker in brokers.iter_mut().filter(|it| it.site.broker.get() != kept) {
+            broker.state = BrokerState::Closed;
+        }
+        let partition = Partition {
+            replication_factor: 1,
+            ..on(&[0, 1, 2], 0)
+        };
+        let moves = plan(&brokers, &[partition], GOALS).moves;
+        assert_eq!(moves[0].replicas, [BrokerId(kept)]);
+    }
+}
+
+#[test]
 fn leaders_are_passed_along_a_chain_of_brokers() {
     let mut partitions = [on(&[0, 1], 0), on(&[0, 1], 0), on(&[1, 2], 0)];
     let mut brokers = open([0; 3]);

@@ -93,3 +93,47 @@ fn x20_a_new_broker_or_an_operator_ends_the_limit_on_moves() {
         assert_eq!(site.held(1), 1);
     }
 }
+
+#[test]
+fn a_new_partition_does_not_depend_on_a_broker_in_maintenance() {
+    let mut site = Site::new(3, 1);
+    site.flag(3, Maintenance, true);
+    let spread = CreateTopic {
+        partitions: Some(6),
+        ..new_topic(2)
+    };
+    let named = CreateTopic {
+        partitions: None,
+        replication_factor: None,
+        assignments: [(0, ids(&[3]))].into(),
+        ..new_topic(3)
+    };
+    let results = site.world.create(vec![spread, named]);
+    assert!(results[0].is_ok() && results[1].is_err(), "{results:?}");
+    assert_eq!(site.held(3), 1);
+    (1..=2).for_each(|id| site.world.fence(id));
+    assert_eq!(site.world.create(vec![new_topic(4)]), [Ok(())]);
+}
+
+#[test]
+fn a_lost_broker_gets_new_replicas_only_if_the_others_are_too_few() {
+    let mut site = Site::new(4, 1);
+    for id in 1..=4 {
+        let registration = Registration {
+            rack: Some(id.max(2).to_string()),
+            ..site.world.registration(id)
+        };
+        site.world.register(registration);
+        site.world.unfence(id);
+    }
+    site.world.fence(4);
+    site.settle(15 * MINUTE);
+    for (factor, held) in [(3, 0), (4, 1)] {
+        let topic = CreateTopic {
+            replication_factor: Some(factor),
+            ..new_topic(factor.unsigned_abs().into())
+        };
+        assert_eq!(site.world.create(vec![topic]), [Ok(())]);
+        assert_eq!(site.held(4), held);
+    }
+}
