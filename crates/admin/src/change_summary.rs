@@ -96,6 +96,11 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
                 "set the replication factor of topic {name} to {factor}"
             )]
         }
+        Command::Balance(BalanceCommand::ForceDecommission(broker_id)) => {
+            vec![format!(
+                "decommission broker {broker_id}, lowering replication factors as needed"
+            )]
+        }
         Command::Balance(BalanceCommand::Adopt(topics)) => {
             vec![format!("hand {} topics over to the balancer", topics.len())]
         }

@@ -59,6 +59,9 @@ struct DecommissionArguments {
     /// Keep the broker, and cancel the moves that are under way
     #[arg(long, conflicts_with = "wait")]
     cancel: bool,
+    /// Lower the replication factor of topics that have more replicas than brokers remain
+    #[arg(long, conflicts_with = "cancel")]
+    force: bool,
     #[command(flatten)]
     confirm: Confirm,
 }
@@ -90,8 +93,17 @@ async fn decommission(session: &Session, arguments: &DecommissionArguments) -> O
         return Ok("stays in the cluster".to_owned());
     }
     let action = format!("move all replicas off broker {broker} and remove it from the cluster");
-    arguments.confirm.ask(&action)?;
-    session.admin.set_decommissioning(broker, true).await?;
+    if arguments.force {
+        (arguments.confirm).ask(&format!("{action}, lowering replication factors as needed"))?;
+        let (topics, factor) = session.admin.force_decommission(broker).await?;
+        for topic in topics {
+            let topic = crate::text::one_line(&topic);
+            eprintln!("ottla: warning: the replication factor of {topic} is lowered to {factor}");
+        }
+    } else {
+        arguments.confirm.ask(&action)?;
+        session.admin.set_decommissioning(broker, true).await?;
+    }
     let status = follow(session, BalancerScope::Broker(broker), arguments.wait).await?;
     let Some(row) = status.brokers.iter().find(|it| it.id == broker.get()) else {
         return Ok("is decommissioned".to_owned());

@@ -45,6 +45,23 @@ impl Image {
             .count()
     }
 
+    /// Returns how many brokers stay if a registered one is decommissioned, and the partitions that
+    /// need more.
+    pub fn stranded_without(
+        &self,
+        broker_id: BrokerId,
+    ) -> (usize, impl Iterator<Item = (PartitionId, &PartitionRecord)>) {
+        let broker = self.broker(broker_id);
+        let is_staying = broker.is_some_and(|it| !it.has(BrokerFlag::Decommissioning));
+        let others = self.staying_brokers() - usize::from(is_staying);
+        let is_stranded =
+            move |it: &PartitionRecord| broker.is_some() && it.final_replication_factor() > others;
+        (
+            others,
+            self.partitions().filter(move |(_, it)| is_stranded(it)),
+        )
+    }
+
     /// Applies metadata records and advances the image to `index`.
     pub fn fold(&mut self, index: u64, records: &[Record]) {
         for record in records {

@@ -1,5 +1,7 @@
 //! DescribeBalancer, StartBalancer, AlterBrokerFlag, AlterReplicationFactor and AdoptTopics (ADR 45).
 
+use std::collections::BTreeSet;
+
 use ottla_gateway::RequestContext;
 use ottla_metadata::{
     BalanceCommand, BrokerFlag, Command, CommandError, Image,
@@ -100,13 +102,37 @@ pub(crate) async fn alter_flag(
         "decommissioning" => BrokerFlag::Decommissioning,
         _ => return reject(ErrorCode::InvalidRequest, "unknown flag"),
     };
-    let command = BalanceCommand::SetFlag {
-        broker_id: BrokerId(request.broker),
-        flag,
-        is_set: request.enable,
+    let (broker_id, is_set) = (BrokerId(request.broker), request.enable);
+    let (command, response) = match (request.force, flag, is_set) {
+        (false, ..) => {
+            let command = BalanceCommand::SetFlag {
+                broker_id,
+                flag,
+                is_set,
+            };
+            (command, AlterBrokerFlagResponse::default())
+        }
+        (true, BrokerFlag::Decommissioning, true) => (
+            BalanceCommand::ForceDecommission(broker_id),
+            lowered_topics(&cx.image(), broker_id),
+        ),
+        _ => {
+            return reject(
+                ErrorCode::InvalidRequest,
+                "only a decommission can be forced",
+            );
+        }
     };
     submit(cx, command, request.timeout_ms, false).await?;
-    Ok(AlterBrokerFlagResponse::default())
+    Ok(response)
+}
+
+fn lowered_topics(image: &Image, broker_id: BrokerId) -> AlterBrokerFlagResponse {
+    let (factor, stranded) = image.stranded_without(broker_id);
+    let names = BTreeSet::from_iter(stranded.filter_map(|(id, _)| image.topic_name(id.topic_id)));
+    AlterBrokerFlagResponse::default()
+        .with_lowered_topics(names.into_iter().map(|it| it.to_owned().into()).collect())
+        .with_replication_factor(factor.try_into().unwrap_or(i16::MAX))
 }
 
 pub(crate) async fn alter_factor(

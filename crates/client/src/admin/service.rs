@@ -197,26 +197,36 @@ impl Admin {
     /// # Errors
     /// The broker is unknown, or too few brokers would remain.
     pub async fn set_decommissioning(&self, broker: BrokerId, on: bool) -> Result<(), AdminError> {
-        self.alter_broker_flag(broker, "decommissioning", on).await
+        let request = self.flag_request(broker, "decommissioning", on);
+        call!(self, any Always, request).map(drop)
+    }
+
+    /// Begins a decommission, and lowers the factor of the topics that have more replicas than
+    /// brokers remain. Returns these topics and their new factor.
+    pub async fn force_decommission(
+        &self,
+        broker: BrokerId,
+    ) -> Result<(Vec<String>, i16), AdminError> {
+        let request = self
+            .flag_request(broker, "decommissioning", true)
+            .with_force(true);
+        let response = call!(self, any Always, request)?;
+        let topics = response.lowered_topics.iter().map(ToString::to_string);
+        Ok((topics.collect(), response.replication_factor))
     }
 
     /// Begins or ends maintenance. The leaderships that can move have moved when this returns.
     pub async fn set_maintenance(&self, broker: BrokerId, on: bool) -> Result<(), AdminError> {
-        self.alter_broker_flag(broker, "maintenance", on).await
+        let request = self.flag_request(broker, "maintenance", on);
+        call!(self, any Always, request).map(drop)
     }
 
-    async fn alter_broker_flag(
-        &self,
-        broker: BrokerId,
-        flag: &str,
-        on: bool,
-    ) -> Result<(), AdminError> {
-        let request = AlterBrokerFlagRequest::default()
+    fn flag_request(&self, broker: BrokerId, flag: &str, on: bool) -> AlterBrokerFlagRequest {
+        AlterBrokerFlagRequest::default()
             .with_timeout_ms(self.timeout_ms())
             .with_broker(broker.get())
             .with_flag(flag.to_owned().into())
-            .with_enable(on);
-        call!(self, any Always, request).map(drop)
+            .with_enable(on)
     }
 
     /// Has the balancer add or remove replicas until each partition of the topic has `factor`.

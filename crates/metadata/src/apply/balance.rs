@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! * A move applies only to the partition epoch for which it was planned.
-//! * A decommissioning or cordoned broker gets no new replica.
+//! * A decommissioning or cordoned broker gets no new replica. An undelete brings back its old ones.
 //! * The directories of a decommissioned broker never register again (P-57).
 
 use std::collections::BTreeSet;
@@ -32,6 +32,10 @@ impl Draft<'_> {
                 flag,
                 is_set,
             } => self.request_flag(broker_id, flag, is_set, live),
+            BalanceCommand::ForceDecommission(broker_id) => {
+                self.lower_stranded(broker_id);
+                self.request_flag(broker_id, BrokerFlag::Decommissioning, true, live)
+            }
             BalanceCommand::SetReplicationFactor {
                 topic_id,
                 factor,
@@ -122,9 +126,7 @@ impl Draft<'_> {
 
     /// Refuses to decommission a broker without which some partitions would have too few.
     fn check_dispensable(&self, broker_id: BrokerId) -> Result<(), CommandError> {
-        let others = self.image.staying_brokers().saturating_sub(1);
-        let partitions = self.image.partitions();
-        let mut stranded = partitions.filter(|(_, it)| it.final_replication_factor() > others);
+        let (others, mut stranded) = self.image.stranded_without(broker_id);
         let describe = |(id, record): (PartitionId, &PartitionRecord)| {
             let topic = self.image.topic_name(id.topic_id).unwrap_or_default();
             let factor = record.final_replication_factor();
@@ -139,10 +141,23 @@ impl Draft<'_> {
         let more = stranded.count();
         named.extend((more > 0).then(|| format!("and {more} more partitions")));
         Err(CommandError::InvalidReplicationFactor(format!(
-            "without broker {broker_id}, {others} brokers would remain, but {}: add a broker or \
-             lower the replication factor first",
+            "without broker {broker_id}, {others} brokers would remain, but {}: add a broker, \
+             or lower the replication factor, as `ottla broker decommission --force` does",
             named.join(", ")
         )))
+    }
+
+    /// Changes nothing if the decommission will be refused all the same.
+    fn lower_stranded(&mut self, broker_id: BrokerId) {
+        let (others, stranded) = self.image.stranded_without(broker_id);
+        let lower = |(id, before): (PartitionId, &PartitionRecord)| {
+            let mut after = before.clone();
+            after.wanted_replicas = Some(others.try_into().ok().filter(|it| *it > 0)?);
+            forget_finished_move(&mut after);
+            Some((id, bump_epochs(before, after)?))
+        };
+        let changed = stranded.filter_map(lower).collect();
+        self.emit_partitions(changed);
     }
 
     fn set_replication_factor(

@@ -176,12 +176,16 @@ impl Draft<'_> {
         state.leader_epoch = state.leader_epoch.next();
         state.partition_epoch = state.partition_epoch.next();
         let is_registered = |id: &BrokerId| self.image.brokers.contains_key(id);
-        if !state.replicas.iter().all(is_registered) {
-            if self.image.level() >= Level::V2 {
-                // The balancer replaces the replicas of the brokers that have left.
-                let factor = state.final_replication_factor();
-                state.wanted_replicas = factor.min(self.image.staying_brokers()).try_into().ok();
-            }
+        let has_left = !state.replicas.iter().all(is_registered);
+        let (factor, brokers) = (
+            state.final_replication_factor(),
+            self.image.staying_brokers(),
+        );
+        if self.image.level() >= Level::V2 && (has_left || factor > brokers) {
+            // The balancer replaces the replicas of the brokers that have left or are leaving.
+            state.wanted_replicas = factor.min(brokers).max(1).try_into().ok();
+        }
+        if has_left {
             state.replicas.retain(is_registered);
             state.refilling.retain(is_registered);
             state.last_known_elr.retain(is_registered);
@@ -191,8 +195,8 @@ impl Draft<'_> {
                 .retain(|log| is_registered(&log.broker_id));
             state.adding_replicas.clear();
             state.removing_replicas.clear();
-            forget_finished_move(state);
         }
+        forget_finished_move(state);
     }
 
     /// Ignores markers for partitions that are not retained in the marker's epoch. The coordinator

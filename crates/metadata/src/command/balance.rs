@@ -15,6 +15,8 @@ pub enum BalanceCommand {
         flag: BrokerFlag,
         is_set: bool,
     },
+    /// Begins a decommission, and lowers the factor of [`crate::Image::stranded_without`].
+    ForceDecommission(BrokerId),
     /// Stores the replication factor that the balancer then gives to each partition of a topic.
     SetReplicationFactor {
         topic_id: TopicId,

@@ -1,6 +1,7 @@
 //! What one tenant's topics may not do to the repair and leveling of the others'.
 
 use super::*;
+use crate::tests::undelete::{delete, undelete};
 
 /// Creates topic `t<number>` for a tenant, with `count` partitions on the same brokers.
 fn create_owned(site: &mut Site, number: u128, count: i32, replicas: &[i32]) {
@@ -136,4 +137,43 @@ fn a_lost_broker_gets_new_replicas_only_if_the_others_are_too_few() {
         assert_eq!(site.world.create(vec![topic]), [Ok(())]);
         assert_eq!(site.held(4), held);
     }
+}
+
+#[test]
+fn p56_a_forced_decommission_drops_only_the_replicas_that_have_nowhere_to_go() {
+    let mut site = Site::new(4, 4);
+    let (wide, lagging) = (part(2, 0), part(2, 1));
+    create_owned(&mut site, 2, 2, &[4, 1, 2, 3]);
+    site.world.set_isr(lagging, &[4]).unwrap();
+    assert!(refusal(site.flag(4, Decommissioning, true)).contains("--force"));
+    let force = |site: &mut Site, id| {
+        let command = BalanceCommand::ForceDecommission(BrokerId(id));
+        site.world.apply(Command::Balance(command))
+    };
+    assert!(refusal(force(&mut site, 9)).contains('9'));
+    assert_eq!(force(&mut site, 4), Outcome::Done);
+    assert_eq!(force(&mut site, 4), Outcome::Done);
+    assert_eq!(site.round().0.totals.blocked, 1);
+    assert_eq!(site.world.record(wide).replicas, ids(&[1, 2, 3]));
+    assert_eq!(site.world.record(lagging).isr, ids(&[4]));
+    for (id, factor) in [(4, 3), (3, 2), (2, 1)] {
+        assert_eq!(force(&mut site, id), Outcome::Done);
+        site.settle(MINUTE);
+        assert!(site.records().iter().all(|(_, it)| it.isr.len() == factor));
+        assert_eq!(site.held(id), 0);
+    }
+    assert!(refusal(force(&mut site, 1)).contains("the cluster needs one"));
+}
+
+#[test]
+fn an_undelete_does_not_keep_a_decommissioning_broker() {
+    let mut site = Site::new(4, 1);
+    let id = site.world.create_on(2, &[1, 2, 3, 4]);
+    let deletion = delete(&mut site.world, 2);
+    assert_eq!(site.flag(4, Decommissioning, true), Outcome::Done);
+    site.settle(MINUTE);
+    let outcome = undelete(&mut site.world, deletion, &[1, 2, 3, 4]);
+    assert_eq!(outcome, Outcome::Done);
+    site.settle(MINUTE);
+    assert_eq!(site.world.record(id).replicas, ids(&[1, 2, 3]));
 }
