@@ -51,7 +51,7 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     PurgeTopic 0..=0 => undelete::purge [each Delete Topic | Cluster];
     StartScrub 0..=0 => scrub::start [Alter Cluster];
     DescribeScrub 0..=0 => scrub::describe [Describe Cluster];
-    DescribeBalancer 0..=0 => balancer::describe [Describe Cluster];
+    DescribeBalancer 0..=0 => balancer::describe [Describe Cluster, each Describe Topic];
     StartBalancer 0..=0 => balancer::start [Alter Cluster];
     AlterBrokerFlag 0..=0 => balancer::alter_flag [Alter Cluster];
     AlterReplicationFactor 0..=0 => balancer::alter_factor [Alter Cluster];

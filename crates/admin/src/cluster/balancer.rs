@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ottla_access::Resource;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{
     BalanceCommand, BrokerFlag, Command, CommandError, Image,
     balancer::{BrokerBalance, MoveState, PartitionBalance, Request, Scope, Status},
 };
-use ottla_translate::{Rejection, error_code, reject};
+use ottla_translate::{Rejection, denial, error_code, reject};
 use ottla_types::{BrokerId, Level, TopicId};
 use ottla_wire::{
     ErrorCode,
@@ -29,7 +30,10 @@ pub(crate) async fn describe(
     request: DescribeBalancerRequest,
 ) -> Result<DescribeBalancerResponse, Rejection> {
     let scope = match (&request.topic, request.broker) {
-        (Some(name), _) => Scope::Topic(topic_id(&cx.image(), name)?),
+        (Some(name), _) => {
+            cx.authorize_item(Resource::topic(name)).map_err(denial)?;
+            Scope::Topic(topic_id(&cx.image(), name)?)
+        }
         (None, ..0) => Scope::Cluster,
         (None, id) => Scope::Broker(BrokerId(id)),
     };
@@ -48,6 +52,7 @@ pub(crate) async fn describe(
         .with_partitions(
             partitions
                 .filter_map(|it| partition_row(&image, it))
+                .filter(|it| cx.allows_item(Resource::topic(&it.topic)))
                 .collect(),
         ))
 }

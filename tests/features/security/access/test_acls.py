@@ -129,6 +129,20 @@ def test_topic_permissions_grant_neither_replication_nor_stray_partitions(node: 
         assert errors(alice.call("ImportStrays", 0, Topic=topic, IsNew=is_new, PartitionCount=9)) == TOPIC_DENIED
 
 
+@pytest.mark.full
+def test_the_balancer_names_only_topics_that_the_caller_may_describe(node: AuthorizedNode) -> None:
+    for topic in "present", "hidden":
+        node.ensure_topic(topic)
+    node.set_acls(acl("alice", Op.DESCRIBE, Kind.CLUSTER, CLUSTER), acl("alice", Op.DESCRIBE, Kind.TOPIC, "present"))
+    alice, maintenance = node.connect("alice"), dict(TimeoutMs=30_000, Broker=1, Flag="maintenance")
+    node.admin.succeed("AlterBrokerFlag", 0, **maintenance, Enable=True)
+    status = alice.call("DescribeBalancer", 0, TimeoutMs=30_000, Broker=-1, Topic=None)
+    node.admin.succeed("AlterBrokerFlag", 0, **maintenance, Enable=False)
+    assert {row["Topic"] for row in status["Partitions"]} == {"present"} and status["Blocked"] >= 2
+    for topic in "hidden", "missing":
+        assert errors(alice.call("DescribeBalancer", 0, TimeoutMs=30_000, Topic=topic)) == TOPIC_DENIED
+
+
 def test_only_our_client_is_told_the_keys_of_the_admin_service(node: AuthorizedNode) -> None:
     for name, expected in ("ottla-client", True), ("librdkafka", False):
         response = node.connect("alice").call("ApiVersions", 3, ClientSoftwareName=name, ClientSoftwareVersion="1")
