@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use ottla_access::{Acls, Quotas};
-use ottla_types::{BrokerId, PartitionId, PartitionIndex, ProducerId, ScramUsers, TopicId};
+use ottla_types::{
+    BrokerEpoch, BrokerId, PartitionId, PartitionIndex, ProducerId, ScramUsers, TopicId,
+};
 use uuid::Uuid;
 
 use crate::{
@@ -73,9 +75,9 @@ pub struct Image {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub internal_topics: Arc<BTreeMap<String, InternalTopic>>,
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
-    /// The log directories of decommissioned brokers (P-57).
+    /// The log directories of decommissioned brokers, with their last registrations (P-57).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub decommissioned: Arc<BTreeMap<Uuid, BrokerId>>,
+    pub decommissioned: Arc<BTreeMap<Uuid, (BrokerId, BrokerEpoch)>>,
     #[serde(default, skip_serializing_if = "Acls::is_empty")]
     pub acls: Acls,
     #[serde(default, skip_serializing_if = "Quotas::is_empty")]
@@ -175,9 +177,13 @@ impl Image {
             }
             Record::Decommissioned {
                 broker_id,
+                broker_epoch,
                 directory_ids,
-            } => Arc::make_mut(&mut self.decommissioned)
-                .extend(directory_ids.iter().map(|id| (*id, *broker_id))),
+            } => Arc::make_mut(&mut self.decommissioned).extend(
+                directory_ids
+                    .iter()
+                    .map(|id| (*id, (*broker_id, *broker_epoch))),
+            ),
             Record::Config {
                 resource,
                 key,

@@ -116,9 +116,10 @@ impl Image {
         for broker in self.brokers.values() {
             records.push(Record::Broker(broker.as_ref().clone()));
         }
-        for (&directory_id, &broker_id) in self.decommissioned.iter() {
+        for (&directory_id, &(broker_id, broker_epoch)) in self.decommissioned.iter() {
             records.push(Record::Decommissioned {
                 broker_id,
+                broker_epoch,
                 directory_ids: vec![directory_id],
             });
         }

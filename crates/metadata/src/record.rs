@@ -67,6 +67,8 @@ pub enum Record {
     /// The log directories of a decommissioned broker, which may not register again (P-57).
     Decommissioned {
         broker_id: BrokerId,
+        /// Its last registration.
+        broker_epoch: BrokerEpoch,
         directory_ids: Vec<Uuid>,
     },
     /// A dynamic config was set, or removed with `None`.
@@ -279,8 +281,8 @@ pub struct BrokerRecord {
     pub flags: BTreeSet<BrokerFlag>,
 }
 
-/// A condition of a broker that placement and elections respect. It outlasts restarts, but not the
-/// replacement of all its disks.
+/// A condition of a broker that placement and elections respect. It outlasts restarts, also on new
+/// disks, which cannot be told from disks that are not mounted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum BrokerFlag {
     /// It leads only if no other replica can, and is not declared lost.

@@ -13,8 +13,8 @@ use super::Draft;
 use crate::elections::{bump_epochs, electable, move_leader_to_fitter, update_partitions};
 use crate::reassignment::{balanced, forget_finished_move};
 use crate::{
-    BalanceCommand, BrokerFlag, CommandError, ConfigResource, Outcome, PartitionRecord,
-    PlannedMove, Record,
+    BalanceCommand, BrokerFlag, BrokerRecord, CommandError, ConfigResource, Outcome,
+    PartitionRecord, PlannedMove, Record, Registration,
 };
 
 /// The number of partitions that a refusal names.
@@ -74,7 +74,7 @@ impl Draft<'_> {
                 .image
                 .decommissioned
                 .values()
-                .any(|id| *id == broker_id);
+                .any(|(id, _)| *id == broker_id);
             return match (flag, is_set, was_removed) {
                 (BrokerFlag::Decommissioning, true, true) => Ok(()),
                 _ => Err(CommandError::BrokerNotRegistered(broker_id)),
@@ -209,12 +209,34 @@ impl Draft<'_> {
         }
     }
 
+    /// Refuses a directory of a decommissioned broker. One that had failed or was absent by then is
+    /// known by the broker epoch that it holds.
+    pub(super) fn check_not_retired(
+        &self,
+        registration: &Registration,
+    ) -> Result<(), CommandError> {
+        for (retired, &(id, epoch)) in self.image.decommissioned.iter() {
+            if registration.directories().any(|(directory, recorded)| {
+                directory == *retired
+                    || (id == registration.broker_id && recorded.is_some_and(|it| it <= epoch))
+            }) {
+                return Err(CommandError::PolicyViolation(format!(
+                    "broker {id} was decommissioned, and a log directory that it used until then is \
+                     out of date: replace each such directory with an empty one"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Bars the directories of a broker that is being removed, and drops its dynamic configs, which
     /// a new broker with its id must not inherit.
-    pub(super) fn retire(&mut self, broker_id: BrokerId, directory_ids: Vec<uuid::Uuid>) {
+    pub(super) fn retire(&mut self, broker: BrokerRecord) {
+        let broker_id = broker.broker_id;
         self.emit(Record::Decommissioned {
             broker_id,
-            directory_ids,
+            broker_epoch: broker.epoch,
+            directory_ids: broker.directory_ids,
         });
         let resource = ConfigResource::Broker(broker_id);
         let configs = self.image.configs_of(&resource).into_iter();

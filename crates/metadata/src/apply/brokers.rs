@@ -81,17 +81,9 @@ impl Draft<'_> {
                 .min(Some(broker_epoch)),
             ..registration.directory_epoch
         };
-        let mut flags = former
-            .as_ref()
-            .map(|it| it.flags.clone())
-            .unwrap_or_default();
-        let directories = &registration.directory_ids;
-        if (former.as_ref()).is_some_and(|it| !share_a_directory(&it.directory_ids, directories)) {
-            // What an operator asked of a node does not apply to its replacement.
-            flags.retain(|flag| *flag == BrokerFlag::Lost);
-        }
+        let flags = former.as_ref().map(|it| it.flags.clone());
         self.emit(Record::Broker(BrokerRecord {
-            flags,
+            flags: flags.unwrap_or_default(),
             broker_id,
             epoch: broker_epoch,
             incarnation: registration.incarnation,
@@ -157,13 +149,7 @@ impl Draft<'_> {
         {
             return Err(CommandError::OtherRecovery);
         }
-        let mut directories = registration.directory_ids.iter();
-        if let Some(id) = directories.find_map(|it| self.image.decommissioned.get(it)) {
-            return Err(CommandError::PolicyViolation(format!(
-                "broker {id} was decommissioned, and its log directory is out of date: to add this \
-                 node to the cluster again, start it with empty log directories"
-            )));
-        }
+        self.check_not_retired(registration)?;
         if registration.broker_id.get() < 0 {
             let reason = format!("broker id {} is negative", registration.broker_id);
             return Err(CommandError::InvalidRequest(reason));
@@ -374,7 +360,7 @@ impl Draft<'_> {
                 let reason = format!("run `ottla quorum remove {broker_id}` first");
                 return Outcome::Refused(CommandError::InvalidRequest(reason));
             }
-            self.retire(broker_id, broker.directory_ids.clone());
+            self.retire(broker.clone());
         }
         self.emit(Record::RemoveBroker { broker_id });
         self.unpin_internal_topics();

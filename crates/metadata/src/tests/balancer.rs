@@ -365,7 +365,7 @@ fn the_replication_factor_changes_within_the_limit_even_when_paused() {
 }
 
 #[test]
-fn maintenance_moves_leaders_forbids_no_election_and_ends_with_the_disk() {
+fn maintenance_moves_leaders_forbids_no_election_and_outlasts_the_disk() {
     let mut site = Site::new(3, 1);
     let id = site.world.create_on(2, &[1, 2]);
     site.flag(1, Maintenance, true);
@@ -383,7 +383,7 @@ fn maintenance_moves_leaders_forbids_no_election_and_ends_with_the_disk() {
         ..site.world.registration(1)
     };
     site.world.register(replaced);
-    assert!(!site.has(1, Maintenance));
+    assert!(site.has(1, Maintenance));
 }
 
 #[test]

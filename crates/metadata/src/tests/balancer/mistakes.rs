@@ -92,3 +92,27 @@ fn a_broker_is_not_unregistered_if_its_replicas_have_nowhere_to_go() {
     let outcome = site.world.apply(Command::UnregisterBroker { broker_id });
     assert!(refusal(outcome).contains("2 brokers would remain"));
 }
+
+#[test]
+fn p57_a_start_without_its_disk_neither_ends_a_decommission_nor_lets_the_disk_return() {
+    let mut site = Site::new(4, 4);
+    let recorded = Some(site.world.epoch(4));
+    site.flag(4, Decommissioning, true);
+    site.world.fence(4);
+    let unmounted = Registration {
+        directory_ids: vec![Uuid::max()],
+        ..site.world.registration(4)
+    };
+    site.world.register(unmounted);
+    assert_eq!(site.settle(MINUTE).brokers.len(), 3);
+
+    let mut mounted = site.world.registration(4);
+    mounted.directory_epoch.recorded = recorded;
+    let reason = refusal(site.world.apply(Command::RegisterBroker(mounted.clone())));
+    assert!(reason.contains("broker 4 was decommissioned"), "{reason}");
+    // The directory of a broker that has joined with the id since then is accepted.
+    site.world.start(4);
+    mounted.directory_epoch.recorded = Some(site.world.epoch(4));
+    mounted.replaces = Some(site.world.epoch(4));
+    site.world.register(mounted);
+}
