@@ -41,6 +41,10 @@ step_unit() {
     else
         in_profile test --workspace --no-fail-fast
     fi || return
+    if [ -n "$full" ]; then
+        in_profile test --config "profile.$OTTLA_PROFILE.package.ottla-placement.opt-level=3" \
+            --package ottla-placement --lib -- --ignored || return
+    fi
     if [ -n "$full" ] && [ -z "${KAFKA_HOME:-}" ]; then
         echo "!! SKIPPED the comparison with Kafka's codecs: KAFKA_HOME is not set"
     elif [ -n "$full" ]; then

@@ -2,7 +2,7 @@
 //!
 //! Brokers and partitions are named by their positions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::BrokerId;
 
@@ -23,7 +23,16 @@ pub(super) struct Node {
     pub(super) weight: u64,
     pub(super) count: u64,
     /// The free partitions that are or were on this broker, once [`Layout::index`] has run.
-    pub(super) movable: Vec<usize>,
+    pub(super) movable: Vec<Movable>,
+}
+
+/// A free partition, with what lets a search skip it without a cache miss.
+#[derive(Clone, Copy)]
+pub(super) struct Movable {
+    pub(super) partition: usize,
+    pub(super) weight: u64,
+    /// Whether it has one replica in every rack, so that none can change racks.
+    pub(super) is_in_every_rack: bool,
 }
 
 impl Node {
@@ -50,8 +59,10 @@ pub(super) struct Layout<'a> {
     pub(super) goals: Goals,
     pub(super) nodes: Vec<Node>,
     pub(super) replicas: Vec<Vec<usize>>,
-    /// The partitions in an order that mixes topics and sizes, so that a broker gets some of each.
-    pub(super) order: Vec<usize>,
+    /// The free partitions with several replicas in one rack, once [`Layout::index`] has run.
+    pub(super) crowded: Vec<usize>,
+    /// The number of racks with a broker that stays.
+    racks: usize,
     small_bytes: u64,
     reasons: Vec<Option<Reason>>,
     changed: Vec<usize>,
@@ -85,8 +96,8 @@ impl<'a> Layout<'a> {
         let replicas = partitions.iter();
         let replicas =
             Vec::from_iter(replicas.map(|it| it.replicas.iter().map(&mut position).collect()));
-        let mut order = Vec::from_iter(0..partitions.len());
-        order.sort_unstable_by_key(|index| mix(*index as u64));
+        let staying = nodes.iter().filter(|it| it.state != BrokerState::Leaving);
+        let racks = BTreeSet::from_iter(staying.map(|it| it.rack)).len();
         let total: u64 = partitions.iter().map(|it| it.bytes).sum();
         let mut layout = Layout {
             small_bytes: total / (partitions.len() as u64).max(1) / SMALL_FRACTION,
@@ -96,7 +107,8 @@ impl<'a> Layout<'a> {
             goals,
             nodes,
             replicas,
-            order,
+            racks,
+            crowded: Vec::new(),
         };
         for partition in 0..partitions.len() {
             for at in 0..layout.replicas[partition].len() {
@@ -109,17 +121,35 @@ impl<'a> Layout<'a> {
     /// Lists the free partitions of each broker, in an order of its own. Otherwise brokers with the
     /// same partitions would all give away the same ones, and their leaders would send every copy.
     pub(super) fn index(&mut self) {
-        for &partition in &self.order {
+        for partition in 0..self.partitions.len() {
             if self.is_free(partition) {
+                let movable = self.movable(partition);
                 for &node in &self.replicas[partition] {
-                    self.nodes[node].movable.push(partition);
+                    self.nodes[node].movable.push(movable);
+                }
+                if self.is_crowded(partition) {
+                    self.crowded.push(partition);
                 }
             }
         }
+        scatter(&mut self.crowded);
         for (salt, node) in (1_u64..).zip(&mut self.nodes) {
-            node.movable
-                .sort_by_cached_key(|it| mix(*it as u64 ^ (salt << 32)));
+            (node.movable).sort_unstable_by_key(|it| mix(it.partition as u64 ^ (salt << 32)));
         }
+    }
+
+    fn movable(&self, partition: usize) -> Movable {
+        Movable {
+            partition,
+            weight: self.weight(partition),
+            is_in_every_rack: self.replicas[partition].len() == self.racks
+                && !self.is_crowded(partition),
+        }
+    }
+
+    fn is_crowded(&self, partition: usize) -> bool {
+        let mut nodes = self.replicas[partition].iter();
+        nodes.any(|node| self.in_rack_of(partition, *node) > 1)
     }
 
     /// Returns whether optional goals may move a partition. One that is blocked stays.
@@ -204,7 +234,8 @@ impl<'a> Layout<'a> {
             replicas.insert(place.unwrap_or(replicas.len()), to);
             self.charge(partition, to);
             if reason.is_optional() {
-                self.nodes[to].movable.push(partition);
+                let movable = self.movable(partition);
+                self.nodes[to].movable.push(movable);
             }
         }
         self.note(partition, reason);
@@ -248,6 +279,11 @@ impl<'a> Layout<'a> {
         };
         self.changed.iter().filter_map(to_move).collect()
     }
+}
+
+/// Puts partitions in an order that mixes topics and sizes, so that a broker gets some of each.
+pub(super) fn scatter(partitions: &mut [usize]) {
+    partitions.sort_unstable_by_key(|it| mix(*it as u64));
 }
 
 fn is_within(part: u64, whole: u64, percent: u64) -> bool {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::{
     Reason,
-    layout::Layout,
+    layout::{Layout, scatter},
     leveling::{level, narrows},
 };
 
@@ -33,9 +33,10 @@ impl Layout<'_> {
             offers: vec![vec![Vec::new(); size]; size],
             layout: self,
         };
-        for at in 0..leaders.layout.order.len() {
-            leaders.charge(leaders.layout.order[at]);
+        for partition in 0..leaders.layout.partitions.len() {
+            leaders.charge(partition);
         }
+        (leaders.offers.iter_mut().flatten()).for_each(|offers| scatter(offers));
         while leaders.level_counts() || leaders.level_rates() {}
     }
 }

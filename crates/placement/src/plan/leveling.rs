@@ -1,7 +1,10 @@
 //! Evens out bytes and replica counts, always from the fullest broker to the emptiest one that can
 //! take one of its partitions. A broker therefore rarely both gives and receives.
 
-use super::{BrokerState, Reason, layout::Layout};
+use super::{
+    BrokerState, Reason,
+    layout::{Layout, Movable},
+};
 
 /// A difference in bytes up to this is never worth a move.
 const BYTES_TOLERANCE_MIN: u64 = 1 << 20;
@@ -10,21 +13,30 @@ const BYTES_TOLERANCE_MIN: u64 = 1 << 20;
 /// it found one. Returns whether any was made.
 pub(super) fn level<S>(
     state: &mut S,
-    (mut peers, tolerance): (Vec<usize>, u64),
+    (peers, tolerance): (Vec<usize>, u64),
     load: impl Fn(&S, usize) -> u64,
     mut step: impl FnMut(&mut S, usize, usize) -> bool,
 ) -> bool {
     let size = peers.iter().max().map_or(0, |last| last + 1);
     let (mut exhausted, mut stuck) = (vec![false; size], vec![false; size * size]);
+    let mut peers = Vec::from_iter(peers.into_iter().map(|node| (0, node)));
     let mut moved = false;
     loop {
-        peers.sort_by_key(|node| load(state, *node));
-        let Some(&from) = peers.iter().rfind(|node| !exhausted[**node]) else {
+        // An insertion sort, because a step changes only two loads.
+        for mut at in 0..peers.len() {
+            let node = peers[at].1;
+            let load = load(state, node);
+            while at > 0 && peers[at - 1].0 > load {
+                peers[at] = peers[at - 1];
+                at -= 1;
+            }
+            peers[at] = (load, node);
+        }
+        let Some(&(highest, from)) = peers.iter().rfind(|(_, node)| !exhausted[*node]) else {
             return moved;
         };
-        let highest = load(state, from);
-        let far = peers.partition_point(|to| load(state, *to) + tolerance < highest);
-        exhausted[from] = !peers[..far].iter().any(|&to| {
+        let far = peers.partition_point(|(load, _)| load + tolerance < highest);
+        exhausted[from] = !peers[..far].iter().any(|&(_, to)| {
             let stuck = &mut stuck[from * size + to];
             *stuck = *stuck || !step(state, from, to);
             !*stuck
@@ -67,17 +79,22 @@ impl Layout<'_> {
             // One search then rules out all brokers of a rack that the spread forbids.
             *is_closed = true;
             let mut places = (cursors[from]..movable.len()).chain(0..cursors[from]);
+            let changes_rack = layout.nodes[from].rack != layout.nodes[to].rack;
             let found = places.find(|at| {
-                let partition = movable[*at];
-                let (replicas, weight) = (&layout.replicas[partition], layout.weight(partition));
-                if !replicas.contains(&from) || !layout.keeps_spread(partition, from, to) {
+                let Movable {
+                    partition,
+                    weight,
+                    is_in_every_rack,
+                } = movable[*at];
+                let helps = narrows(weight, gap) || (reason != Reason::Bytes && weight == 0);
+                if (changes_rack && is_in_every_rack)
+                    || !(helps || *is_closed)
+                    || !layout.replicas[partition].contains(&from)
+                    || !layout.keeps_spread(partition, from, to)
+                {
                     return false;
                 }
                 *is_closed = false;
-                let helps = match reason {
-                    Reason::Bytes => narrows(weight, gap),
-                    _ => weight == 0 || narrows(weight, gap),
-                };
                 helps
                     && !layout.partitions[partition].keeps_brokers
                     && layout.is_candidate(partition, to)
@@ -87,7 +104,7 @@ impl Layout<'_> {
                 return false;
             };
             cursors[from] = at;
-            layout.change(movable[at], Some(from), Some(to), reason);
+            layout.change(movable[at].partition, Some(from), Some(to), reason);
             true
         };
         level(self, (peers, tolerance), load, step)

@@ -2,7 +2,10 @@
 
 use std::cmp::Reverse;
 
-use super::{BrokerState, Mobility, Obstacle, Reason, layout::Layout};
+use super::{
+    BrokerState, Mobility, Obstacle, Reason,
+    layout::{Layout, scatter},
+};
 
 /// A required move may fill a disk this far, whatever the configured limit.
 const REQUIRED_PERCENT_MAX: u64 = 95;
@@ -12,10 +15,11 @@ const HEADROOM_PERCENT: u64 = 5;
 impl Layout<'_> {
     /// Empties the leaving brokers, and gives each partition its replication factor.
     pub(super) fn place_required(&mut self) -> Vec<(usize, Obstacle)> {
-        let mut needy = self.order.clone();
+        let mut needy = Vec::from_iter(0..self.partitions.len());
         needy.retain(|it| {
             self.partitions[*it].mobility != Mobility::Fixed && self.need(*it).is_some()
         });
+        scatter(&mut needy);
         // The small ones come last, and even out what the large ones leave.
         needy.sort_by_key(|it| Reverse(self.partitions[*it].bytes));
         let blocked = |partition| Some((partition, self.satisfy(partition).err()?));
@@ -74,8 +78,8 @@ impl Layout<'_> {
     /// Moves replicas to racks that have at least two fewer. Returns whether any moved.
     pub(super) fn spread_over_racks(&mut self) -> bool {
         let mut moved = false;
-        for at in 0..self.order.len() {
-            let partition = self.order[at];
+        for at in 0..self.crowded.len() {
+            let partition = self.crowded[at];
             while let Some((from, to)) = self.rack_step(partition) {
                 self.change(partition, Some(from), Some(to), Reason::Racks);
                 moved = true;
@@ -91,7 +95,7 @@ impl Layout<'_> {
         };
         let from = self.replicas[partition].iter().copied().max_by_key(rank)?;
         let crowd = self.in_rack_of(partition, from);
-        if crowd < 2 || !self.is_free(partition) {
+        if crowd < 2 {
             return None;
         }
         let is_better =
@@ -111,7 +115,7 @@ impl Layout<'_> {
                 if self.nodes[from].is_within(limit) {
                     break;
                 }
-                let partition = self.nodes[from].movable[at];
+                let partition = self.nodes[from].movable[at].partition;
                 if self.weight(partition) == 0 || !self.replicas[partition].contains(&from) {
                     continue;
                 }

@@ -369,18 +369,24 @@ fn busy_leaders_are_exchanged_for_quiet_ones() {
 }
 
 #[test]
-#[ignore = "prints times, which mean something only in an optimized build"]
+#[ignore = "needs an optimized build: tests/run.sh --full"]
 #[expect(clippy::disallowed_methods, reason = "it measures the planner")]
-fn time_of_100_000_partitions_on_100_brokers() {
+fn planning_100_000_partitions_on_100_brokers_takes_under_a_second() {
     let mut brokers = in_three_racks(100);
     let mut partitions = striped(&brokers[..50], 100_000);
     for (case, leaving) in [("50 brokers added", 0), ("balanced", 0), ("10 leave", 10)] {
         brokers[..leaving]
             .iter_mut()
             .for_each(|it| it.state = BrokerState::Leaving);
-        let start = std::time::Instant::now();
-        let moves = plan(&brokers, &partitions, GOALS).moves;
-        println!("{case}: {} moves in {:?}", moves.len(), start.elapsed());
+        let timed = |_| {
+            let start = std::time::Instant::now();
+            let moves = plan(&brokers, &partitions, GOALS).moves;
+            (moves, start.elapsed())
+        };
+        // The best of three, because other processes may interrupt it.
+        let (moves, time) = (0..3).map(timed).min_by_key(|it| it.1).unwrap();
+        println!("{case}: {} moves in {time:?}", moves.len());
+        assert!(time.as_secs() < 1, "{case}");
         apply(&mut partitions, moves);
         assert_even(&bytes(&partitions), 100 - leaving);
         assert_even(&leaders(&partitions), 100 - leaving);
