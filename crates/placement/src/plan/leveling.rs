@@ -8,6 +8,9 @@ use super::{
 
 /// A difference in bytes up to this is never worth a move.
 const BYTES_TOLERANCE_MIN: u64 = 1 << 20;
+/// A step that levels counts ignores a gap in bytes up to this fraction of the tolerance. Counts may
+/// stay uneven, and any drift in sizes would otherwise allow another step.
+const MARGIN_FRACTION: u64 = 4;
 
 /// Makes steps between brokers whose loads differ by more than `tolerance`. `step` returns whether
 /// it found one. Returns whether any was made.
@@ -67,6 +70,10 @@ impl Layout<'_> {
             Reason::Bytes => BYTES_TOLERANCE_MIN,
             _ => 1,
         });
+        let margin = match reason {
+            Reason::Bytes => 0,
+            _ => self.peers(|node| self.nodes[node].weight).1 / MARGIN_FRACTION,
+        };
         let size = self.nodes.len();
         let (mut cursors, mut closed_racks) = (vec![0; size], vec![false; size * size]);
         let step = |layout: &mut Layout<'_>, from: usize, to: usize| {
@@ -75,7 +82,7 @@ impl Layout<'_> {
                 return false;
             }
             let movable = &layout.nodes[from].movable;
-            let gap = (layout.nodes[from].weight).saturating_sub(layout.nodes[to].weight);
+            let gap = (layout.nodes[from].weight).saturating_sub(layout.nodes[to].weight + margin);
             // One search then rules out all brokers of a rack that the spread forbids.
             *is_closed = true;
             let mut places = (cursors[from]..movable.len()).chain(0..cursors[from]);
