@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ottla_types::{BrokerId, Level, PartitionId};
-use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::world::{World, ids, new_topic, part, topic_id};
@@ -16,6 +15,7 @@ use BrokerFlag::{Cordoned, Decommissioning, Lost, Maintenance};
 
 mod disk_faults;
 mod mistakes;
+mod properties;
 mod tenants;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -454,42 +454,4 @@ fn nothing_is_stored_or_moved_before_level_2_and_old_topics_need_adoption() {
         .apply(Command::Balance(BalanceCommand::Adopt(vec![topic_id(1)])));
     site.settle(Duration::ZERO);
     assert_eq!(site.held(2), 2);
-}
-
-proptest! {
-    #[test]
-    fn p56_after_any_faults_and_requests_the_cluster_heals(
-        steps in prop::collection::vec((0..10_u8, 1..=6_i32), 0..40),
-    ) {
-        let mut site = Site::new(6, 6);
-        let mut factor = 3;
-        for (kind, id) in steps {
-            let broker = site.world.state.image().broker(BrokerId(id)).cloned();
-            match (kind, broker) {
-                (0, Some(_)) => site.world.fence(id),
-                (1, Some(_)) => site.world.start(id),
-                (2, Some(it)) => drop(site.flag(id, Decommissioning, !it.has(Decommissioning))),
-                (3, Some(it)) => drop(site.flag(id, Maintenance, !it.has(Maintenance))),
-                (4, _) => {
-                    let wanted = u16::try_from(id).unwrap();
-                    factor = if site.set_factor(wanted) == Outcome::Done { wanted } else { factor };
-                }
-                (5, _) => site.balancer = Balancer::default(),
-                (6, _) => site.now += 20 * MINUTE,
-                (7, _) => site.catch_up(),
-                _ => {}
-            }
-            site.round();
-        }
-        for id in Vec::from_iter(site.world.state.image().brokers.keys().map(|id| id.get())) {
-            site.world.start(id);
-            site.flag(id, Maintenance, false);
-        }
-        let status = site.settle(20 * MINUTE);
-        prop_assert_eq!(status.partitions, []);
-        for (_, record) in site.records() {
-            prop_assert_eq!((record.replicas.len(), record.isr.len()), (factor.into(), factor.into()));
-            prop_assert!(record.replicas.iter().all(|id| !site.has(id.get(), Decommissioning)));
-        }
-    }
 }
