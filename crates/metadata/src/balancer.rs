@@ -4,8 +4,8 @@
 //! and starts as many as the limits allow. A new controller loses only timers, which start again.
 //!
 //! # Invariants
-//! * Optional moves start only while every broker that stays is in service and has reported its
-//!   usage.
+//! * Optional moves start only while every broker that stays is in service, is reachable and has
+//!   reported its usage.
 //! * A round on unchanged inputs, before [`Round::recheck_at`], decides nothing new.
 
 mod disk_faults;
@@ -14,7 +14,10 @@ mod round;
 mod slots;
 mod status;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
@@ -25,7 +28,7 @@ pub use self::status::{
 };
 use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image};
 
-/// How long all moves wait for the usage of a broker that has just come into service.
+/// How long all moves wait for a broker that has just come into service to report and be reached.
 const USAGE_WAIT: Duration = Duration::from_secs(10);
 /// A move is cancelled once a broker that it copies to has been down this long.
 const TARGET_WAIT: Duration = Duration::from_secs(30);
@@ -45,6 +48,7 @@ pub struct Balancer {
     usage: BTreeMap<BrokerId, Usage>,
     /// Since when each broker has been down, or else up.
     since: BTreeMap<BrokerId, (bool, Duration)>,
+    unreached: BTreeSet<BrokerId>,
     disk_faults: DiskFaults,
     /// The brokers that stay, with their epochs and whether they were available.
     members: Vec<(BrokerId, BrokerEpoch, bool)>,
@@ -90,17 +94,21 @@ enum Hold {
     Unavailable(BrokerId),
     Maintenance(BrokerId),
     NoUsage(BrokerId),
+    Unreachable(BrokerId),
     Delay,
     /// Only partitions that have made [`LEVELING_MOVES_MAX`] are left to move.
     MoveLimit,
 }
 
 impl Balancer {
-    /// Returns whether this is the first report of the broker's registration, which moves wait for.
+    /// Returns whether the report has news that moves wait for: it is the first of the broker's
+    /// registration, or the broker has reached others.
     pub fn report(&mut self, usage: Usage) -> bool {
-        let epoch = usage.broker_epoch;
-        let earlier = self.usage.insert(usage.broker_id, usage);
-        earlier.is_none_or(|earlier| earlier.broker_epoch != epoch)
+        let earlier = self.usage.get(&usage.broker_id);
+        let is_news = earlier
+            .is_none_or(|it| it.broker_epoch != usage.broker_epoch || it.peers != usage.peers);
+        self.usage.insert(usage.broker_id, usage);
+        is_news
     }
 
     /// Lets optional moves start without `ottla.balancer.delay.ms`, until a broker next changes.
@@ -123,6 +131,7 @@ impl Balancer {
     fn observe(&mut self, image: &Image, now: Duration) {
         self.since.retain(|id, _| image.brokers.contains_key(id));
         self.usage.retain(|id, _| image.brokers.contains_key(id));
+        self.unreached = self.find_unreached(image);
         let staying = || image.brokers.values().filter(|it| !it.is_leaving());
         let is_outage = staying().filter(|it| it.may_be_lost()).count() * 2 > staying().count();
         let had_outage = std::mem::replace(&mut self.is_outage, is_outage);
@@ -165,17 +174,25 @@ impl Balancer {
         let staying = || image.brokers.values().filter(|it| !it.is_leaving());
         let unreported = staying().filter(|it| it.in_service() && self.usage_of(it).is_none());
         let mut unreported = unreported.map(|broker| broker.broker_id);
+        let mut unreached = staying()
+            .map(|it| it.broker_id)
+            .filter(|id| self.unreached.contains(id));
         let is_new = |id: &BrokerId| now < self.after(*id, USAGE_WAIT);
         let resting = staying().find(|it| it.has(BrokerFlag::Maintenance));
         let down = staying().find(|it| !it.in_service());
         let end = self.changed_at.map(|at| at.saturating_add(settings.delay));
-        (unreported.clone().find(is_new).map(Hold::Starting))
-            .or((!settings.is_enabled).then_some(Hold::Paused))
-            .or(self.is_outage.then_some(Hold::Outage))
-            .or(resting.map(|it| Hold::Maintenance(it.broker_id)))
-            .or(down.map(|it| Hold::Unavailable(it.broker_id)))
-            .or(unreported.next().map(Hold::NoUsage))
-            .or(end.filter(|end| now < *end).map(|_| Hold::Delay))
+        (unreported
+            .clone()
+            .chain(unreached.clone())
+            .find(is_new)
+            .map(Hold::Starting))
+        .or((!settings.is_enabled).then_some(Hold::Paused))
+        .or(self.is_outage.then_some(Hold::Outage))
+        .or(resting.map(|it| Hold::Maintenance(it.broker_id)))
+        .or(down.map(|it| Hold::Unavailable(it.broker_id)))
+        .or(unreported.next().map(Hold::NoUsage))
+        .or(unreached.next().map(Hold::Unreachable))
+        .or(end.filter(|end| now < *end).map(|_| Hold::Delay))
     }
 
     /// Returns the next time at which a delay ends.

@@ -10,7 +10,7 @@ use ottla_rpc::{
     monitor::{self as proto, query::Kind},
 };
 use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag, Rates, TopicStats};
-use ottla_types::{Offset, PartitionId};
+use ottla_types::{BrokerEpoch, Offset, PartitionId};
 
 /// The `committed` field of a partition without a commit, as in OffsetFetch.
 const NO_OFFSET: i64 = -1;
@@ -35,6 +35,8 @@ pub(crate) enum Query {
     GroupDetails(Vec<String>),
     /// The watermarks, and the last sample of every group with partitions.
     Offsets,
+    /// The epoch of its registration, which no other broker has.
+    BrokerEpoch,
 }
 
 /// The response to a [`Query`]. Only the requested fields are filled.
@@ -46,6 +48,7 @@ pub(crate) struct Report {
     pub(crate) topics: Vec<(String, TopicStats)>,
     pub(crate) groups: Vec<(String, GroupLag)>,
     pub(crate) watermarks: Vec<(PartitionId, (Offset, Offset))>,
+    pub(crate) broker_epoch: Option<BrokerEpoch>,
 }
 
 /// The records from a position to the end of its partition.
@@ -80,6 +83,7 @@ impl Query {
             Query::Groups => Kind::Groups(proto::Everything {}),
             Query::GroupDetails(names) => Kind::GroupDetails(proto::Names { names }),
             Query::Offsets => Kind::Offsets(proto::Everything {}),
+            Query::BrokerEpoch => Kind::BrokerEpoch(proto::Everything {}),
         });
         proto::Query { kind }.encode_to_vec().into()
     }
@@ -103,6 +107,7 @@ impl Query {
             Kind::Groups(_) => Query::Groups,
             Kind::GroupDetails(groups) => Query::GroupDetails(groups.names),
             Kind::Offsets(_) => Query::Offsets,
+            Kind::BrokerEpoch(_) => Query::BrokerEpoch,
         })
     }
 }
@@ -136,6 +141,7 @@ impl Report {
                 log_start_offset: start.get(),
                 high_watermark: end.get(),
             }),
+            broker_epoch: self.broker_epoch.map(BrokerEpoch::get),
         };
         report.encode_to_vec().into()
     }
@@ -174,6 +180,7 @@ impl Report {
             }),
             groups: map(report.groups, decode_group),
             watermarks: watermarks.collect::<Result<_, _>>()?,
+            broker_epoch: report.broker_epoch.and_then(BrokerEpoch::new),
         })
     }
 }
@@ -293,6 +300,7 @@ mod tests {
             topics: vec![("t".into(), topic)],
             groups: vec![("g".into(), group)],
             watermarks: vec![(id, (Offset::saturating(14), Offset::saturating(15)))],
+            broker_epoch: BrokerEpoch::new(16),
         };
         assert_eq!(Report::decode(report.clone().encode()).unwrap(), report);
     }

@@ -239,8 +239,8 @@ impl Node {
         groups: GroupsHandle,
         control: &Handle,
     ) -> Monitor {
-        let reporting = usage::report(broker.clone(), Arc::clone(&self.config));
-        let monitor = Monitor::new(broker, groups, control.clone());
+        let monitor = Monitor::new(broker.clone(), groups, control.clone());
+        let reporting = usage::run(broker, monitor.clone(), Arc::clone(&self.config));
         let interval = Duration::from_millis(self.config.metrics.sample_interval_ms);
         let sampling = monitor.clone().run(interval);
         let sampling = async { tokio::join!(sampling, reporting) };

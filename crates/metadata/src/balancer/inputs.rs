@@ -1,13 +1,16 @@
 //! The balancer's settings and the brokers' usage reports, and the planner's input made of them.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
 use ottla_placement::{Broker, BrokerState, Disk, Mobility, Partition, Site};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
 
-use super::Balancer;
+use super::{Balancer, USAGE_WAIT};
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 
 /// Reported sizes are capped at this, so that no sum overflows.
@@ -59,6 +62,8 @@ pub struct Usage {
     pub largest_free_bytes: u64,
     /// The replicas that are not empty, sorted by topic and partition.
     pub topics: Vec<(TopicId, Vec<ReplicaUsage>)>,
+    /// The other brokers that it has called, by their epochs, and whether they have responded.
+    pub peers: Vec<(BrokerEpoch, bool)>,
 }
 
 /// A partition, the size of its log, and the bytes that are appended to it per second.
@@ -92,12 +97,42 @@ impl Balancer {
         usage.filter(|usage| usage.broker_epoch == broker.epoch)
     }
 
+    /// Returns the brokers in service that no other has called yet, or that most have failed to
+    /// reach. Such a broker can copy partitions, but none that it leads would be available.
+    pub(super) fn find_unreached(&self, image: &Image) -> BTreeSet<BrokerId> {
+        let serving = || image.brokers.values().filter(|it| it.in_service());
+        let reports = Vec::from_iter(serving().filter_map(|it| self.usage_of(it)));
+        let mut votes = BTreeMap::<BrokerEpoch, i32>::new();
+        for &(epoch, is_reached) in reports.iter().flat_map(|it| &it.peers) {
+            *votes.entry(epoch).or_default() += if is_reached { 1 } else { -1 };
+        }
+        let unreached = serving().filter(|broker| match votes.get(&broker.epoch) {
+            Some(votes) => *votes < 0,
+            None => reports.iter().any(|it| it.broker_id != broker.broker_id),
+        });
+        unreached.map(|it| it.broker_id).collect()
+    }
+
+    /// Returns false while all moves still wait for the broker.
+    pub(super) fn is_unreachable(&self, id: BrokerId, now: Duration) -> bool {
+        self.unreached.contains(&id) && now >= self.after(id, USAGE_WAIT)
+    }
+
     /// Without `repairs`, a lost broker keeps its replicas.
-    pub(super) fn brokers<'a>(&self, image: &'a Image, repairs: bool) -> Vec<Broker<'a>> {
+    pub(super) fn brokers<'a>(
+        &self,
+        image: &'a Image,
+        now: Duration,
+        repairs: bool,
+    ) -> Vec<Broker<'a>> {
         let accepts = |record: &BrokerRecord| {
             let usage = self.usage_of(record);
             let has_disk = usage.is_none_or(|it| it.total_bytes == 0 || it.largest_free_bytes > 0);
-            record.in_service() && record.flags.is_empty() && !record.no_space && has_disk
+            record.in_service()
+                && record.flags.is_empty()
+                && !record.no_space
+                && has_disk
+                && !self.is_unreachable(record.broker_id, now)
         };
         let broker = |record: &'a BrokerRecord| Broker {
             site: Site {

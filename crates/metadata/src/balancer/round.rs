@@ -25,6 +25,7 @@ pub(super) struct View<'a> {
     /// The planner's input for each of `records`.
     pub(super) partitions: Vec<Partition>,
     pub(super) electable: Electable,
+    pub(super) now: Duration,
     settings: BalancerSettings,
 }
 
@@ -104,6 +105,7 @@ impl Balancer {
             electable: electable(image, live),
             image,
             records,
+            now,
             settings,
         }
     }
@@ -117,7 +119,7 @@ impl Balancer {
     }
 
     fn plan(&self, view: &View<'_>, repairs: bool, optional: bool) -> Plan {
-        let brokers = self.brokers(view.image, repairs);
+        let brokers = self.brokers(view.image, view.now, repairs);
         let within = |tolerance_percent| {
             let goals = Goals {
                 optional,

@@ -59,7 +59,7 @@ pub struct Totals {
 pub struct BrokerBalance {
     pub broker_id: BrokerId,
     pub rack: Option<String>,
-    /// See [`BrokerRecord::conditions`], to which this adds `drained`, `voter` and
+    /// See [`BrokerRecord::conditions`], to which this adds `unreachable`, `drained`, `voter` and
     /// `has deleted topics`.
     pub conditions: Vec<String>,
     pub replicas: u64,
@@ -276,6 +276,11 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
     let brokers = view.image.brokers.iter().map(|(&broker_id, broker)| {
         let [replicas, leaders, bytes] = loads.get(&broker_id).copied().unwrap_or_default();
         let mut conditions = broker.conditions();
+        conditions.extend(
+            balancer
+                .is_unreachable(broker_id, view.now)
+                .then_some("unreachable"),
+        );
         if broker.has(BrokerFlag::Decommissioning) {
             conditions.extend((replicas == 0).then_some("drained"));
             let is_voter = view.image.quorum.voters.contains_key(&broker_id);
@@ -336,8 +341,8 @@ impl Cause {
             Cause::Balancing => "started by the balancer",
             Cause::Reassigning => "not started by the balancer",
             Cause::Obstacle(Obstacle::NoBroker) => {
-                "no broker can take a replica: each has one, or is down, leaving, cordoned, full or \
-                 in maintenance"
+                "no broker can take a replica: each has one, or is down, unreachable, leaving, \
+                 cordoned, full or in maintenance"
             }
             Cause::Obstacle(Obstacle::NoSpace) => "no broker has enough free disk space",
             Cause::Offline => "the partition has no leader to copy from",
@@ -350,12 +355,16 @@ impl Cause {
 impl Hold {
     fn describe(self) -> String {
         match self {
-            Hold::Starting(id) => format!("all moves wait for the disk usage of broker {id}"),
+            Hold::Starting(id) => format!("all moves wait for broker {id}, which has just started"),
             Hold::Paused => "repair and leveling are paused".to_owned(),
             Hold::Outage => "repair and leveling wait while most brokers are down".to_owned(),
             Hold::Unavailable(id) => format!("leveling waits while broker {id} is down"),
             Hold::Maintenance(id) => format!("leveling waits while broker {id} is in maintenance"),
             Hold::NoUsage(id) => format!("leveling waits for the disk usage of broker {id}"),
+            Hold::Unreachable(id) => format!(
+                "leveling waits while the other brokers cannot reach broker {id}: check its \
+                 advertised.listeners"
+            ),
             Hold::MoveLimit => "leveling waits because these partitions have made their moves for \
                                 the day: `ottla cluster balance` allows more"
                 .to_owned(),

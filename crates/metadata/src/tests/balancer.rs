@@ -26,6 +26,8 @@ struct Site {
     now: Duration,
     /// The size of each partition of `t1` that brokers 1 to 3 report. The others report none.
     bytes: u64,
+    /// Whether a call from the first broker to the second succeeds; `None` if it was not made yet.
+    reaches: fn(i32, i32) -> Option<bool>,
 }
 
 impl Site {
@@ -45,6 +47,7 @@ impl Site {
             balancer,
             now,
             bytes,
+            reaches: |_, _| Some(true),
         }
     }
 
@@ -101,6 +104,10 @@ impl Site {
             let held = image.partitions_of(broker.broker_id);
             let held = held.filter(|_| self.bytes > 0 && broker.broker_id.get() <= 3);
             let held = held.map(|(id, _)| (id.partition, self.bytes, 0));
+            let others = image.live_brokers().filter(|it| it.epoch != broker.epoch);
+            let from = broker.broker_id.get();
+            let peers =
+                others.filter_map(|it| Some((it.epoch, (self.reaches)(from, it.broker_id.get())?)));
             self.balancer.report(Usage {
                 broker_id: broker.broker_id,
                 broker_epoch: broker.epoch,
@@ -109,6 +116,7 @@ impl Site {
                 closed_bytes: 0,
                 largest_free_bytes: 0,
                 topics: vec![(topic_id(1), held.collect())],
+                peers: peers.collect(),
             });
         }
         let round = self.balancer.round(image, &self.world.live, self.now, true);

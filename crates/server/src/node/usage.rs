@@ -1,9 +1,14 @@
 //! Keeps the controller's balancer informed of this broker: its disk space, the size and write rate
-//! of its replicas, and whether it is cordoned. Nothing is sent while nothing changes.
+//! of its replicas, which other brokers it reaches, and whether it is cordoned. Nothing is sent
+//! while nothing changes.
 
 use std::{collections::BTreeMap, os::unix::fs::MetadataExt as _, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep, sleep_until};
+use futures::future::join_all;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
 
 use ottla_broker::{BrokerHandle, LogDirInfo};
 use ottla_config::ServerConfig;
@@ -11,7 +16,8 @@ use ottla_metadata::{
     BalanceCommand, BrokerFlag, BrokerRecord, Command, ConfigResource, Image,
     balancer::{Request, Usage},
 };
-use ottla_types::{Level, PartitionId};
+use ottla_monitor::Monitor;
+use ottla_types::{BrokerEpoch, Level, PartitionId};
 
 /// The interval between samples is this, plus a millisecond for each replica.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -25,7 +31,53 @@ const SPACE_STEPS: u64 = 200;
 /// The size and the write rate of each replica that is not empty.
 type Samples = BTreeMap<PartitionId, (u64, u64)>;
 
-pub(super) async fn report(broker: BrokerHandle, config: Arc<ServerConfig>) {
+/// See [`Usage::peers`].
+type Peers = Vec<(BrokerEpoch, bool)>;
+
+pub(super) async fn run(broker: BrokerHandle, monitor: Monitor, config: Arc<ServerConfig>) {
+    let (sender, peers) = watch::channel(Peers::new());
+    tokio::join!(
+        probe(broker.clone(), monitor, &sender),
+        report(broker, config, peers)
+    );
+}
+
+/// Calls each registration of another broker until it has responded once.
+async fn probe(broker: BrokerHandle, monitor: Monitor, peers: &watch::Sender<Peers>) {
+    let mut images = broker.image_changes();
+    loop {
+        images.mark_unchanged();
+        let (image, known, monitor) = (broker.image(), peers.borrow().clone(), &monitor);
+        let others = image.brokers.values();
+        let others = others.filter(|it| it.broker_id != broker.broker_id());
+        let probes = others
+            .filter(|_| image.level() >= Level::V2)
+            .filter_map(|it| {
+                let (id, epoch) = (it.broker_id, it.epoch);
+                let is_known = known.contains(&(epoch, true));
+                (is_known || it.in_service())
+                    .then_some(async move { (epoch, is_known || monitor.reaches(id, epoch).await) })
+            });
+        let probes = Vec::from_iter(probes);
+        drop(image);
+        let found = join_all(probes).await;
+        let is_done = found.iter().all(|(_, is_reached)| *is_reached);
+        if found != known {
+            peers.send_replace(found);
+        }
+        if !is_done {
+            sleep(RETRY_PAUSE).await;
+        } else if images.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn report(
+    broker: BrokerHandle,
+    config: Arc<ServerConfig>,
+    mut peers: watch::Receiver<Peers>,
+) {
     let dirs = broker.log_dirs();
     let device = |dir: LogDirInfo| Some(std::fs::metadata(dir.path).ok()?.dev());
     let devices = tokio::task::spawn_blocking(move || {
@@ -58,7 +110,8 @@ pub(super) async fn report(broker: BrokerHandle, config: Arc<ServerConfig>) {
                 replicas.iter().map(|it| (it.id, it.size_bytes)),
                 elapsed,
             );
-            let usage = usage(own, &file_systems(&broker.log_dirs(), &devices), &samples);
+            let disks = file_systems(&broker.log_dirs(), &devices);
+            let usage = usage(own, &disks, &samples, peers.borrow().clone());
             if current != recipient || !sent.as_ref().is_some_and(|sent| is_alike(sent, &usage)) {
                 let request = Request::Report(usage.clone());
                 let result = broker
@@ -72,6 +125,7 @@ pub(super) async fn report(broker: BrokerHandle, config: Arc<ServerConfig>) {
         drop(image);
         tokio::select! {
             changed = images.changed(), if is_done => if changed.is_err() { return },
+            Ok(()) = peers.changed() => due = Instant::now(),
             () = sleep_until(due), if is_done && is_serving => {}
             () = sleep(RETRY_PAUSE), if !is_done => {}
         }
@@ -143,7 +197,7 @@ fn file_systems(dirs: &[LogDirInfo], devices: &[Option<u64>]) -> Vec<FileSystem>
     found.into_values().collect()
 }
 
-fn usage(own: &BrokerRecord, disks: &[FileSystem], samples: &Samples) -> Usage {
+fn usage(own: &BrokerRecord, disks: &[FileSystem], samples: &Samples, peers: Peers) -> Usage {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (id, &(bytes, rate)) in samples {
         // Rounded, so that the reports end soon after the writes.
@@ -162,6 +216,7 @@ fn usage(own: &BrokerRecord, disks: &[FileSystem], samples: &Samples) -> Usage {
         closed_bytes: usable(false).sum(),
         largest_free_bytes: usable(true).max().unwrap_or(0),
         topics: topics.into_iter().collect(),
+        peers,
     }
 }
 
@@ -169,7 +224,7 @@ fn is_alike(one: &Usage, other: &Usage) -> bool {
     let step = (one.total_bytes / SPACE_STEPS).max(1);
     let free = |it: &Usage| [it.usable_bytes, it.closed_bytes, it.largest_free_bytes];
     let is_near = |(one, other): (u64, u64)| one.abs_diff(other) < step && (one > 0) == (other > 0);
-    (one.total_bytes, &one.topics) == (other.total_bytes, &other.topics)
+    (one.total_bytes, &one.topics, &one.peers) == (other.total_bytes, &other.topics, &other.peers)
         && free(one).into_iter().zip(free(other)).all(is_near)
 }
 
