@@ -118,6 +118,7 @@ enum Cause {
     Offline,
     Unsafe,
     BelowMinIsr,
+    TargetDown(BrokerId),
     NoSuccessor(BrokerId),
 }
 
@@ -252,6 +253,11 @@ fn standstill(image: &Image, record: &PartitionRecord) -> Option<Cause> {
         return must_move.then_some(Cause::Offline);
     };
     if record.is_reassigning() {
+        // The balancer cancels its own moves to such a broker.
+        let mut added = record.adding_replicas.iter().filter(|_| !record.balancing);
+        if let Some(id) = added.find(|id| image.is_replica_offline(**id)) {
+            return Some(Cause::TargetDown(*id));
+        }
         let has_copied = record
             .adding_replicas
             .iter()
@@ -316,6 +322,7 @@ impl Cause {
             | Cause::Offline
             | Cause::Unsafe
             | Cause::BelowMinIsr
+            | Cause::TargetDown(_)
             | Cause::NoSuccessor(_) => MoveState::Blocked,
         }
     }
@@ -327,6 +334,11 @@ impl Cause {
             }
             Cause::Planned(Reason::Unfit(id)) => {
                 return format!("the replica's disk on broker {id} is full, stalled or offline");
+            }
+            Cause::TargetDown(id) => {
+                return format!(
+                    "a reassignment that the balancer did not start waits for broker {id}"
+                );
             }
             Cause::NoSuccessor(id) => {
                 return format!("broker {id} is in maintenance, but no other replica can lead");

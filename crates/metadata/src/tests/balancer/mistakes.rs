@@ -136,3 +136,17 @@ fn a_broker_that_most_others_cannot_reach_gets_no_replica() {
     site.settle(Duration::ZERO);
     assert_eq!(site.held(4), 8);
 }
+
+#[test]
+fn a_reassignment_to_a_stopped_broker_is_shown_as_blocking_a_drain() {
+    let mut site = Site::new(5, 1);
+    let id = site.world.create_on(2, &[1, 2]);
+    site.flag(5, Maintenance, true);
+    site.world.fence(5);
+    site.world.reassign(id, Some(&[2, 5])).unwrap();
+    site.flag(1, Decommissioning, true);
+    let mut rows = site.settle(MINUTE).partitions;
+    rows.retain(|it| it.id == id);
+    assert_eq!(rows[0].state, MoveState::Blocked);
+    assert!(rows[0].reason.contains("waits for broker 5"), "{rows:?}");
+}
