@@ -58,7 +58,8 @@ pub struct Partition {
     /// The rate at which it is written.
     pub bytes_per_second: u64,
     pub mobility: Mobility,
-    /// Whether it is left out of the counts of replicas and leaders. It must not be free.
+    /// Whether it counts only towards disk space, and not towards bytes, replicas or leaders.
+    /// It must not be free.
     pub is_ballast: bool,
     /// Whether it may not be copied to level bytes or replicas. Racks and disk space still move it.
     pub keeps_brokers: bool,

@@ -22,6 +22,8 @@ pub(super) struct Node {
     /// The bytes of the partitions that are not small.
     pub(super) weight: u64,
     pub(super) count: u64,
+    /// The replicas that `count` leaves out.
+    ballast: u64,
     /// The free partitions that are or were on this broker, once [`Layout::index`] has run.
     pub(super) movable: Vec<Movable>,
 }
@@ -36,6 +38,13 @@ pub(super) struct Movable {
 }
 
 impl Node {
+    fn counter(&mut self, partition: &Partition) -> &mut u64 {
+        match partition.is_ballast {
+            true => &mut self.ballast,
+            false => &mut self.count,
+        }
+    }
+
     /// Returns whether the disks are at most `percent` full.
     pub(super) fn is_within(&self, percent: u64) -> bool {
         self.disk.is_none_or(|disk| {
@@ -78,6 +87,7 @@ impl<'a> Layout<'a> {
             bytes: 0,
             weight: 0,
             count: 0,
+            ballast: 0,
             movable: Vec::new(),
         };
         let (mut nodes, mut positions) = (Vec::new(), BTreeMap::new());
@@ -175,14 +185,21 @@ impl<'a> Layout<'a> {
     }
 
     pub(super) fn weight(&self, partition: usize) -> u64 {
-        let bytes = self.partitions[partition].bytes;
-        if bytes < self.small_bytes { 0 } else { bytes }
+        let Partition {
+            bytes, is_ballast, ..
+        } = self.partitions[partition];
+        if is_ballast || bytes < self.small_bytes {
+            0
+        } else {
+            bytes
+        }
     }
 
     /// Returns a broker's load, by the measure that matters for this partition first.
     pub(super) fn load_for(&self, partition: usize, node: usize) -> (u64, u64) {
         let Node { weight, count, .. } = self.nodes[node];
         match self.weight(partition) {
+            0 if self.partitions[partition].is_ballast => (self.nodes[node].ballast, count),
             0 => (count, weight),
             _ => (weight, count),
         }
@@ -228,7 +245,7 @@ impl<'a> Layout<'a> {
             let node = &mut self.nodes[replicas.remove(place)];
             node.bytes -= bytes;
             node.weight -= weight;
-            node.count -= u64::from(!self.partitions[partition].is_ballast);
+            *node.counter(&self.partitions[partition]) -= 1;
         }
         if let Some(to) = to {
             replicas.insert(place.unwrap_or(replicas.len()), to);
@@ -246,7 +263,7 @@ impl<'a> Layout<'a> {
         let node = &mut self.nodes[node];
         node.bytes += self.partitions[partition].bytes;
         node.weight += weight;
-        node.count += u64::from(!self.partitions[partition].is_ballast);
+        *node.counter(&self.partitions[partition]) += 1;
     }
 
     pub(super) fn note(&mut self, partition: usize, reason: Reason) {

@@ -347,6 +347,29 @@ fn a_lower_replication_factor_keeps_a_replica_on_an_open_broker() {
 }
 
 #[test]
+fn the_repairs_of_ballast_are_spread_although_it_does_not_count() {
+    let ballast = Partition {
+        is_ballast: true,
+        mobility: Mobility::IfRequired,
+        ..on(&[9], 0)
+    };
+    let mut partitions = vec![ballast; 10];
+    converge(&open([0; 2]), &mut partitions, 3);
+    assert_eq!(Vec::from_iter(leaders(&partitions).into_values()), [5; 2]);
+}
+
+#[test]
+fn the_bytes_of_ballast_drive_nothing_off_its_broker() {
+    let ballast = Partition {
+        is_ballast: true,
+        mobility: Mobility::IfRequired,
+        ..on(&[0], MIB / 2)
+    };
+    let partitions = [vec![on(&[0], MIB), on(&[1], MIB)], vec![ballast; 20]].concat();
+    assert_eq!(plan(&open([0; 2]), &partitions, GOALS).moves, []);
+}
+
+#[test]
 fn leaders_are_passed_along_a_chain_of_brokers() {
     let mut partitions = [on(&[0, 1], 0), on(&[0, 1], 0), on(&[1, 2], 0)];
     let mut brokers = open([0; 3]);
