@@ -135,7 +135,12 @@ pub(crate) fn complete(record: &mut PartitionRecord, electable: &Electable, rule
     let target = record.target_replicas();
     let in_sync = without(&record.isr, &record.removing_replicas);
     let added = |id: &BrokerId| in_sync.contains(id);
-    if in_sync.len() < rules.min_isr(target.len()) || !record.adding_replicas.iter().all(added) {
+    let mut least = rules.min_isr(target.len());
+    if record.balancing {
+        // The ISR may not end up smaller than before its last member joined (P-56).
+        least = least.max(record.isr.len().saturating_sub(1).min(target.len()));
+    }
+    if in_sync.len() < least || !record.adding_replicas.iter().all(added) {
         return;
     }
     let leader = if target.contains(&leader) {

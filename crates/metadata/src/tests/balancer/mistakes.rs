@@ -150,3 +150,21 @@ fn a_reassignment_to_a_stopped_broker_is_shown_as_blocking_a_drain() {
     assert_eq!(rows[0].state, MoveState::Blocked);
     assert!(rows[0].reason.contains("waits for broker 5"), "{rows:?}");
 }
+
+#[test]
+fn p56_a_move_of_two_replicas_waits_if_the_third_has_failed_meanwhile() {
+    let mut site = Site::new(3, 1);
+    let id = part(1, 0);
+    (4..=6).for_each(|id| site.world.start(id));
+    for id in [2, 3] {
+        site.flag(id, Decommissioning, true);
+    }
+    site.round();
+    let first = site.world.record(id).adding_replicas[0].get();
+    site.world.set_isr(id, &[1, 2, 3, first]).unwrap();
+    site.world.fence(1);
+    assert_eq!(site.settle(MINUTE).totals.blocked, 1);
+    site.settle(15 * MINUTE);
+    assert!((4..=6).all(|it| site.world.record(id).isr.contains(&BrokerId(it))));
+    assert_eq!(site.moving(), 0);
+}
