@@ -43,7 +43,8 @@ pub(crate) trait Cluster: Send + Sync {
     /// Says what is tested, such as "3 processes".
     fn description(&self) -> String;
     fn nodes(&self) -> &[Node];
-    fn supports_power_loss(&self) -> bool;
+    /// Whether nodes can lose power, and their log directories can fail, fill up or hang.
+    fn supports_disk_faults(&self) -> bool;
     /// Whether `set_link` can delay the traffic between nodes. Otherwise it treats a delay as healthy.
     fn supports_delay(&self) -> bool {
         true
@@ -66,7 +67,7 @@ pub(crate) trait Cluster: Send + Sync {
     async fn wipe(&self, node: BrokerId) -> Result;
     /// Changes the network between `node` and the other nodes. Clients still reach it.
     async fn set_link(&self, node: BrokerId, link: Link) -> Result;
-    /// Begins a fault of a kind that this cluster has added, and does not wait for its effect.
+    /// Begins a fault of a kind that this cluster injects itself, and does not wait for its effect.
     async fn begin_offered(&self, name: &str, _: &[BrokerId], _: Duration) -> Result {
         Err(ChaosError(format!("this cluster has no fault {name}")))
     }

@@ -54,7 +54,7 @@ pub enum Action {
         from_clients: bool,
     },
     Delay,
-    /// The cluster has added this kind, and injects and probes it itself.
+    /// The cluster injects and probes this kind itself.
     Offered,
 }
 
@@ -91,6 +91,18 @@ const PARTITION: Kind = Kind {
     seconds: (4, 8),
     action: Action::Cut { from_clients: true },
     ..KILL
+};
+
+/// Ends with a restart, because a failed directory stays offline until then.
+pub(crate) const IO_ERROR: Kind = Kind {
+    name: "io-error",
+    help: "the writes and syncs of one log directory fail; then the node is restarted",
+    resources: &[Resource::Process, Resource::Disk],
+    scope: Scope::One,
+    seconds: (4, 8),
+    loss: Loss::Nothing,
+    expects_fencing: false,
+    action: Action::Offered,
 };
 
 pub const KINDS: &[Kind] = &[
@@ -143,6 +155,19 @@ pub const KINDS: &[Kind] = &[
         loss: Loss::Unsynced,
         action: Action::Halt(Halt::PowerLoss),
         ..KILL
+    },
+    IO_ERROR,
+    // It occupies the process too, because a node cannot start on a full disk.
+    Kind {
+        name: "full-disk",
+        help: "one log directory has no free space",
+        ..IO_ERROR
+    },
+    Kind {
+        name: "slow-disk",
+        help: "the syncs of one log directory hang",
+        resources: &[Resource::Disk],
+        ..IO_ERROR
     },
 ];
 

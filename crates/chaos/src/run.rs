@@ -106,13 +106,17 @@ async fn open(plan: &Plan, hooks: &Hooks, directory: &Path) -> Result<Box<dyn Cl
         Nodes::Compose { file, project } => {
             Box::new(Compose::attach(file, project.as_deref(), hooks.progress).await?)
         }
-        Nodes::Processes { binary, overrides } => {
+        Nodes::Processes {
+            binary,
+            overrides,
+            log_dirs,
+        } => {
             let own = workload::OVERRIDES
                 .iter()
                 .filter(|_| plan.command.is_none());
             let own = own.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
             let overrides: Vec<_> = own.chain(overrides.iter().cloned()).collect();
-            let processes = Processes::start(binary, directory, 3, &overrides).await?;
+            let processes = Processes::start(binary, directory, 3, *log_dirs, &overrides).await?;
             (hooks.progress)(&format!("the console is at {}", processes.console_url()));
             Box::new(processes)
         }

@@ -43,6 +43,7 @@ Examples:
       your application as the workload; it must connect to $KAFKA_BOOTSTRAP_SERVERS
   ottla chaos --seed 7 --duration 10m -o json -- java -jar app.jar
   ottla chaos --faults freeze:leader,kill:all --hold 20s -- ./app
+  ottla chaos --log-dirs 2 --faults io-error,full-disk,slow-disk,power
   ottla chaos --scenario faults.txt --wait-for-exit -- ./import-and-verify.sh
   ottla chaos --compose deploy/docker-compose.yml
       the containers of a running cluster instead of new nodes";
@@ -53,7 +54,7 @@ Targets, which are resolved when a fault starts:
   controller                   the active controller
   leader[:TOPIC[:PARTITION]]   a partition's leader; by default of a topic that the clients use
   coordinator[:GROUP]          a group's coordinator; by default of a group that the clients use
-  all                          all nodes at once (not for partition, isolate and delay)
+  all                          all nodes at once (only for kill, stop, freeze, wipe and power)
 
 A scenario has one round of faults per line, and the cluster recovers after each:
   wait 5s                      # time without faults before the next round (default: 2s)
@@ -79,7 +80,7 @@ pub struct ChaosArguments {
     /// Repeat the schedule of an earlier run (default: random)
     #[arg(long, value_name = "N", help_heading = "Faults")]
     seed: Option<u64>,
-    /// Comma-separated faults to draw from (default: all; with --compose not wipe and power)
+    /// Comma-separated faults to draw from (default: all but those of one log directory; with --compose not wipe and power)
     #[arg(
         long,
         value_name = "FAULT[:TARGET]",
@@ -110,11 +111,14 @@ pub struct ChaosArguments {
     /// Broker config of the new nodes (repeatable; topics get 3 replicas and min.insync.replicas=2)
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_pair, conflicts_with = "compose", help_heading = "Cluster")]
     overrides: Vec<(String, String)>,
+    /// The number of log directories of each new node
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8), conflicts_with = "compose", help_heading = "Cluster")]
+    log_dirs: u8,
     /// The binary of the new nodes (default: this one)
     #[arg(long, value_name = "PATH", conflicts_with = "compose", hide = true)]
     binary: Option<PathBuf>,
     /// Use the cluster and the further faults of a test rig
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["compose", "binary", "overrides"], hide = true)]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["compose", "binary", "overrides", "log_dirs"], hide = true)]
     rig: Option<PathBuf>,
     /// Create this topic first, unless it exists (repeatable; default: 3 partitions)
     #[arg(long, value_name = "NAME[:PARTITIONS]", value_parser = parse_topic, help_heading = "Cluster")]
@@ -229,6 +233,7 @@ fn plan(arguments: &ChaosArguments) -> Outcome<Plan> {
         (None, None) => Nodes::Processes {
             binary: (arguments.binary.clone()).map_or_else(std::env::current_exe, Ok)?,
             overrides: arguments.overrides.clone(),
+            log_dirs: arguments.log_dirs,
         },
     };
     let choice = |text: &String| {

@@ -1,18 +1,20 @@
-//! What a node does only if `ottla chaos` started it: it dies with that process, and it can lose power.
+//! What a node does only if `ottla chaos` started it: it dies with that process, it can lose power,
+//! and one of its log directories can fail, fill up or hang.
 //!
 //! The switch is `OTTLA_CHAOS_NODE=PARENT_PID:BOOT`. SIGKILL leaves the page cache intact, so the node
-//! records how to undo each change to its log directory before it makes it, and forgets the record
+//! records how to undo each change to a log directory before it makes it, and forgets the record
 //! when a sync has covered the change. A start with another `BOOT` applies the records first. So the
 //! power can fail at any instruction, and the dying process has nothing to do.
 //!
 //! # Not modelled
-//! * Files that are not written through the log directory's [`Files`] lose nothing: the controller's
+//! * Files that are not written through a log directory's [`Files`] lose nothing: the controller's
 //!   RocksDB store, and the coordinators' checkpoints.
 //! * Unsynced changes are all lost, never torn or reordered. The simulator covers those cases.
 //! * The kernel's background writeback saves nothing, except that a restart with the same `BOOT` keeps
 //!   all that the previous process wrote.
 
 mod contents;
+mod faults;
 mod names;
 
 use std::{
@@ -26,16 +28,16 @@ use tracing::warn;
 
 use ottla_storage::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles};
 
-use self::{contents::Contents, names::Names};
+use self::{contents::Contents, faults::Faults, names::Names};
 use crate::exit::ExitReason;
 
 const VARIABLE: &str = "OTTLA_CHAOS_NODE";
 
-/// Returns the file system for `log_dir`, which is the real one unless the switch is set. Must be
-/// called on the main thread, before anything reads the directory.
-pub(crate) fn log_dir_files(log_dir: &Path) -> Result<Arc<dyn Files>, ExitReason> {
+/// Returns the file system for each of `log_dirs`, or none unless the switch is set. Must be called
+/// on the main thread, before anything reads the directories.
+pub(crate) fn log_dir_files(log_dirs: &[PathBuf]) -> Result<Vec<Arc<dyn Files>>, ExitReason> {
     let Ok(switch) = std::env::var(VARIABLE) else {
-        return Ok(Arc::new(OsFiles));
+        return Ok(Vec::new());
     };
     let failed = |error: io::Error| ExitReason::Start(format!("{VARIABLE}: {error}"));
     set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| failed(error.into()))?;
@@ -50,9 +52,13 @@ pub(crate) fn log_dir_files(log_dir: &Path) -> Result<Arc<dyn Files>, ExitReason
         boot,
         "this is a test node of ottla chaos: a simulated power loss deletes its unsynced data"
     );
-    Ok(Arc::new(
-        VolatileFiles::boot(log_dir, boot).map_err(failed)?,
-    ))
+    let mut files: Vec<Arc<dyn Files>> = Vec::new();
+    for log_dir in log_dirs {
+        files.push(Arc::new(
+            VolatileFiles::boot(log_dir, boot).map_err(failed)?,
+        ));
+    }
+    Ok(files)
 }
 
 /// The real file system, with a record of all that is not durable yet.
@@ -61,6 +67,7 @@ struct VolatileFiles {
     boot: String,
     contents: Contents,
     names: Names,
+    faults: Faults,
 }
 
 impl VolatileFiles {
@@ -81,10 +88,12 @@ impl VolatileFiles {
             fs::rename(records, &obsolete)?;
             remove_if_present(&obsolete)?;
         }
+        let faults = Faults::new(log_dir);
         Ok(VolatileFiles {
             boot: format!("chaos-{boot}"),
-            contents: Contents::create(current.join("contents"))?,
+            contents: Contents::create(current.join("contents"), faults.clone())?,
             names: Names::create(current.join("names"))?,
+            faults,
         })
     }
 }
@@ -154,6 +163,7 @@ impl Files for VolatileFiles {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.faults.before_sync()?;
         if self.names.sync(&|| OsFiles.sync_dir(path))? {
             self.contents.forget_removed()?;
         }
@@ -161,7 +171,11 @@ impl Files for VolatileFiles {
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        OsFiles.space(path)
+        let mut space = OsFiles.space(path)?;
+        if self.faults.is_full() {
+            space.usable_bytes = 0;
+        }
+        Ok(space)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
@@ -225,6 +239,33 @@ mod tests {
             };
             let found = entries(&directory).unwrap().into_iter().map(describe);
             assert_eq!(found.collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn a_fault_hits_only_the_directory_that_writes_first() {
+        for (fault, errno) in [("io-error", 5), ("full-disk", 28)] {
+            let root = tempfile::tempdir().unwrap();
+            let [(idle, other), (busy, file)] = ["idle", "busy"].map(|name| {
+                let directory = root.path().join(name);
+                let files = VolatileFiles::boot(&directory, "0").unwrap();
+                files.create_dir(&directory).unwrap();
+                let file = write(&files, &directory.join("file"), 0, "x");
+                (files, file)
+            });
+            let append = |file: &dyn File| file.write_at(&[IoSlice::new(b"y")], 1);
+            let is_full =
+                |files: &VolatileFiles| files.space(root.path()).unwrap().usable_bytes == 0;
+            fs::write(root.path().join("fault"), fault).unwrap();
+            assert_eq!(append(&*file).unwrap_err().raw_os_error(), Some(errno));
+            assert_eq!(file.sync().is_err(), fault == "io-error");
+            assert_eq!(
+                [is_full(&idle), is_full(&busy)],
+                [false, fault == "full-disk"]
+            );
+            append(&*other).unwrap();
+            fs::remove_file(root.path().join("busy.fault")).unwrap();
+            append(&*file).unwrap();
         }
     }
 }

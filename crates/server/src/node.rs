@@ -77,7 +77,7 @@ impl Node {
         loggers: Arc<dyn Loggers>,
         control: &Handle,
         preflight: Preflight,
-        files: Arc<dyn Files>,
+        files: Vec<Arc<dyn Files>>,
         stopping: &CancellationToken,
     ) -> Result<Node, ExitReason> {
         let security = Arc::new(NodeSecurity::load(&config).await?);
@@ -126,7 +126,7 @@ impl Node {
         loggers: Arc<dyn Loggers>,
         control: &Handle,
         preflight: &Preflight,
-        files: Arc<dyn Files>,
+        files: Vec<Arc<dyn Files>>,
         stopping: &CancellationToken,
     ) -> Result<(), ExitReason> {
         let event_file = self.load_events().await;
@@ -157,8 +157,7 @@ impl Node {
         let config = Arc::clone(&self.config);
         let broker_config = if config.roles.broker {
             let mut broker_config = wiring::broker_config(&config, &bound)?;
-            let mut dirs = broker_config.log_dirs.iter_mut();
-            if let Some(dir) = dirs.find(|dir| dir.path == config.log_dir) {
+            for (dir, files) in broker_config.log_dirs.iter_mut().zip(files) {
                 dir.files = files;
             }
             broker_config.connectors = self.peers.connectors.clone();

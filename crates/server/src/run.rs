@@ -135,7 +135,7 @@ async fn serve(
         log_startup(config);
     }
     let checks = configs.iter().map(|config| {
-        let files = chaos_node::log_dir_files(&config.log_dir)?;
+        let files = chaos_node::log_dir_files(&config.log_dirs)?;
         Ok((Preflight::check(config)?, files))
     });
     let preflights = checks.collect::<Result<Vec<_>, ExitReason>>()?;

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -71,6 +72,23 @@ def test_records_acknowledged_from_the_page_cache_survive_a_kill_but_no_power_lo
     page_mode = "--override=log.flush.interval.messages=1000000000"
     report = run(binary, workspace, f"{fault} all for 100ms", page_mode, "--unsafe")
     assert (report["verdict"], lost(report) > 0) == ("failed" if loses else "passed", loses), report
+
+
+@pytest.mark.full
+def test_a_power_loss_covers_every_log_directory(binary: Path, workspace: Path) -> None:
+    page_mode = "--override=log.flush.interval.messages=1000000000"
+    report = run(binary, workspace, "power all for 100ms", page_mode, "--log-dirs=2", "--unsafe")
+    assert lost(report) > 0, report
+    for node in (1, 2, 3):
+        (log,) = workspace.glob(f"ottla-chaos-*/node-{node}.log")
+        assert len(re.findall(r"dropped unsynced changes.*files\D+[1-9]", log.read_text())) == 2
+
+
+@pytest.mark.full
+def test_one_log_directory_fails_fills_up_and_hangs(binary: Path, workspace: Path) -> None:
+    faults = ["full-disk 1 for 5s", "slow-disk leader for 7s", "io-error controller for 4s", "power all for 100ms"]
+    report = run(binary, workspace, "\n".join(faults), "--log-dirs=2")
+    assert (report["verdict"], len(report["faults"])) == ("passed", len(faults)), report
 
 
 @pytest.mark.full

@@ -269,7 +269,7 @@ impl Cluster for Compose {
         &self.nodes
     }
 
-    fn supports_power_loss(&self) -> bool {
+    fn supports_disk_faults(&self) -> bool {
         false
     }
 

@@ -4,7 +4,6 @@ use std::{
     io,
     net::{Ipv4Addr, SocketAddr, TcpListener},
     ops::Range,
-    path::Path,
 };
 
 use ottla_config::{ServerConfig, Sources};
@@ -96,7 +95,7 @@ impl Layout {
     pub(super) fn settings(
         &self,
         id: u16,
-        data: &Path,
+        log_dirs: &str,
         overrides: &[(String, String)],
     ) -> Result<Vec<String>> {
         let is_fixed = |(key, _): &&(String, String)| FIXED_KEYS.contains(&key.trim());
@@ -125,7 +124,7 @@ impl Layout {
             "inter.broker.listener.name=INTERNAL".to_owned(),
             "controller.listener.names=CONTROLLER".to_owned(),
             format!("http.listener={http}"),
-            format!("log.dirs={}", data.display()),
+            format!("log.dirs={log_dirs}"),
             format!("default.replication.factor={}", self.count.min(3)),
             format!("min.insync.replicas={}", if self.count < 3 { 1 } else { 2 }),
             "group.initial.rebalance.delay.ms=0".to_owned(),

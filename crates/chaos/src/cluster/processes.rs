@@ -1,8 +1,9 @@
 //! A cluster of `ottla server` child processes on loopback.
 //!
-//! Node N keeps its data in `node-N/data` and its log in `node-N.log`. `OTTLA_CHAOS_NODE` makes it die
+//! Node N keeps its data in `node-N/data-K` and its log in `node-N.log`. `OTTLA_CHAOS_NODE` makes it die
 //! with this process and track its unsynced writes (`server/src/chaos_node.rs`). A power loss is
-//! then a SIGKILL and a new boot number, on which the next start undoes those writes.
+//! then a SIGKILL and a new boot number, on which the next start undoes those writes. The file
+//! `node-N/fault` requests a fault of one log directory (`server/src/chaos_node/faults.rs`).
 
 use std::{
     fs,
@@ -30,11 +31,14 @@ use super::{
     node_log,
     relay::Relay,
 };
-use crate::error::{ChaosError, Context, Result};
+use crate::{
+    error::{ChaosError, Context, Result},
+    fault::IO_ERROR,
+};
 
 /// Well above `ottla.shutdown.timeout.ms`, after which a node exits by itself.
 const EXIT_LIMIT: Duration = Duration::from_secs(120);
-/// Three new nodes preallocate about 110 MiB.
+/// Three new nodes preallocate about 110 MiB, with one log directory each.
 const FREE_MIB_MIN: u64 = 256;
 /// All that a node gets of the user's environment, where `KAFKA_*` would be configuration.
 const INHERITED_VARIABLES: [&str; 3] = ["LD_LIBRARY_PATH", "RUST_BACKTRACE", "TMPDIR"];
@@ -51,6 +55,7 @@ pub(crate) struct Processes {
 
 struct Child {
     directory: PathBuf,
+    log_dirs: Vec<PathBuf>,
     settings: Vec<String>,
     status: watch::Sender<Status>,
 }
@@ -76,6 +81,7 @@ impl Processes {
         binary: &Path,
         directory: &Path,
         count: usize,
+        log_dirs: u8,
         overrides: &[(String, String)],
     ) -> Result<Processes> {
         let count = (u16::try_from(count).ok())
@@ -98,14 +104,18 @@ impl Processes {
                     "{path} is left from an earlier run: remove it, or use another directory"
                 )));
             }
+            let paths =
+                Vec::from_iter((1..=log_dirs).map(|it| directory.join(format!("data-{it}"))));
+            let names = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
             children.push(Child {
-                settings: layout.settings(id, &directory.join("data"), overrides)?,
+                settings: layout.settings(id, &names.join(","), overrides)?,
+                log_dirs: paths,
                 directory,
                 status: watch::Sender::default(),
             });
         }
         fs::create_dir_all(directory).context(format_args!("create {}", directory.display()))?;
-        check_space(directory)?;
+        check_space(directory, FREE_MIB_MIN * u64::from(log_dirs))?;
         let processes = Processes {
             binary: binary.to_owned(),
             layout,
@@ -181,13 +191,13 @@ impl Child {
 }
 
 /// Nodes on a full disk would never become healthy, or would fail the run.
-fn check_space(directory: &Path) -> Result {
+fn check_space(directory: &Path, needed_mib: u64) -> Result {
     let shown = directory.display();
     let space = rustix::fs::statvfs(directory).context(format_args!("examine {shown}"))?;
     let free = space.f_bavail.saturating_mul(space.f_frsize) >> 20;
-    if free < FREE_MIB_MIN {
+    if free < needed_mib {
         return Err(ChaosError(format!(
-            "{shown} has {free} MiB free, but the nodes need {FREE_MIB_MIN} MiB: set TMPDIR to another directory"
+            "{shown} has {free} MiB free, but the nodes need {needed_mib} MiB: set TMPDIR to another directory"
         )));
     }
     Ok(())
@@ -215,7 +225,7 @@ impl Cluster for Processes {
         &self.nodes
     }
 
-    fn supports_power_loss(&self) -> bool {
+    fn supports_disk_faults(&self) -> bool {
         true
     }
 
@@ -304,6 +314,33 @@ impl Cluster for Processes {
 
     async fn set_link(&self, node: BrokerId, link: Link) -> Result {
         self.relay.set_link(self.child(node)?.0, link).await
+    }
+
+    async fn begin_offered(&self, name: &str, nodes: &[BrokerId], _: Duration) -> Result {
+        let request = self.child(nodes[0])?.1.directory.join("fault");
+        let (complete, step) = (request.with_extension("new"), "request a disk fault");
+        tokio::fs::write(&complete, name).await.context(step)?;
+        tokio::fs::rename(complete, request).await.context(step)
+    }
+
+    async fn end_offered(&self, name: &str, nodes: &[BrokerId]) -> Result<Option<String>> {
+        let (_, child) = self.child(nodes[0])?;
+        // Fails if a log directory has claimed the request.
+        let _ = tokio::fs::remove_file(child.directory.join("fault")).await;
+        let mut evidence = None;
+        for (number, log_dir) in (1_u32..).zip(&child.log_dirs) {
+            let claimed = tokio::fs::remove_file(log_dir.with_extension("fault"));
+            if claimed.await.is_ok() {
+                evidence = Some(format!("it hit log directory {number}"));
+            }
+        }
+        // A node that has exited by itself is left for the health check to report.
+        let is_running = child.status.borrow().pid.is_some();
+        if name == IO_ERROR.name && is_running {
+            self.halt(nodes, Halt::Kill).await?;
+            Cluster::start(self, nodes[0]).await?;
+        }
+        Ok(evidence)
     }
 
     async fn panics(&self) -> Vec<String> {

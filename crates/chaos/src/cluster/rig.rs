@@ -63,8 +63,9 @@ impl Rig {
             expects_fencing: offer.expects_fencing,
             action: Action::Offered,
         });
-        // A rig has a real network, and brings its own faults for it.
-        let built_in = KINDS.iter().filter(|kind| !kind.affects_network());
+        // A rig has a real network and real disks, and brings its own faults for them.
+        let is_shared = |kind: &&Kind| !kind.affects_network() && kind.action != Action::Offered;
+        let built_in = KINDS.iter().filter(is_shared);
         let nodes = described.nodes.into_iter().map(|(id, address)| Node {
             id: BrokerId(id),
             address: Some(address),
@@ -103,7 +104,7 @@ impl Cluster for Rig {
         &self.nodes
     }
 
-    fn supports_power_loss(&self) -> bool {
+    fn supports_disk_faults(&self) -> bool {
         true
     }
 

@@ -29,6 +29,8 @@ pub enum Nodes {
     Processes {
         binary: PathBuf,
         overrides: Vec<(String, String)>,
+        /// The number of log directories of each.
+        log_dirs: u8,
     },
     /// A running cluster with the user's data.
     Compose {
@@ -151,7 +153,10 @@ impl Plan {
         };
         if choices.is_empty() {
             choices = Choice::defaults(self.nodes.kinds().iter().filter(|kind| {
-                if kind.loss != Loss::Nothing && self.has_user_data() {
+                let is_rig = matches!(self.nodes, Nodes::Rig(_));
+                let must_be_named = (kind.action == Action::Offered && !is_rig)
+                    || (kind.loss != Loss::Nothing && self.has_user_data());
+                if must_be_named {
                     return false;
                 }
                 let obstacle = obstacle(kind, cluster);
@@ -197,8 +202,11 @@ impl Plan {
 /// Says why `cluster` cannot inject this kind.
 fn obstacle(kind: &Kind, cluster: &dyn Cluster) -> Option<String> {
     match kind.action {
-        Action::Halt(Halt::PowerLoss) if !cluster.supports_power_loss() => {
+        Action::Halt(Halt::PowerLoss) if !cluster.supports_disk_faults() => {
             Some("only the nodes that ottla chaos starts itself can lose power".to_owned())
+        }
+        Action::Offered if !cluster.supports_disk_faults() => {
+            Some("only the nodes that ottla chaos starts itself have this fault".to_owned())
         }
         Action::Cut { .. } if cluster.nodes().len() < 2 => {
             Some("the cluster has only one node".to_owned())

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 use ottla_storage::File;
 
-use super::{entries, remove_if_present};
+use super::{entries, faults::Faults, remove_if_present};
 
 const HEADER_BYTES: u64 = 8;
 /// Bounds the memory that a truncation needs.
@@ -29,6 +29,7 @@ const RECORD_BYTES_MAX: u64 = 1 << 20;
 pub(super) struct Contents {
     directory: PathBuf,
     by_inode: Mutex<BTreeMap<u64, Arc<Mutex<UndoLog>>>>,
+    faults: Faults,
 }
 
 /// Positions count the bytes of all records ever written, so they stay valid when the log is emptied.
@@ -49,14 +50,16 @@ struct TrackedFile {
     descriptor: Arc<fs::File>,
     /// Held during a change, so that a sync covers either the change and its record or neither.
     log: Arc<Mutex<UndoLog>>,
+    faults: Faults,
 }
 
 impl Contents {
-    pub(super) fn create(directory: PathBuf) -> io::Result<Contents> {
+    pub(super) fn create(directory: PathBuf, faults: Faults) -> io::Result<Contents> {
         fs::create_dir_all(&directory)?;
         Ok(Contents {
             directory,
             by_inode: Mutex::default(),
+            faults,
         })
     }
 
@@ -79,6 +82,7 @@ impl Contents {
             file,
             descriptor,
             log: Arc::clone(log),
+            faults: self.faults.clone(),
         }))
     }
 
@@ -149,6 +153,7 @@ impl File for TrackedFile {
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
         let length: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
+        (self.faults).before_write(&|| Ok(position + length > self.size()?))?;
         let mut log = self.log.lock();
         log.save(&self.descriptor, position..position + length)?;
         self.file.write_at(slices, position)
@@ -165,10 +170,12 @@ impl File for TrackedFile {
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.faults.before_write(&|| Ok(true))?;
         self.file.allocate(bytes)
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.faults.before_sync()?;
         let covered = {
             let mut log = self.log.lock();
             log.restored_size = None;
