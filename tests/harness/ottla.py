@@ -49,7 +49,7 @@ class OttlaProcesses(LocalCluster):
             )
             for place, (n, roles) in enumerate(plan)
         }
-        self.node_ids = tuple(self.nodes)
+        self.node_ids = self._initial = tuple(self.nodes)
         self.broker_ids = tuple(n.id for n in self.nodes.values() if n.is_broker)
         self.bootstrap = ",".join(f"{n.host}:{n.kafka_port}" for n in self.nodes.values() if n.is_broker)
         voters = [n for n in self.nodes.values() if n.is_controller]
@@ -58,9 +58,9 @@ class OttlaProcesses(LocalCluster):
 
     def start(self) -> None:
         self.began = time.monotonic()
-        for node in self.nodes:
+        for node in self._initial:
             self.start_node(node)
-        for node in self.nodes:
+        for node in self._initial:
             self.wait_ready(node)
 
     def start_node(self, node: int) -> None:
@@ -70,11 +70,15 @@ class OttlaProcesses(LocalCluster):
 
     def add_broker(self, node: int, extra: Mapping[str, str]) -> None:
         """Starts one more broker and waits until it is ready."""
-        added = self.nodes[node] = Node(node, ("broker",), free_block(PORTS_PER_NODE), self.directory, extra)
+        self.define_broker(node, extra)
+        self.restart(node)
+
+    def define_broker(self, node: int, extra: Mapping[str, str], host: str = "127.0.0.1") -> None:
+        """Configures one more broker, which only `start_node` starts."""
+        added = self.nodes[node] = Node(node, ("broker",), free_block(PORTS_PER_NODE), self.directory, extra, host)
         self.node_ids, self.broker_ids = (*self.node_ids, node), (*self.broker_ids, node)
         self.bootstrap += f",{added.host}:{added.kafka_port}"
         self._config(node).write_text(render(added, [n for n in self.nodes.values() if n.is_controller]))
-        self.restart(node)
 
     def reconfigure(self, node: int, changes: Mapping[str, str]) -> None:
         """Changes properties for the node's next start."""

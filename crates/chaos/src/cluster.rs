@@ -35,6 +35,8 @@ pub(crate) enum State {
     Frozen,
     /// With the exit status and the last errors of its log.
     Exited(String),
+    /// Not part of the cluster: a rig has not added it yet, or has removed it.
+    Absent,
 }
 
 /// Starts, ends and disconnects nodes. Each call returns when it has taken effect.

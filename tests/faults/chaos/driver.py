@@ -10,6 +10,7 @@ import time
 import traceback
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import filterfalse
 from pathlib import Path
 from random import Random
 
@@ -25,13 +26,17 @@ __all__ = ["Driver", "kinds"]
 
 
 class Driver:
-    """Each public method but `run` is one call. The history gets the times of the faults, for K-26."""
+    """Each public method but `run` and `abort` is one call. The history gets the times of the faults, for K-26."""
 
     def __init__(self, rig: Rig, history: History, seed: int) -> None:
         self._rig, self._cluster, self._history, self._random = rig, rig.cluster, history, Random(seed)
         self._pool = ThreadPoolExecutor()
         self._running: dict[tuple[str | int, ...], tuple[Injection, Future[None]]] = {}
         self._topics: tuple[str, ...] = ()
+        self._process: subprocess.Popen[bytes] | None = None
+        self.offers = [row for _, row in FAULTS.values()]
+        #: The nodes that are not part of the cluster yet, or no longer.
+        self.absent = set(filterfalse(self._cluster.is_running, self._cluster.node_ids))
 
     def run(self, directory: Path, options: Sequence[str]) -> int:
         """Returns the exit code of `ottla chaos`, which leaves its files in `directory` if it fails."""
@@ -45,20 +50,30 @@ class Driver:
         with tempfile.TemporaryDirectory(dir="/tmp") as short, self._pool:
             socket, description = f"{short}/socket", directory / "rig.json"
             description.write_text(json.dumps({
-                "socket": socket, "faults": [row for _, row in FAULTS.values()],
+                "socket": socket, "faults": self.offers,
+                "controllers": [node.id for node in self._cluster.nodes.values() if node.is_controller],
                 "nodes": {node: "{}:{}".format(*self._rig.kafka(node)) for node in self._cluster.node_ids},
             }))
             with socketserver.ThreadingUnixStreamServer(socket, Handler) as server:
                 threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
                 try:
                     command = [str(self._rig.binary), "chaos", f"--rig={description}", "--unsafe", *options]
-                    return subprocess.run(command, env=os.environ | {"TMPDIR": str(directory)}, check=False).returncode
+                    self._process = subprocess.Popen(command, env=os.environ | {"TMPDIR": str(directory)})
+                    return self._process.wait()
                 finally:
+                    self.abort()
                     server.shutdown()
                     for act, _ in self._running.values():
                         act.ended.set()
 
+    def abort(self) -> None:
+        """Kills `ottla chaos` if it is running."""
+        if self._process:
+            self._process.kill()
+
     def state(self, node: int) -> object:
+        if node in self.absent:
+            return "absent"
         if self._cluster.is_running(node):
             return "frozen" if self._cluster.is_paused(node) else "running"
         lines = [line for line in self._rig.log_text(node).splitlines() if "ERROR" in line or "panicked" in line]

@@ -21,7 +21,7 @@ use crate::{
     fault::{Action, Halt, KINDS, Kind, Loss, Resource, Scope},
 };
 
-/// Combined nodes behind a socket.
+/// Brokers behind a socket.
 #[derive(Clone)]
 pub struct Rig {
     socket: PathBuf,
@@ -34,6 +34,8 @@ struct Description {
     socket: PathBuf,
     /// The client listener of each node.
     nodes: BTreeMap<i32, String>,
+    /// The nodes that are controllers too.
+    controllers: Vec<i32>,
     faults: Vec<Offer>,
 }
 
@@ -69,7 +71,7 @@ impl Rig {
         let nodes = described.nodes.into_iter().map(|(id, address)| Node {
             id: BrokerId(id),
             address: Some(address),
-            is_controller: true,
+            is_controller: described.controllers.contains(&id),
         });
         Ok(Rig {
             socket: described.socket,

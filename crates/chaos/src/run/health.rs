@@ -34,8 +34,10 @@ pub(super) async fn wait(
         let health = admin.health().await;
         let mut problems: Vec<String> = health.problems().iter().map(ToString::to_string).collect();
         for node in cluster.nodes() {
-            if let State::Exited(how) = cluster.state(node.id).await? {
-                return Ok(Err(Unhealthy::Exited(node.id, how)));
+            match cluster.state(node.id).await? {
+                State::Exited(how) => return Ok(Err(Unhealthy::Exited(node.id, how))),
+                State::Absent => continue,
+                State::Running | State::Frozen => {}
             }
             let has_joined = (node.address.is_none() || health.brokers.contains_key(&node.id))
                 && (!node.is_controller || health.controllers.contains_key(&node.id));

@@ -178,7 +178,7 @@ impl Injection<'_> {
         match fault.kind.action {
             Action::Halt(_) | Action::Wipe => match cluster.state(node).await? {
                 State::Exited(_) => cluster.start(node).await,
-                State::Running | State::Frozen => Ok(()),
+                State::Running | State::Frozen | State::Absent => Ok(()),
             },
             Action::Freeze => cluster.set_frozen(node, false).await,
             Action::Cut { .. } | Action::Delay => self.set_link(fault, node, Link::Healthy).await,
