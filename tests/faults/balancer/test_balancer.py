@@ -1,25 +1,30 @@
-"""docs/guide/balancing.md on real processes (P-56, P-57)."""
+"""docs/guide/balancing.md on real processes (P-56, P-57, P-60)."""
 
 import random
-import re
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 from confluent_kafka import Producer
 
+from faults.balancer.background import Background
+from faults.chaos.rig import Rig
 from faults.operations.steps import Operator
 from harness import http, recorded, topics
 from harness.console import Console
 from harness.history import History, require_verifier
+from harness.invariants import violated_invariants
 from harness.load import SteadyLoad, number_in
 from harness.logread import read_to_eof
 from harness.ottla import OttlaProcesses
+from harness.plugins.failures import running
 from harness.properties import DEFAULT_LEADER_RETURN
+from harness.scenario import Skipped
 from harness.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
@@ -27,8 +32,29 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 Start = Callable[..., OttlaProcesses]
 # All nodes share one disk, which may be nearly full.
 SETTINGS = {**DEFAULT_LEADER_RETURN, "ottla.balancer.disk.percent.max": "100", "broker.session.timeout.ms": "10000"}
-RACKS = {node: "abc"[(node - 1) % 3] for node in range(1, 7)}
+# Both brokers that go are in one rack. Four brokers in three racks could not hold equal bytes with three replicas.
+RACKS = {1: "a", 2: "a", 3: "b", 4: "b", 5: "c", 6: "c"}
+#: One round for each step of the scenario: growth, a dead broker, a decommission and a failed disk.
+#: A copy is not throttled below `min.insync.replicas`, so a round must leave some moving partitions above it.
+FAULTS = [
+    "kill controller for 2s and kill 5 for 1s after 2s and cut 4 for 3s after 1s and freeze leader for 3s after 2s",
+    "cut controller for 4s and kill 6 for 1s after 2s and cut 6 for 2s after 3s",
+    "kill 6 for 1s and freeze controller for 3s after 1s and cut-replication 4 for 3s after 1s",
+    "kill 4 for 1s and kill controller for 1s and cut leader for 3s after 2s",
+]
 CHECKED = "checked"
+
+
+@dataclass(frozen=True)
+class Usage:
+    #: The bytes of each broker's logs.
+    held: dict[int, int]
+    #: The bytes that followers have appended so far.
+    received: float
+
+    @property
+    def total(self) -> int:
+        return sum(self.held.values())
 
 
 @contextmanager
@@ -63,13 +89,14 @@ def layout(cluster: OttlaProcesses) -> list[topics.Partition]:
 
 
 def sizes(operator: Operator) -> dict[int, int]:
-    return {row["broker"]: row["log_bytes"] for row in operator.json("cluster log-dirs")}
+    held = Counter()
+    for row in operator.json("cluster log-dirs"):
+        held[row["broker"]] += row["log_bytes"]
+    return dict(held)
 
 
-def moved_bytes(cluster: OttlaProcesses, node: int) -> float:
-    """Returns the bytes that a broker has sent to the replicas that the balancer added."""
-    page = http.get(cluster.nodes[node].http, "/metrics", 30)[1]
-    return float(re.search(r"^ottla_broker_throttled_replication_bytes_total (\S+)", page, re.MULTILINE)[1])
+def log_dirs(operator: Operator, node: int) -> list[dict[str, Any]]:
+    return sorted(operator.json(f"cluster log-dirs --broker {node}"), key=lambda row: row["path"])
 
 
 def status(operator: Operator) -> dict[str, Any]:
@@ -80,62 +107,116 @@ def conditions(operator: Operator) -> dict[int, list[str]]:
     return {row["id"]: row["conditions"] for row in status(operator)["brokers"]}
 
 
+def is_settled(operator: Operator, nodes: list[int]) -> bool:
+    now = status(operator)
+    if now["waiting"] or now["moving"] + now["planned"] + now["blocked"]:
+        return False
+    return all(
+        it.leader == it.replicas[0] and set(it.replicas) == set(it.isr) <= set(nodes) for it in layout(operator.cluster)
+    )
+
+
 def is_even(loads: Mapping[int, int], nodes: list[int]) -> bool:
     mean = sum(loads[node] for node in nodes) / len(nodes)
     return all(abs(loads[node] - mean) <= mean / 10 for node in nodes)
 
 
-def test_growing_losing_and_draining(start_cluster: Start, binary: Path, workspace: Path, console: Console) -> None:
-    settings = {**SETTINGS, "ottla.balancer.delay.ms": "5000", "ottla.balancer.repair.delay.ms": "20000"}
-    cluster = start_cluster(settings, controllers=1, only={node: {"broker.rack": RACKS[node]} for node in (1, 2, 3)})
-    operator, sent = Operator(binary, cluster), {}
+@pytest.fixture
+def rig(request: pytest.FixtureRequest, binary: Path, workspace: Path) -> Iterator[Rig]:
+    """Brokers 1 to 3, which are also the controllers, and three that have not started. Each has two log directories."""
+    delays = {"ottla.balancer.delay.ms": "5000", "ottla.balancer.repair.delay.ms": "20000"}
+    # The moves must outlast the faults.
+    settings = {**DEFAULT_LEADER_RETURN, **delays, "ottla.balancer.bytes.per.second": "400000"}
+    try:
+        rig = Rig(binary, workspace, settings, spare=(4, 5, 6))
+    except Skipped as reason:
+        pytest.skip(str(reason))
+    for node, disks in rig.disks.items():
+        both = f"{disks.log.path}/first,{disks.log.path}/second"
+        rig.cluster.reconfigure(node, {"broker.rack": RACKS[node], "log.dirs": both})
+    with running(rig.cluster, request.session):
+        yield rig
 
-    def settle(nodes: list[int], minimum: int) -> dict[int, int]:
-        def is_done() -> bool:
-            now = status(operator)
-            if now["waiting"] or now["moving"] + now["planned"] + now["blocked"]:
-                return False
-            return all(it.leader == it.replicas[0] and set(it.replicas) <= set(nodes) for it in layout(cluster))
 
-        until("the balancer to finish", 240, is_done, poll_s=1)
-        partitions, before = layout(cluster), sum(sent.values())
+@pytest.mark.alone
+@pytest.mark.isolated("net", "mount")
+def test_growing_losing_draining_and_a_failed_disk_under_chaos(
+    rig: Rig, binary: Path, workspace: Path, console: Console
+) -> None:
+    cluster, operator = rig.cluster, Operator(binary, rig.cluster)
+
+    def strike_while_moving() -> None:
+        until("moves", 120, lambda: status(operator)["moving"], poll_s=1)
+        chaos.strike()
+        after = status(operator)
+        assert after["moving"] + after["planned"], "the moves ended before the faults"
+
+    def settle(nodes: list[int], before: Usage, minimum: float) -> None:
+        until("the balancer to finish", 240, lambda: is_settled(operator, nodes), poll_s=1)
+        partitions, after = layout(cluster), usage()
         for it in partitions:
-            assert sorted(RACKS[node] for node in it.isr) == ["a", "b", "c"] and len(it.replicas) == 3, it
-        leaders, held = Counter(it.leader for it in partitions), sizes(operator)
-        sent.update({node: moved_bytes(cluster, node) for node in filter(cluster.is_running, cluster.broker_ids)})
-        copied = sum(sent.values()) - before
-        console.step(f"copied {copied / minimum:.2f} times the minimum; bytes {held}, leaders {dict(leaders)}")
+            assert len(it.isr) == 3 and {RACKS[node] for node in it.isr} == {RACKS[node] for node in nodes}, it
+        # Two followers also receive whatever the clients have written meanwhile.
+        copied = after.received - before.received - (after.total - before.total) * 2 / 3
+        leaders = Counter(it.leader for it in partitions)
+        console.step(f"copied {copied / minimum:.2f} times the minimum; bytes {after.held}, leaders {dict(leaders)}")
         assert is_even(leaders, nodes), leaders
-        # Every rack holds one replica of each partition, however many brokers it has.
-        assert all(is_even(held, [node for node in nodes if RACKS[node] == rack]) for rack in "abc"), held
+        # With five brokers, the one that is alone in its rack must hold a replica of every partition.
+        assert is_even(after.held, [node for node in nodes if nodes != [1, 2, 3, 4, 6] or node != 6]), after.held
         assert 0.8 * minimum <= copied <= 1.2 * minimum
-        return held
 
-    with checked_load(cluster, workspace):
+    def usage() -> Usage:
+        return Usage(sizes(operator), chaos.received_bytes())
+
+    with checked_load(cluster, workspace), History(workspace / "faults.jsonl") as faults:
         fill(operator, "ballast", 60)
-        total = sum(sizes(operator).values())
-        operator.run("cluster balance pause")
-        for node in (4, 5, 6):
-            cluster.add_broker(node, {**settings, "broker.rack": RACKS[node]})
-        preview = status(operator)
-        assert preview["paused"] and preview["planned"] > 0 and preview["moving"] == 0
-        assert "Balancer" in http.get(cluster.nodes[1].http, "/brokers/balancer", 30)[1]
-        operator.run("cluster balance resume")
-        held = settle([1, 2, 3, 4, 5, 6], total // 2)
-        assert is_even(held, list(RACKS)), held
+        chaos = Background(rig, faults)
+        with chaos.running(workspace, FAULTS):
+            with chaos.round():
+                console.step("three brokers join")
+                before = usage()
+                for step in (cluster.start_node, cluster.wait_ready, chaos.absent.remove):
+                    for node in (4, 5, 6):
+                        step(node)
+                strike_while_moving()
+                settle([1, 2, 3, 4, 5, 6], before, before.total / 2)
 
-        cluster.kill(1)
-        held = settle([2, 3, 4, 5, 6], held[1])
-        assert conditions(operator)[1] == ["down", "lost"]
+            with chaos.round():
+                console.step("broker 5 dies")
+                before = usage()
+                chaos.remove(5, "kill")
+                strike_while_moving()
+                settle([1, 2, 3, 4, 6], before, before.held[5])
+                assert conditions(operator)[5] == ["down", "lost"]
+                # Until it is given up, the cluster does not count as healthy.
+                operator.run("broker decommission 5 --wait")
 
-        assert "can be stopped" in operator.run("broker decommission 2 --wait")
-        settle([3, 4, 5, 6], held[2])
-        cluster.stop(2)
-        operator.run("broker decommission 1 --wait")
-        until("both are removed", 30, lambda: set(conditions(operator)) == {3, 4, 5, 6}, poll_s=0.5)
-        operator.run("cluster health --wait")
-    events = operator.run("cluster events --since 1h")
-    assert "broker 1 is lost" in events and "broker 2 was decommissioned" in events
+            with chaos.round():
+                console.step("broker 6 is decommissioned")
+                before = usage()
+                operator.run("broker decommission 6")
+                strike_while_moving()
+                settle([1, 2, 3, 4], before, before.held[6])
+                assert "can be stopped" in operator.run("broker decommission 6 --wait")
+                chaos.remove(6, "stop")
+                until("both are removed", 60, lambda: set(conditions(operator)) == {1, 2, 3, 4}, poll_s=1)
+
+            with chaos.round():
+                console.step("a disk of broker 4 fails")
+                disks, before = rig.disks[4], usage()
+                _, second = log_dirs(operator, 4)
+                disks.shim.plan(f"at={second['path']} sync-eio write-eio")
+                until("the disk to fail", 60, lambda: http.metric(rig.http(4), "ottla_log_dir_offline"), poll_s=0.1)
+                chaos.strike()
+                settle([1, 2, 3, 4], before, second["log_bytes"])
+                assert log_dirs(operator, 4)[0]["log_bytes"] >= 0.99 * before.held[4]
+                # Until the disk is taken out, the cluster does not count as healthy.
+                cluster.stop(4)
+                cluster.reconfigure(4, {"log.dirs": f"{disks.log.path}/first"})
+                cluster.restart(4)
+    assert not violated_invariants(binary, cluster.bootstrap)
+    events = operator.run("cluster events --kind node --limit 1000")
+    assert "broker 5 is lost" in events and "broker 6 was decommissioned" in events
 
 
 def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, binary: Path, workspace: Path) -> None:
@@ -170,7 +251,12 @@ def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, bina
     cluster.start_node(4)
     assert cluster.wait_for_exit(4, 60) and "was decommissioned" in cluster.log_path(4).read_text()
     shutil.rmtree(cluster.data_dir(4))
+    operator.run("cluster balance pause")
     cluster.restart(4)
+    preview = status(operator)
+    assert preview["paused"] and preview["planned"] > 0 and preview["moving"] == 0
+    assert "Balancer" in http.get(cluster.nodes[4].http, "/brokers/balancer", 30)[1]
+    operator.run("cluster balance resume")
     operator.run("cluster balance --wait")
     assert any(4 in it.isr for it in layout(cluster))
 
