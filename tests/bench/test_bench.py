@@ -17,6 +17,13 @@ def test_transactional_ids_are_measured_across_restarts(run_program: Callable[..
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
+def test_moves_at_most_double_a_producers_p99(run_program: Callable[..., None]) -> None:
+    run_program("bench.balancer")
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(900)
 def test_a_hostile_principal_is_isolated(run_program: Callable[..., None]) -> None:
     run_program("bench.isolation")
 
