@@ -24,7 +24,8 @@ spec:
     - {name: after, expression: "object.spec.?replicas.orValue(0)"}
   validations:
     - expression: >-
-        variables.after == variables.before || variables.after == 0 || variables.before == 0 ||
+        variables.after == variables.before || variables.after == 0 ||
+        (variables.before == 0 && variables.after == {{ .Values.replicas }}) ||
         string(variables.after) == object.metadata.?annotations[?'ottla/replicas'].orValue('')
       message: change the number of brokers with the chart's value `replicas`, which moves their data first
 ---

@@ -118,6 +118,9 @@ def test_only_the_chart_changes_the_number_of_brokers(release: Release, plane: C
     release.run("kubectl", "rollout", "restart", "statefulset/kafka")
     release.apply("--no-hooks", replicas=4)
     release.run("kubectl", *scale, "--replicas=0")
+    for replicas in (3, 6):
+        release.run("kubectl", *scale, f"--replicas={replicas}", refusal=refusal)
+    until("the policy has the new number", 60, lambda: refusal not in plane.run("kubectl", *probe).stdout)
     release.run("kubectl", *scale, "--replicas=4")
     release.apply("--no-hooks", replicas=3)
     assert release.stateful_set()["spec"]["replicas"] == 3
