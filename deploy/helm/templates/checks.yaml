@@ -34,7 +34,19 @@
 
 {{- /* `lookup` finds nothing before the first installation, and in `helm template`. */}}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace .Release.Name).data }}
-{{- if and .layout (ne .layout (include "ottla.layout" $)) }}
+{{- $hasData := not $.Release.IsInstall }}
+{{- if $.Release.IsInstall }}
+{{- $before := int .replicas }}
+{{- range until $before }}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $.Release.Name .) }}
+{{- $hasData = true }}
+{{- if ge . (int $values.replicas) }}
+{{- fail (printf "the claims of %d brokers are left from an earlier installation. Install with replicas=%d and then scale down, or delete all claims" $before $before) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and $hasData .layout (ne .layout (include "ottla.layout" $)) }}
 {{- fail (printf "a running cluster cannot change from %q to %q" .layout (include "ottla.layout" $)) }}
 {{- end }}
 {{- range untilStep (int .replicas) (int $values.replicas) 1 }}

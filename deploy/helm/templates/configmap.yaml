@@ -3,8 +3,11 @@ kind: ConfigMap
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
+  annotations:
+    # The claims outlast `helm uninstall`, and so must what is known about them.
+    helm.sh/resource-policy: keep
 data:
-  # The next upgrade compares its values with these two.
+  # The next upgrade or installation compares its values with these two.
   replicas: {{ .Values.replicas | quote }}
   layout: {{ include "ottla.layout" . | quote }}
   client.properties: |

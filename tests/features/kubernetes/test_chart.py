@@ -106,6 +106,20 @@ def test_scaling_keeps_the_pod_template_and_refuses_leftover_claims(release: Rel
     assert release.request("GET", "services/kafka-4-external")["spec"]["ports"][0]["nodePort"] == 31094
 
 
+def test_a_new_installation_must_fit_the_claims_of_the_last(release: Release) -> None:
+    release.apply(replicas=5)
+    claim = release.stateful_set()["spec"]["volumeClaimTemplates"][0] | {"metadata": {"name": "data-kafka-4"}}
+    release.request("POST", "persistentvolumeclaims", claim)
+    release.run("helm", "uninstall", "kafka")
+    release.apply(replicas=4, refusal="Install with replicas=5")
+    release.apply(controllers=5, refusal="cannot change")
+    release.apply()
+    release.run("helm", "uninstall", "kafka")
+    release.request("PATCH", "persistentvolumeclaims/data-kafka-4", {"metadata": {"finalizers": None}})
+    release.request("DELETE", "persistentvolumeclaims/data-kafka-4")
+    release.apply(replicas=1, controllers=1)
+
+
 def test_only_the_chart_changes_the_number_of_brokers(release: Release, plane: ControlPlane) -> None:
     scale, refusal = ("scale", "statefulset/kafka"), "the chart's value `replicas`"
     release.apply(replicas=5)
