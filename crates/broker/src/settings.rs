@@ -325,6 +325,7 @@ mod tests {
                 offline_directories: Vec::new(),
                 no_space: false,
                 flags: Default::default(),
+                former_directory_ids: Vec::new(),
                 default_flush_mode: FlushMode::Ack,
                 directory_epoch: Default::default(),
             }),

@@ -122,6 +122,7 @@ impl Record {
         match self {
             Record::Decommissioned { .. } => Level::V2,
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
+            Record::Broker(broker) if !broker.former_directory_ids.is_empty() => Level::V2,
             Record::Partition { state, .. } if state.has_balancer_fields() => Level::V2,
             Record::Partition { state, .. } if !state.disk_faults.is_empty() => Level::V2,
             Record::RetainedPartition { state, .. } if !state.disk_faults.is_empty() => Level::V2,

@@ -255,6 +255,9 @@ pub struct BrokerRecord {
     /// The log directories' ids; a new one means a new disk. One that fails is removed, unless it is
     /// the last.
     pub directory_ids: Vec<Uuid>,
+    /// The latest directories that have failed or gone since the broker first had several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_directory_ids: Vec<Uuid>,
     /// Advertised addresses of the Kafka listeners.
     pub endpoints: Vec<Endpoint>,
     /// The `host:port` of the broker's replication service.

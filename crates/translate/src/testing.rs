@@ -31,6 +31,7 @@ pub fn image_of_brokers(count: i32, fenced: &[i32]) -> Image {
             offline_directories: Vec::new(),
             no_space: false,
             flags: Default::default(),
+            former_directory_ids: Vec::new(),
             default_flush_mode: ottla_types::FlushMode::Ack,
             directory_epoch: Default::default(),
         };

@@ -90,6 +90,7 @@ pub(super) mod tests {
             offline_directories: Vec::new(),
             no_space: false,
             flags: Default::default(),
+            former_directory_ids: Vec::new(),
             default_flush_mode: Default::default(),
             directory_epoch: Default::default(),
         }));

@@ -87,6 +87,7 @@ fn broker(id: i32) -> Record {
         default_flush_mode: FlushMode::Ack,
         directory_epoch: Default::default(),
         flags: BTreeSet::new(),
+        former_directory_ids: Vec::new(),
     })
 }
 

@@ -22,6 +22,11 @@ pub(crate) struct Rig {
 
 impl Rig {
     pub(crate) async fn start() -> Rig {
+        Rig::start_on(2).await
+    }
+
+    /// Gives broker 1 only the first `count` of its disks.
+    async fn start_on(count: usize) -> Rig {
         let [a, b, other] = [1, 2, 3].map(MemFiles::with_seed);
         let mut rig = Rig {
             cluster: Cluster::start(0).await,
@@ -29,7 +34,7 @@ impl Rig {
             b,
         };
         rig.cluster.start_on_disks(2, &[("/data", &other)]).await;
-        rig.restart(&[("/a", &rig.a.clone()), ("/b", &rig.b.clone())])
+        rig.restart(&[("/a", &rig.a.clone()), ("/b", &rig.b.clone())][..count])
             .await;
         rig.cluster.wait_running(2).await;
         rig
@@ -201,7 +206,7 @@ async fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r26_a_directory_that_returns_next_to_its_empty_replacement_keeps_its_logs() {
-    let mut rig = Rig::start().await;
+    let mut rig = Rig::start_on(1).await;
     let only = rig.create("only", &[1], "/a").await;
     let (a, empty) = (rig.a.clone(), MemFiles::with_seed(9));
     rig.restart(&[("/a", &a)]).await;

@@ -129,6 +129,7 @@ impl Cluster {
                 offline_directories: Vec::new(),
                 no_space: false,
                 flags: Default::default(),
+                former_directory_ids: Vec::new(),
                 default_flush_mode: ottla_types::FlushMode::Ack,
                 directory_epoch: Default::default(),
             })

@@ -60,8 +60,12 @@ impl Draft<'_> {
         let broker_epoch = BrokerEpoch::saturating(i64::try_from(index).unwrap_or(i64::MAX));
         // With several directories, each replica is judged by the one that holds it (ADR 47).
         let change = former.as_ref().filter(|former| {
-            let had_several = former.directory_ids.len() > 1 && self.image.level() >= Level::V2;
+            let had_several =
+                former.known_directories().len() > 1 && self.image.level() >= Level::V2;
             had_several || !registration.directory_epochs.is_empty()
+        });
+        let former_directory_ids = change.map_or_else(Vec::new, |former| {
+            former.directories_except(&registration.directory_ids)
         });
         let change = change.map(|former| DirectoryChange::between(former, registration));
         let stale = former
@@ -88,6 +92,7 @@ impl Draft<'_> {
             epoch: broker_epoch,
             incarnation: registration.incarnation,
             directory_ids: registration.directory_ids.clone(),
+            former_directory_ids,
             endpoints: registration.endpoints.clone(),
             replication_address: registration.replication_address.clone(),
             rack: registration.rack.clone(),

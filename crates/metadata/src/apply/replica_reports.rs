@@ -35,6 +35,7 @@ impl Draft<'_> {
             let mut without = broker.clone();
             without.directory_ids.retain(|id| *id != directory);
             if without != broker && !without.directory_ids.is_empty() {
+                without.former_directory_ids = broker.directories_except(&without.directory_ids);
                 self.emit(Record::Broker(without));
             }
         }

@@ -8,6 +8,23 @@ use ottla_types::{BrokerEpoch, BrokerId};
 
 use crate::{BrokerRecord, DiskFault, PartitionRecord, Registration};
 
+/// The number of former directories that a broker's record keeps.
+const FORMER_DIRECTORIES_MAX: usize = 64;
+
+impl BrokerRecord {
+    /// Returns the ids of the former directories, oldest first, and then of the present ones.
+    pub(crate) fn known_directories(&self) -> Vec<Uuid> {
+        [&self.former_directory_ids[..], &self.directory_ids].concat()
+    }
+
+    /// Returns the former directories for when the broker runs on `present`.
+    pub(crate) fn directories_except(&self, present: &[Uuid]) -> Vec<Uuid> {
+        let mut former = self.known_directories();
+        former.retain(|id| !present.contains(id));
+        former.split_off(former.len().saturating_sub(FORMER_DIRECTORIES_MAX))
+    }
+}
+
 impl PartitionRecord {
     /// Returns the directories that may hold the replica's log, or `None` unless it is offline.
     pub fn awaited_directories(&self, broker_id: BrokerId) -> Option<&BTreeSet<Uuid>> {
@@ -68,7 +85,9 @@ impl DirectoryChange {
         for (id, recorded) in registration.directories() {
             if former.directory_ids.contains(&id) {
                 has_outdated |= recorded < former.directory_epoch.recorded;
-            } else if recorded.is_none_or(|epoch| epoch > former.epoch) {
+            } else if recorded.is_none_or(|epoch| epoch > former.epoch)
+                && !former.former_directory_ids.contains(&id)
+            {
                 added.push(id);
             } else {
                 has_outdated = true;

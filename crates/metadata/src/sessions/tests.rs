@@ -39,6 +39,7 @@ fn broker(id: i32, epoch: i64, fenced: bool) -> BrokerRecord {
         offline_directories: Vec::new(),
         no_space: false,
         flags: Default::default(),
+        former_directory_ids: Vec::new(),
         default_flush_mode: ottla_types::FlushMode::Ack,
         directory_epoch: Default::default(),
     }

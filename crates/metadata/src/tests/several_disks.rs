@@ -28,6 +28,10 @@ struct Rig {
 
 impl Rig {
     fn new() -> Rig {
+        Rig::on(&[A, B])
+    }
+
+    fn on(directories: &[Uuid]) -> Rig {
         let mut world = World::with_brokers(3);
         let levels = [(Level::FEATURE.to_owned(), Level::V2.0)].into();
         world.apply(Command::UpdateFeatures {
@@ -41,7 +45,7 @@ impl Rig {
             shared,
             only,
         };
-        rig.start(&[A, B]);
+        rig.start(directories);
         rig.world.create_on(1, &[1, 2, 3]);
         rig.world.create_on(2, &[1]);
         rig
@@ -160,6 +164,24 @@ fn p61_the_last_copy_waits_for_its_disk_through_restarts_and_is_elected_cleanly(
 }
 
 #[test]
+fn p61_a_broker_that_had_several_directories_makes_no_empty_leader_on_another() {
+    for wrong in [B, C] {
+        let mut rig = Rig::new();
+        let enable = AlterConfigOp::Set("true".to_owned());
+        let unclean = [("unclean.leader.election.enable", enable)];
+        let topic = ConfigResource::Topic("t2".to_owned());
+        rig.world.alter(topic, &unclean).unwrap();
+        rig.report(Failed(B), rig.shared);
+        rig.start(&[wrong]);
+        assert_eq!(rig.leaders()[1], None);
+        rig.start(&[A]);
+        assert!(!rig.report(Found(A), rig.only));
+        assert_eq!(rig.leaders()[1], Some(1));
+        assert_eq!(rig.world.record(rig.only).last_unclean_epoch, None);
+    }
+}
+
+#[test]
 fn p61_a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
     let mut rig = Rig::new();
     rig.start(&[A, B, C]);
@@ -222,9 +244,7 @@ fn r22_a_directory_counts_again_after_an_older_copy_ran_in_its_place() {
 #[test]
 fn r26_an_absent_log_wins_when_it_returns_next_to_its_replacement() {
     for between in [&[C][..], &[C, Uuid::max()]] {
-        let mut rig = Rig::new();
-        rig.start(&[A]);
-        rig.report(Found(A), rig.only);
+        let mut rig = Rig::on(&[A]);
         rig.start(&[C]);
         rig.start(between);
         assert_eq!(rig.leaders()[1], None);
