@@ -122,8 +122,10 @@ impl DirectoryChange {
                 recorded: log.recorded,
                 displaced: BTreeMap::new(),
             }
-        } else if is_marked {
-            return;
+        } else if let Some(DiskFault::Offline { directories, .. }) =
+            record.disk_faults.get_mut(&broker_id)
+        {
+            return directories.extend(added);
         } else {
             let older = (registration.directories())
                 .filter(|(id, found)| former.directory_ids.contains(id) && *found < recorded);

@@ -182,6 +182,17 @@ fn p61_a_broker_that_had_several_directories_makes_no_empty_leader_on_another() 
 }
 
 #[test]
+fn a_log_that_was_rescued_onto_a_new_directory_counts() {
+    let mut rig = Rig::new();
+    rig.report(Failed(B), rig.only);
+    for _ in 0..2 {
+        rig.start(&[A, C]);
+    }
+    assert!(!rig.report(Found(C), rig.only));
+    assert_eq!(rig.leaders()[1], Some(1));
+}
+
+#[test]
 fn p61_a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
     let mut rig = Rig::new();
     rig.start(&[A, B, C]);
