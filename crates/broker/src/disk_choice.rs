@@ -39,6 +39,8 @@ pub(crate) struct Wishes {
     pub(crate) moves: BTreeMap<PartitionId, Move>,
     /// The disks that were asked for replicas which are not on this broker yet.
     pub(crate) awaited: BTreeMap<(String, PartitionIndex), usize>,
+    /// The disks on which space was found for offline replicas, until their logs exist.
+    pub(crate) rebuilds: BTreeMap<PartitionId, usize>,
     /// Replicas that an operator has placed, and that balancing leaves alone.
     pub(crate) pinned: BTreeSet<PartitionId>,
 }
@@ -68,8 +70,11 @@ impl DiskChoice {
         let is_fit = |number: &usize| drawbacks.get(*number) == drawbacks.iter().min();
         let topic = image.topic_name(id.topic_id).unwrap_or_default();
         let key = (topic.to_owned(), id.partition);
-        let asked = self.wishes.lock().awaited.get(&key).copied();
-        asked.filter(is_fit).unwrap_or_else(|| {
+        let asked = {
+            let wishes = self.wishes.lock();
+            [wishes.awaited.get(&key), wishes.rebuilds.get(&id)].map(|it| it.copied())
+        };
+        asked.into_iter().flatten().find(is_fit).unwrap_or_else(|| {
             let free =
                 |disk: &Arc<Disk>| disk.space.measured.lock().map_or(0, |it| it.usable_bytes);
             let weight = |disk: &Arc<Disk>| is_fit(&disk.number).then(|| free(disk).max(1));
@@ -83,7 +88,7 @@ impl DiskChoice {
 
 /// Picks among the disks with a weight, so that over time each is picked in proportion to it. Always
 /// taking the emptiest would put a whole new topic on one disk.
-fn take_turn(credits: &mut Vec<f64>, weights: &[Option<u64>]) -> usize {
+pub(crate) fn take_turn(credits: &mut Vec<f64>, weights: &[Option<u64>]) -> usize {
     credits.resize(weights.len(), 0.0);
     let total: f64 = weights.iter().flatten().map(|it| *it as f64).sum();
     let mut best: Option<usize> = None;

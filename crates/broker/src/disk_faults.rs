@@ -3,6 +3,8 @@
 //! The reports are the difference between the local state and the metadata image, so a report that
 //! is lost or outdated is simply made again. Conditions of all disks go into the heartbeat instead.
 
+mod rebuilds;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering::SeqCst},
@@ -59,7 +61,7 @@ pub(crate) fn on_disk_changed(shared: &Shared) {
 /// Keeps the metadata's marks of this broker's replicas true.
 pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
     let (clock, link) = (&shared.clock, &shared.link);
-    let has_several = disks.len() > 1;
+    let (has_several, mut left_out) = (disks.len() > 1, 0);
     loop {
         link.fed().await;
         let has_marks = |image: &Image| {
@@ -71,7 +73,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
             return; // Only a start with fewer directories marks the replicas of a single disk.
         }
         let index = link.metadata().load().index;
-        if !report(&shared, &disks).await {
+        if !report(&shared, &disks, &mut left_out).await {
             clock.sleep(RETRY_DELAY).await;
             continue;
         }
@@ -96,8 +98,9 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
     }
 }
 
-/// Sends what the metadata does not show yet. Returns whether there was nothing.
-async fn report(shared: &Shared, disks: &Disks) -> bool {
+/// Sends what the metadata does not show yet. Returns whether there was nothing. `left_out` is the
+/// number of replicas that there is no space to rebuild.
+async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     let (link, broker_id) = (&shared.link, shared.config.broker_id);
     // In this order, the image has every replica that was placed on a disk before it failed.
     let dropped = Vec::from_iter(disks.iter().map(|disk| disk.is_dropped.load(SeqCst)));
@@ -116,7 +119,7 @@ async fn report(shared: &Shared, disks: &Disks) -> bool {
     let failure = failure.map(|disk| ReplicaCondition::Failed(disk.opened.directory_id));
     let deadline = shared.clock.instant() + SHARDS_TIMEOUT;
     let shards = shared.clock.timeout_at(deadline, shared.wait_for_shards());
-    let is_settled = failure.is_none() && shards.await.is_ok();
+    let mut is_settled = failure.is_none() && shards.await.is_ok();
     let mut reports: BTreeMap<_, ReportedReplicas> = failure
         .map(|it| (it, BTreeMap::new()))
         .into_iter()
@@ -135,9 +138,20 @@ async fn report(shared: &Shared, disks: &Disks) -> bool {
                 .push((id.partition, record.partition_epoch));
         }
     }
-    if !is_settled {
-        // A log that a shard has yet to adopt must not count as lost.
-        reports.remove(&ReplicaCondition::Lost);
+    // A log that a shard has yet to adopt must not count as lost.
+    if let Some(mut lost) = (reports.remove(&ReplicaCondition::Lost)).filter(|_| is_settled) {
+        match rebuilds::admit((shared, disks), &image, &mut lost).await {
+            Some(replicas) => {
+                if replicas > std::mem::replace(left_out, replicas) {
+                    warn!(
+                        replicas,
+                        "no log directory has room to rebuild offline replicas"
+                    );
+                }
+                reports.extend((!lost.is_empty()).then_some((ReplicaCondition::Lost, lost)));
+            }
+            None => is_settled = false,
+        }
     }
     let is_done = is_settled && reports.is_empty();
     for (condition, replicas) in reports {

@@ -328,6 +328,7 @@ impl Mover {
         let (image, all) = (shared.image.load_full(), shared.registry.all());
         let mut wishes = shared.disk_choice.wishes.lock();
         wishes.pinned.retain(|id| all.contains_key(id));
+        wishes.rebuilds.retain(|id, _| !all.contains_key(id));
         let describe = |disk: &Arc<Disk>| {
             let is_usable = !disk.log_dir.failed() && !disk.space.stalled();
             let space = disk.space.measured.lock().filter(|_| is_usable)?;

@@ -138,6 +138,13 @@ impl BalancerHub {
                 (driver.has_new_usage, driver.preview) = (true, None);
                 return drop(respond.send(Status::default()));
             }
+            Request::Sizes(id) => {
+                let status = Status {
+                    sizes: (self.cluster).read(|image, _| driver.balancer.sizes(image, id)),
+                    ..Status::default()
+                };
+                return drop(respond.send(status));
+            }
             Request::Describe(scope) => scope,
             Request::Start => {
                 let start = |image: &_, _: &_| driver.balancer.start_now(image, since.elapsed());

@@ -142,6 +142,30 @@ async fn p60_a_failed_disk_is_replaced_by_the_other_and_loses_when_it_returns() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p60_only_the_replicas_that_fit_are_rebuilt() {
+    let mut rig = Rig::start().await;
+    let mut ids = Vec::new();
+    for name in ["one", "two", "three"] {
+        ids.push(rig.create(name, &[2, 1], "/b").await);
+    }
+    // The disk has 1,024 GiB, so two are below its limit of 80%.
+    rig.cluster.controller.set_partition_bytes(400 << 30);
+    // A leader without new metadata keeps them out of the ISR, so their copies do not end.
+    rig.cluster.stop(1).await;
+    rig.cluster.controller.mute(Some(BrokerId(2)));
+    rig.restart(&[("/a", &rig.a.clone())]).await;
+    let rebuilding = || ids.iter().filter_map(|id| rig.path_of(*id)).count();
+    wait_for("the new logs", || rebuilding() >= 2).await;
+    let offline = ids.iter().filter(|id| rig.record(**id).is_offline_on(ONE));
+    assert_eq!(offline.count(), 1);
+    // They take no space in truth, so the third follows once they are complete.
+    rig.cluster.controller.mute(None);
+    for id in &ids {
+        rig.wait_rebuilt(*id).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn p61_a_dropped_empty_or_unreadable_directory_makes_no_empty_leader() {
     let mut rig = Rig::start().await;
     let healthy = rig.create("healthy", &[1], "/a").await;

@@ -118,6 +118,25 @@ impl Balancer {
         self.unreached.contains(&id) && now >= self.after(id, USAGE_WAIT)
     }
 
+    /// Returns the leader's size of each partition whose replica on the broker is out of sync,
+    /// unless that leader has not reported its usage yet.
+    pub fn sizes(
+        &self,
+        image: &Image,
+        broker_id: BrokerId,
+    ) -> BTreeMap<TopicId, Vec<(PartitionIndex, u64)>> {
+        let mut sizes = BTreeMap::<_, Vec<_>>::new();
+        for (id, record) in image.partitions_of(broker_id) {
+            let leader = record.leader.filter(|_| !record.isr.contains(&broker_id));
+            if let Some(usage) = leader.and_then(|it| self.usage_of(image.broker(it)?)) {
+                let bytes = usage.of(id).map_or(0, |(bytes, _)| bytes);
+                let topic = sizes.entry(id.topic_id).or_default();
+                topic.push((id.partition, bytes));
+            }
+        }
+        sizes
+    }
+
     /// Without `repairs`, a lost broker keeps its replicas.
     pub(super) fn brokers<'a>(
         &self,

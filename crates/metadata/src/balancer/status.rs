@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use ottla_placement::{Mobility, Obstacle, Plan, Reason};
-use ottla_types::{BrokerId, PartitionId, TopicId};
+use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 
 use super::{Balancer, Hold, Usage, round::View};
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
@@ -21,6 +21,8 @@ pub enum Request {
     Describe(Scope),
     /// Like `Describe`, after [`Balancer::start_now`].
     Start,
+    /// The response has only [`Status::sizes`].
+    Sizes(BrokerId),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +43,8 @@ pub struct Status {
     pub totals: Totals,
     /// The first partitions in each state.
     pub partitions: Vec<PartitionBalance>,
+    /// See [`Balancer::sizes`].
+    pub sizes: BTreeMap<TopicId, Vec<(PartitionIndex, u64)>>,
 }
 
 /// Numbers of partitions.
@@ -221,6 +225,7 @@ impl Survey {
             brokers: self.brokers.clone(),
             totals: self.totals(scope),
             partitions: states.into_iter().flat_map(listed).collect(),
+            sizes: BTreeMap::new(),
         }
     }
 

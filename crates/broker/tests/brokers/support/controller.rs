@@ -14,11 +14,11 @@ use tokio::{net::TcpListener, sync::watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use ottla_metadata::{BrokerRecord, ClusterState, Command, Image, Outcome, Record};
+use ottla_metadata::{BrokerRecord, ClusterState, Command, Image, Outcome, Record, balancer};
 use ottla_rpc::controller::{
     Applied, BalancerReply, BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest,
     ExecuteReply, ExecuteRequest, Heartbeat, HeartbeatAccepted, HeartbeatReply, MetadataUpdate,
-    SubscribeRequest,
+    SubscribeRequest, balancer_reply,
     controller_server::{Controller, ControllerServer},
     execute_reply, heartbeat_reply,
 };
@@ -34,6 +34,8 @@ struct State {
     next_stream: u64,
     /// The broker from which metadata updates are withheld.
     muted: Option<BrokerId>,
+    /// The size that the balancer knows of every partition.
+    partition_bytes: u64,
 }
 
 /// A cloneable handle to the fake controller.
@@ -104,6 +106,10 @@ impl FakeController {
     /// rejected.
     pub(crate) fn set_unavailable(&self, unavailable: bool) {
         self.unavailable.send_replace(unavailable);
+    }
+
+    pub(crate) fn set_partition_bytes(&self, bytes: u64) {
+        self.state.lock().partition_bytes = bytes;
     }
 
     /// Returns the number of open broker sessions.
@@ -303,9 +309,22 @@ impl Controller for FakeController {
 
     async fn balancer(
         &self,
-        _: Request<BalancerRequest>,
+        request: Request<BalancerRequest>,
     ) -> Result<Response<BalancerReply>, Status> {
-        Err(Status::unimplemented("not in the fake"))
+        let request = balancer::Request::decode(&request.into_inner().request);
+        let Ok(balancer::Request::Sizes(broker_id)) = request else {
+            return Err(Status::unimplemented("not in the fake"));
+        };
+        let (image, mut status) = (self.image(), balancer::Status::default());
+        let bytes = self.state.lock().partition_bytes;
+        for (id, record) in image.partitions_of(broker_id) {
+            if record.leader.is_some() && !record.isr.contains(&broker_id) {
+                let topic = status.sizes.entry(id.topic_id).or_default();
+                topic.push((id.partition, bytes));
+            }
+        }
+        let result = Some(balancer_reply::Result::Status(status.encode().into()));
+        Ok(Response::new(BalancerReply { result }))
     }
 
     async fn describe_quorum(

@@ -1,0 +1,144 @@
+//! Decides which offline replicas are copied to the broker's other disks, and to which.
+//!
+//! # Invariant
+//! A rebuild begins only if it fits beside all copies in progress, so that it does not cost the
+//! disk's other replicas their space (P-60). The rest stay offline, for the balancer to repair.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::{Image, ReportedReplicas, balancer::Request};
+use ottla_storage::DiskSpace;
+use ottla_types::PartitionId;
+
+use super::REQUEST_TIMEOUT;
+use crate::{
+    disk::Disks,
+    disk_choice::{is_cordoned, take_turn},
+    handle::Shared,
+};
+
+/// A disk above its limit still takes a replica if it keeps this many times as much free.
+const SMALL_FACTOR: u64 = 1_000;
+
+/// The space of a disk that takes replicas, in bytes.
+#[derive(Clone, Copy)]
+struct Room {
+    /// What is free above the reserve, once all copies in progress have ended.
+    free: u64,
+    /// The part of that which lies above `ottla.balancer.disk.percent.max`.
+    spare: u64,
+}
+
+impl Room {
+    fn new(space: DiskSpace, reserve_bytes: u64, percent_max: u64) -> Room {
+        let spare = space.total_bytes / 100 * 100_u64.saturating_sub(percent_max);
+        Room {
+            free: space.usable_bytes.saturating_sub(reserve_bytes),
+            spare: spare.saturating_sub(reserve_bytes),
+        }
+    }
+
+    fn fits(self, bytes: u64) -> bool {
+        let needed = self.spare.min(bytes.saturating_mul(SMALL_FACTOR));
+        self.free >= bytes.saturating_add(needed)
+    }
+
+    fn take(&mut self, bytes: u64) {
+        self.free = self.free.saturating_sub(bytes);
+    }
+}
+
+/// Chooses a disk for each of the `lost` replicas that needs one, and removes those that get none.
+/// Returns how many lack space, or `None` if the controller did not respond.
+pub(super) async fn admit(
+    (shared, disks): (&Shared, &Disks),
+    image: &Image,
+    lost: &mut ReportedReplicas,
+) -> Option<usize> {
+    let config = &shared.config;
+    let (request, deadline) = (
+        Request::Sizes(config.broker_id),
+        shared.clock.instant() + REQUEST_TIMEOUT,
+    );
+    let status = shared.link.call_balancer(&request, deadline).await.ok()?;
+    let reserve_bytes = (config.server.storage.produce_free_bytes_min).saturating_mul(2);
+    let percent_max = image.balancer_settings().disk_percent_max;
+    let mut rooms = Vec::from_iter(disks.iter().map(|disk| {
+        let space = disk.space.measured.lock().unwrap_or(DiskSpace {
+            usable_bytes: u64::MAX,
+            total_bytes: 0,
+        });
+        (disk.accepts_logs() && !is_cordoned(config, image, disk.log_dir.path()))
+            .then(|| Room::new(space, reserve_bytes, percent_max))
+    }));
+    let (hosted, mut wishes) = (shared.registry.all(), shared.disk_choice.wishes.lock());
+    let (mut waiting, mut chosen) = (Vec::new(), BTreeMap::new());
+    for (topic_id, partitions) in status.sizes {
+        for (partition, bytes) in partitions {
+            let id = PartitionId {
+                topic_id,
+                partition,
+            };
+            let record = image.partition(id);
+            let offline = record.filter(|it| it.is_offline_on(config.broker_id));
+            let (disk, copied_bytes) = match (hosted.get(&id), offline, wishes.rebuilds.get(&id)) {
+                (Some(handle), ..) => (handle.disk(), handle.view.load().size_bytes),
+                (None, Some(record), _) => {
+                    waiting.push((record.isr.len(), bytes, id));
+                    continue;
+                }
+                (None, None, Some(disk)) => (*chosen.entry(id).or_insert(*disk), 0),
+                (None, None, None) => continue,
+            };
+            if let Some(room) = &mut rooms[disk] {
+                room.take(bytes.saturating_sub(copied_bytes));
+            }
+        }
+    }
+    // The partitions with the fewest copies first, and of those as many as possible.
+    waiting.sort_unstable();
+    let (mut credits, mut left_out) = (Vec::new(), 0);
+    for (_, bytes, id) in waiting {
+        let weight = |room: &Option<Room>| Some(room.filter(|it| it.fits(bytes))?.free.max(1));
+        let weights = Vec::from_iter(rooms.iter().map(weight));
+        let disk = take_turn(&mut credits, &weights);
+        match rooms[disk].as_mut().filter(|_| weights[disk].is_some()) {
+            Some(room) => {
+                room.take(bytes);
+                chosen.insert(id, disk);
+            }
+            None => left_out += 1,
+        }
+    }
+    lost.retain(|&topic_id, partitions| {
+        partitions.retain(|&(partition, _)| {
+            let id = PartitionId {
+                topic_id,
+                partition,
+            };
+            hosted.contains_key(&id) || chosen.contains_key(&id)
+        });
+        !partitions.is_empty()
+    });
+    wishes.rebuilds = chosen;
+    Some(left_out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_above_its_limit_takes_only_small_replicas() {
+        let room = |usable_bytes| {
+            let space = DiskSpace {
+                usable_bytes,
+                total_bytes: 1_000_000,
+            };
+            Room::new(space, 2_000, 80)
+        };
+        assert!(room(450_000).fits(250_000) && !room(450_000).fits(250_001));
+        assert!(room(102_100).fits(100) && !room(102_100).fits(101));
+        assert!(room(2_000).fits(0) && !room(2_000).fits(1));
+    }
+}
