@@ -78,10 +78,14 @@ impl DiskChoice {
             let free =
                 |disk: &Arc<Disk>| disk.space.measured.lock().map_or(0, |it| it.usable_bytes);
             let weight = |disk: &Arc<Disk>| is_fit(&disk.number).then(|| free(disk).max(1));
-            take_turn(
-                &mut self.credits.lock(),
-                &Vec::from_iter(disks.iter().map(weight)),
-            )
+            let mut weights = Vec::from_iter(disks.iter().map(weight));
+            let record = image.partition(id);
+            if record.is_some_and(|it| it.adding_replicas.contains(&config.broker_id)) {
+                // A copy may be large, so it goes to one of the disks with the most free space.
+                let least = weights.iter().flatten().max().map_or(0, |it| it / 4 * 3);
+                (weights.iter_mut()).for_each(|it| *it = it.filter(|free| *free >= least));
+            }
+            take_turn(&mut self.credits.lock(), &weights)
         })
     }
 }

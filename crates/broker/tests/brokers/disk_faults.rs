@@ -51,6 +51,12 @@ impl Rig {
             .handle(1)
             .move_replica(name, 0, path)
             .unwrap_err();
+        let id = self.create_on(name, replicas).await;
+        assert_eq!(self.path_of(id).as_deref(), Some(path));
+        id
+    }
+
+    pub(crate) async fn create_on(&self, name: &str, replicas: &[i32]) -> PartitionId {
         let topic_id = TopicId::new(uuid::Uuid::new_v4()).unwrap();
         let configs = [("min.insync.replicas", "1"), ("segment.bytes", "2000")];
         let topics = vec![CreateTopic {
@@ -72,7 +78,6 @@ impl Rig {
         let id = partition(topic_id, 0);
         self.cluster.produce_all(id, "first").await;
         self.cluster.wait_in_sync(id, replicas.len()).await;
-        assert_eq!(self.path_of(id).as_deref(), Some(path));
         id
     }
 

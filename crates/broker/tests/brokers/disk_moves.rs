@@ -3,8 +3,9 @@
 use crate::disk_faults::{ONE, Rig, has_path};
 use crate::support::cluster::{entry, soon, wait_for};
 use ottla_broker::{Acks, MoveError};
-use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource};
+use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource, Reassignment};
 use ottla_storage::testing::Faults;
+use ottla_types::BrokerId;
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
@@ -174,4 +175,30 @@ async fn s20_a_copy_is_kept_while_its_source_is_absent() {
     rig.restart(&[("/a", &a), ("/b", &b)]).await;
     wait_for("the move", || rig.path_of(only).as_deref() == Some("/b")).await;
     assert_eq!(rig.values(only).await, ["first"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reassigned_replicas_go_to_the_disk_with_most_space() {
+    let rig = Rig::start().await;
+    let broker = rig.cluster.handle(1);
+    rig.a.set_faults(Faults {
+        space_left: Some(1 << 39),
+        ..Faults::default()
+    });
+    let is_measured = || broker.log_dirs()[0].usable_bytes < Some(1 << 40);
+    wait_for("the measurement", is_measured).await;
+    for name in ["one", "two", "three"] {
+        let id = rig.create_on(name, &[2]).await;
+        let reassignments = vec![Reassignment {
+            topic: name.to_owned(),
+            partition: id.partition,
+            replicas: Some(vec![BrokerId(2), ONE]),
+        }];
+        (rig.cluster.controller).apply(Command::AlterPartitionReassignments {
+            reassignments,
+            allow_replication_factor_change: true,
+        });
+        wait_for("the replica", || rig.path_of(id).is_some()).await;
+        assert_eq!(rig.path_of(id).as_deref(), Some("/b"));
+    }
 }
