@@ -16,6 +16,8 @@ pub(crate) struct DiskUse<T> {
     pub(crate) number: usize,
     pub(crate) space: DiskSpace,
     pub(crate) accepts_logs: bool,
+    /// Whether it blocks producers, so that even a small replica gains by leaving.
+    pub(crate) is_full: bool,
     /// The replicas that may be moved, with their sizes in bytes.
     pub(crate) replicas: Vec<(u64, T)>,
 }
@@ -50,7 +52,7 @@ pub(crate) fn next_move<T: Copy + Ord>(
             return None;
         }
         let helps = |(bytes, _): &&(u64, T)| {
-            source.share(*bytes) >= GAIN_MIN
+            (source.is_full || source.share(*bytes) >= GAIN_MIN)
                 && source.share(*bytes) + target.share(*bytes) <= difference
         };
         let (_, largest) = source.replicas.iter().filter(helps).max()?;
@@ -72,6 +74,7 @@ mod tests {
                 total_bytes,
             },
             accepts_logs: true,
+            is_full: false,
             replicas: sizes.iter().map(|size| (*size, *size)).collect(),
         }
     }

@@ -6,7 +6,11 @@
 mod leftovers;
 mod progress;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
@@ -335,16 +339,19 @@ impl Mover {
             let replicas = all
                 .values()
                 .filter(|it| it.disk() == disk.number && !wishes.pinned.contains(&it.id));
-            // A replica outside the ISR is being filled, so its size says little.
+            // A replica outside the ISR is being filled, so its size says little. On a full disk
+            // it can catch up only by leaving.
+            let is_full = disk.space.is_low.load(Ordering::Relaxed);
             let is_in_sync = |id| {
                 image
                     .partition(id)
                     .is_some_and(|it| it.isr.contains(&shared.config.broker_id))
             };
-            let replicas = replicas.filter(|it| is_in_sync(it.id));
+            let replicas = replicas.filter(|it| is_full || is_in_sync(it.id));
             Some(DiskUse {
                 number: disk.number,
                 space,
+                is_full,
                 accepts_logs: disk.accepts_logs()
                     && !is_cordoned(&shared.config, &image, disk.log_dir.path()),
                 replicas: replicas

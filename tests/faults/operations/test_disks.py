@@ -156,3 +156,19 @@ def test_a_filling_disk_gives_replicas_to_the_other(binary: Path, start_cluster:
     a.fill(leave_mib=100)
     until("the move", 90, lambda: set(placed(site, "orders").values()) == {b.path})
     assert site.read("orders") == written
+
+
+@pytest.mark.isolated("mount")
+def test_a_follower_leaves_its_full_disk(binary: Path, start_cluster: Start, workspace: Path) -> None:
+    a, b = SmallDisk(workspace, "a", 512), SmallDisk(workspace, "b", 512)
+    settings = {"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a.path, b.path)}
+    cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1, only={1: settings})
+    site = Operator(binary, cluster)
+    site.run("topic create orders --replicas 2,1 --replicas 2,1")
+    written = site.write("orders", "before")
+    assert set(placed(site, "orders").values()) == {a.path, b.path}
+    a.fill(leave_mib=8)
+    written |= site.write("orders", "after")
+    site.run("cluster health", code=1)
+    until("the move", 90, lambda: set(placed(site, "orders").values()) == {b.path})
+    assert site.read("orders") == written
