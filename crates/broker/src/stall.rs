@@ -4,13 +4,19 @@
 //! # Invariants
 //! * Detection needs no lock and no disk I/O, so it works while other threads are blocked.
 //! * A stalled disk must be fast for a while to count as healthy, so that leaderships do not flap.
+//! * Giving up on a stalled disk takes no partition offline.
 
 use std::{sync::Arc, time::Duration};
 
 use ottla_types::MonotonicMs;
 use tracing::{info, warn};
 
-use crate::{disk::Disks, disk_faults::on_disk_changed, handle::Shared, mailbox::Input};
+use crate::{
+    disk::{Disk, Disks},
+    disk_faults::on_disk_changed,
+    handle::Shared,
+    mailbox::Input,
+};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Flush duration at which the disk counts as stalled.
@@ -25,6 +31,8 @@ const RECOVERY_MS: u64 = 5_000;
 struct StallDetector {
     stalled: bool,
     responsive_since: Option<MonotonicMs>,
+    /// When the disk was last seen healthy.
+    healthy_at: MonotonicMs,
 }
 
 impl StallDetector {
@@ -37,18 +45,29 @@ impl StallDetector {
             let responsive_since = *self.responsive_since.get_or_insert(now);
             self.stalled &= now.ms_since(responsive_since) < RECOVERY_MS;
         }
+        if !self.stalled {
+            self.healthy_at = now;
+        }
         self.stalled
     }
 }
 
 /// Monitors flush durations and reports stalls to the controller and the shards.
 pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
-    let mut detectors = Vec::from_iter(disks.iter().map(|_| StallDetector::default()));
+    let detector = |_| StallDetector {
+        healthy_at: shared.clock.now(),
+        ..StallDetector::default()
+    };
+    let mut detectors = Vec::from_iter(disks.iter().map(detector));
     loop {
         let now = shared.clock.now();
         for (disk, detector) in disks.iter().zip(&mut detectors) {
             let flush_ms = disk.flushes.longest_ms(now);
             let stalled = detector.update(now, flush_ms);
+            if stalled && is_due_for_repair(&shared, disk, now.ms_since(detector.healthy_at)) {
+                (disk.log_dir).give_up("stalled for ottla.balancer.repair.delay.ms");
+                disk.failed.notify_one();
+            }
             if stalled == disk.space.stalled() {
                 continue;
             }
@@ -64,6 +83,22 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
         }
         shared.clock.sleep(CHECK_INTERVAL).await;
     }
+}
+
+/// Returns whether a stalled disk should count as failed, so that its replicas are rebuilt on others.
+fn is_due_for_repair(shared: &Shared, disk: &Disk, stalled_ms: u64) -> bool {
+    let (image, broker_id) = (shared.image.load(), shared.config.broker_id);
+    let settings = image.balancer_settings();
+    let has_other_leader = |id| {
+        let record = image.partition(id);
+        record.is_none_or(|it| it.leader.is_some_and(|leader| leader != broker_id))
+    };
+    settings.is_enabled
+        && Duration::from_millis(stalled_ms) >= settings.repair_delay
+        && !disk.log_dir.failed()
+        && shared.any_disk(|it| it.number != disk.number && it.accepts_logs())
+        && (shared.registry.all().values())
+            .all(|it| it.disk() != disk.number || has_other_leader(it.id))
 }
 
 #[cfg(test)]

@@ -132,7 +132,7 @@ impl DirState {
         }
     }
 
-    fn fail(&self, operation: &'static str, path: &Path, error: &io::Error) {
+    pub(crate) fn fail(&self, operation: &'static str, path: &Path, error: &io::Error) {
         if !self.failed.swap(true, Ordering::SeqCst) {
             tracing::error!(operation, path = %path.display(), %error, "log directory failed");
         }

@@ -182,6 +182,12 @@ impl LogDir {
         self.state.failed()
     }
 
+    /// Takes the directory offline as an I/O error would, without disk access.
+    pub fn give_up(&self, reason: &str) {
+        let error = std::io::Error::other(reason);
+        self.state.fail("sync", self.path(), &error);
+    }
+
     /// Returns how often readers have found damage, so that owners need not poll every log for it.
     pub fn damage_reports(&self) -> u64 {
         self.state.damage_reports.load(Ordering::SeqCst)

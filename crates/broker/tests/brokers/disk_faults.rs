@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::support::cluster::{Cluster, partition, read_all, soon, wait_for};
 use ottla_broker::Reader;
 use ottla_metadata::{
-    Command, CreateTopic, DeleteDelay, DeleteTopic, ElectLeaders, ElectionKind, PartitionRecord,
-    TopicRef,
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, CreateTopic, DeleteDelay,
+    DeleteTopic, ElectLeaders, ElectionKind, PartitionRecord, Reassignment, TopicRef,
 };
 use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::{BrokerId, PartitionId, TopicId, WallClockMs};
@@ -291,4 +291,39 @@ async fn p60_a_disk_is_reported_while_a_shard_is_blocked() {
     wait_for("the mark", || rig.record(id).disk_faults.contains_key(&ONE)).await;
     assert_eq!(rig.record(id).leader, Some(BrokerId(2)));
     rig.a.set_faults(Faults::default());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p60_a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
+    let rig = Rig::start().await;
+    let shared = rig.create("shared", &[2, 1], "/b").await;
+    let only = rig.create("only", &[1], "/b").await;
+    let delay = AlterConfigOp::Set("0".to_owned());
+    let alterations = vec![ConfigAlteration {
+        resource: ConfigResource::ClusterDefault,
+        ops: vec![("ottla.balancer.repair.delay.ms".to_owned(), delay)],
+    }];
+    (rig.cluster.controller).apply(Command::AlterConfigs {
+        alterations,
+        validate_only: false,
+    });
+    rig.b.set_faults(Faults {
+        hold_syncs: true,
+        ..Faults::default()
+    });
+    rig.cluster.produce_all(shared, "second").await;
+    let is_marked = || rig.record(only).disk_faults.contains_key(&ONE);
+    wait_for("the stall", is_marked).await;
+    assert!(!rig.cluster.handle(1).log_dirs()[1].failed);
+    let reassignments = vec![Reassignment {
+        topic: "only".to_owned(),
+        partition: only.partition,
+        replicas: Some(vec![BrokerId(2), ONE]),
+    }];
+    (rig.cluster.controller).apply(Command::AlterPartitionReassignments {
+        reassignments,
+        allow_replication_factor_change: true,
+    });
+    rig.wait_rebuilt(shared).await;
+    rig.b.set_faults(Faults::default());
 }

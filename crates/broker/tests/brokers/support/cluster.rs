@@ -123,7 +123,8 @@ impl Cluster {
         }
         config.journal.file_bytes = 256 << 10;
         config.server.threads.flush_threads = 4;
-        config.server.threads.io_threads = 2;
+        // A disk that hangs keeps two of them.
+        config.server.threads.io_threads = if self.disks.contains_key(&id) { 4 } else { 2 };
         config.server.replication.replica_lag_time_max_ms = 2_000;
         if let Some(entries) = self.admission_entries_max {
             config.admission_entries_max = entries;
