@@ -1,6 +1,7 @@
 //! The user and the location of one request, for handlers and templates.
 
 use std::{
+    collections::BTreeSet,
     net::IpAddr,
     sync::{Arc, OnceLock},
 };
@@ -45,6 +46,8 @@ pub(crate) struct Context {
     unreachable: OnceLock<Vec<i32>>,
     /// The brokers that described a failed log directory during this request.
     pub(crate) failed_disks: OnceLock<Vec<BrokerId>>,
+    /// The brokers for which `image` has a replica on a full or stalled disk.
+    pub(crate) full_disks: OnceLock<BTreeSet<BrokerId>>,
 }
 
 impl Context {
@@ -62,6 +65,7 @@ impl Context {
             staleness: OnceLock::new(),
             unreachable: OnceLock::new(),
             failed_disks: OnceLock::new(),
+            full_disks: OnceLock::new(),
             console,
             address,
         }

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from faults.operations.steps import Operator
+from features.console.site import Site
 from harness import http, kafka, topics
 from harness.disks import SmallDisk
 from harness.ottla import Launch, OttlaProcesses
@@ -109,6 +110,9 @@ def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) ->
         assert site.read("orders") == written
         until("readiness on one disk", 60, lambda: http.is_ready(cluster.nodes[1].http))
         site.run("cluster health", code=1)
+        page = Site(cluster.nodes[2].http).get("brokers/1", q="orders")
+        assert page.column("Log directory", "#disks") == [str(a), f"{b} failed"]
+        assert page.column("Log directory", "#replicas") == [str(a)] * 6
         cluster.launch[1] = Launch()
         restart(cluster, a, b)
         assert site.read("orders") == written
@@ -167,8 +171,13 @@ def test_a_follower_leaves_its_full_disk(binary: Path, start_cluster: Start, wor
     site.run("topic create orders --replicas 2,1 --replicas 2,1")
     written = site.write("orders", "before")
     assert set(placed(site, "orders").values()) == {a.path, b.path}
+    site.run(f"config set broker/1 cordoned.log.dirs={b.path}")
     a.fill(leave_mib=8)
+    console = Site(cluster.nodes[2].http)
+    until("the console shows the disk", 30, lambda: console.get("brokers/1").texts("#state") != ["up"])
     written |= site.write("orders", "after")
+    until("the follower is out of sync", 60, lambda: console.get("brokers/1", show="out-of-sync").texts("#replicas"))
     site.run("cluster health", code=1)
+    site.run("config unset broker/1 cordoned.log.dirs")
     until("the move", 90, lambda: set(placed(site, "orders").values()) == {b.path})
     assert site.read("orders") == written

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_client::{BrokerId, Health, NodeStatus, Problem, QuorumDescription};
-use ottla_metadata::BrokerRecord;
+use ottla_metadata::{BrokerRecord, DiskFault};
 
 use super::replicas::Status;
 use crate::{context::Context, format::series};
@@ -61,6 +61,12 @@ pub(super) fn nodes_are(role: &str, ids: &[i32], state: &str) -> Option<String> 
 /// Call [`Context::set_unreachable`] first.
 pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
     let is_own = broker.broker_id.get() == cx.console.node_id;
+    let full_disks = cx.full_disks.get_or_init(|| {
+        let image = cx.image();
+        let faults = image.partitions().flat_map(|(_, it)| &it.disk_faults);
+        let full = faults.filter(|(_, fault)| **fault == DiskFault::Full);
+        full.map(|(id, _)| *id).collect()
+    });
     let conditions = [
         (is_own && cx.staleness().is_some(), NodeStatus::Stale),
         (broker.fenced, NodeStatus::Down),
@@ -70,7 +76,10 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
                 || (cx.failed_disks.get()).is_some_and(|ids| ids.contains(&broker.broker_id)),
             NodeStatus::FailedDisk,
         ),
-        (broker.no_space, NodeStatus::FullDisk),
+        (
+            broker.no_space || full_disks.contains(&broker.broker_id),
+            NodeStatus::FullDisk,
+        ),
         (broker.in_controlled_shutdown, NodeStatus::ShuttingDown),
     ];
     let found = conditions.into_iter().find(|(applies, _)| *applies);
