@@ -31,8 +31,8 @@ pub struct BrokerConfig {
     pub(crate) broker_id: BrokerId,
     /// The log directories; at least one.
     pub log_dirs: Vec<LogDirConfig>,
-    /// Configured directories that could not be opened, and were taken out of `log_dirs`.
-    pub(crate) unusable_dirs: Vec<PathBuf>,
+    /// Configured directories that cannot be used, and were taken out of `log_dirs`.
+    pub unusable_dirs: Vec<PathBuf>,
     /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
     pub controllers: Vec<(Option<BrokerId>, String)>,
     /// The security protocols and credentials for connections to other nodes.

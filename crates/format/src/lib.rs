@@ -21,12 +21,13 @@ pub const LEVEL_FILE: &str = "ottla-level";
 
 /// The highest level of the formats below. This binary cannot read a file above it, whatever levels
 /// it claims.
-pub const FORMAT_LEVEL_MAX: Level = Level::V1;
+pub const FORMAT_LEVEL_MAX: Level = Level::V2;
 
 pub const BOOT: Format = Format::new(b"BOOT", Level::V1);
 pub const CLEANER_MARKS: Format = Format::new(b"CLNM", Level::V1);
 pub const GROUP_CHECKPOINT: Format = Format::new(b"GRPC", Level::V1);
 pub const JOURNAL_BLOCK: Format = Format::new(b"JRNL", Level::V1);
+pub const LAYOUT: Format = Format::new(b"LAYT", Level::V2);
 pub const MEMBERS: Format = Format::new(b"MBRS", Level::V1);
 pub const PAGE_LOGS: Format = Format::new(b"PAGE", Level::V1);
 pub const PRODUCERS: Format = Format::new(b"PROD", Level::V1);

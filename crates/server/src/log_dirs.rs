@@ -1,11 +1,21 @@
 //! Checks several log directories against each other, and finds the node's own files among them.
 
-use std::path::{Path, PathBuf};
+mod layout;
 
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use tracing::error;
+
+use ottla_broker::{BrokerConfig, BrokerHandle};
 use ottla_config::ServerConfig;
 use ottla_controller::{STORE_DIRECTORY, has_store};
+use ottla_format::LAYOUT;
 use ottla_storage::DirOwner;
 
+use self::layout::Layout;
 use crate::exit::ExitReason;
 
 /// Points the configuration at the log directory that already holds the controller's store or the
@@ -16,7 +26,9 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
         .statics()
         .value("metadata.log.dir")
         .is_none_or(str::is_empty);
-    let dirs = || config.log_dirs.iter();
+    let layout = Layout::read(&config.log_dirs);
+    let is_mounted = |dir: &&PathBuf| layout.missing_mount(dir).is_none();
+    let dirs = || config.log_dirs.iter().filter(is_mounted);
     let with_store = dirs().filter(|dir| is_default && has_store(&dir.join(STORE_DIRECTORY)));
     let with_store = Vec::from_iter(with_store);
     if let ([first, second, ..], true) = (&with_store[..], config.roles.controller) {
@@ -27,8 +39,25 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
             second.display()
         )));
     }
+    if config.roles.controller && with_store.is_empty() {
+        let lost = match is_default {
+            true => (layout.store.as_ref()).filter(|it| !dirs().any(|dir| resolve(dir) == **it)),
+            false => Some(&config.metadata_log_dir)
+                .filter(|it| !is_mounted(it) && !has_store(&it.join(STORE_DIRECTORY))),
+        };
+        if let Some(lost) = lost {
+            return Err(ExitReason::Start(format!(
+                "the controller's store belongs in {}, which is not mounted or no longer in \
+                 log.dirs: restore that, move {STORE_DIRECTORY} from there to a log directory, or \
+                 set metadata.log.dir to another directory to start with an empty store; nothing \
+                 was changed",
+                lost.display()
+            )));
+        }
+    }
     let with_events = || dirs().find(|dir| dir.join(ottla_events::FILE_NAME).exists());
-    if let Some(home) = with_store.first().copied().or_else(with_events).cloned() {
+    let home = with_store.first().copied().or_else(with_events);
+    if let Some(home) = home.or_else(|| dirs().next()).cloned() {
         if is_default {
             config.metadata_log_dir.clone_from(&home);
         }
@@ -37,22 +66,39 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
     Ok(())
 }
 
+/// Keeps the broker off the directories whose disk is not mounted: its replicas would fill the file
+/// system below, and vanish when the disk returns.
+pub(crate) fn leave_out_unmounted(config: &mut BrokerConfig) {
+    let layout = Layout::read(&config.server.log_dirs);
+    for dir in std::mem::take(&mut config.log_dirs) {
+        if let Some(mount) = layout.missing_mount(&dir.path) {
+            error!(path = %dir.path.display(), mount_point = %mount.display(),
+                "the disk of a log directory is not mounted, starting without it");
+            config.unusable_dirs.push(dir.path);
+        } else {
+            config.log_dirs.push(dir);
+        }
+    }
+}
+
+/// Records what the next start checks, once the cluster has the level for that.
+pub(crate) async fn record_layout(config: Arc<ServerConfig>, broker: BrokerHandle) {
+    let mut images = broker.image_changes();
+    while broker.image().level() < LAYOUT.level {
+        if images.changed().await.is_err() {
+            return;
+        }
+    }
+    let record = move || {
+        let store = &config.metadata_log_dir;
+        let is_inside = config.roles.controller && config.log_dirs.contains(store);
+        Layout::record(&config.log_dirs, is_inside.then(|| resolve(store)));
+    };
+    let _ = tokio::task::spawn_blocking(record).await;
+}
+
 /// Rejects a directory that is named twice or lies inside another, also through a symbolic link.
 fn check_paths(dirs: &[PathBuf]) -> Result<(), ExitReason> {
-    let resolve = |path: &Path| {
-        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let real = |parent: &Path| {
-            Some(
-                parent
-                    .canonicalize()
-                    .ok()?
-                    .join(path.strip_prefix(parent).ok()?),
-            )
-        };
-        path.ancestors()
-            .find_map(real)
-            .unwrap_or_else(|| path.clone())
-    };
     let real = Vec::from_iter(dirs.iter().map(|dir| resolve(dir)));
     for (at, inner) in real.iter().enumerate() {
         let mut others = (0..real.len()).filter(|other| *other != at);
@@ -69,6 +115,17 @@ fn check_paths(dirs: &[PathBuf]) -> Result<(), ExitReason> {
         }
     }
     Ok(())
+}
+
+/// Returns the absolute path, without symbolic links in the part that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let real = |parent: &Path| {
+        let rest = path.strip_prefix(parent).ok()?;
+        Some(parent.canonicalize().ok()?.join(rest))
+    };
+    let found = path.ancestors().find_map(real);
+    found.unwrap_or_else(|| path.clone())
 }
 
 /// Returns why two log directories of one node and cluster id cannot be used together.

@@ -57,17 +57,19 @@ impl Members {
     /// Replaces the members file atomically and durably.
     pub(crate) async fn write(&self, directory: &Path) -> io::Result<()> {
         let (bytes, directory) = (self.encode(), directory.to_owned());
-        let write = move || {
-            fs::create_dir_all(&directory)?;
-            let temporary = directory.join(format!("{FILE}.tmp"));
-            let mut file = File::create(&temporary)?;
-            file.write_all(&bytes)?;
-            file.sync_all()?;
-            fs::rename(temporary, directory.join(FILE))?;
-            File::open(directory)?.sync_all()
-        };
-        tokio::task::spawn_blocking(write).await?
+        tokio::task::spawn_blocking(move || replace_file(&directory, FILE, &bytes)).await?
     }
+}
+
+/// Replaces a file atomically and durably, and creates its directory if needed.
+pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    let temporary = directory.join(format!("{name}.tmp"));
+    let mut file = File::create(&temporary)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(temporary, directory.join(name))?;
+    File::open(directory)?.sync_all()
 }
 
 /// Rewrites the members file whenever the membership has changed and the quorum has a leader.

@@ -265,6 +265,8 @@ impl Node {
         self.state.report(gate.usage());
         let started = Broker::start(config).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
+        let recording = crate::log_dirs::record_layout(Arc::clone(&self.config), broker.handle());
+        (self.tasks).spawn(self.shutdown.clone().run_until_cancelled_owned(recording));
         let (server, security) = (Arc::clone(&self.config), Arc::clone(&self.state.security));
         let following = crate::dynamic_configs::follow(server, security, broker.handle());
         let following = self.shutdown.clone().run_until_cancelled_owned(following);

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -93,6 +94,40 @@ def test_refused_starts(binary: Path, start_cluster: Start, workspace: Path) -> 
     shutil.rmtree(log)
     cluster.restart(1)
     assert site.read("orders") == written
+
+
+def test_the_controllers_store_is_not_dropped_with_its_directory(start_cluster: Start, workspace: Path) -> None:
+    a, b = workspace / "a", workspace / "b"
+    cluster = start_cluster(only={1: log_dirs(a, b)})
+    cluster.stop(1)
+    process, log = cluster.start_with_changes(1, log_dirs(b))
+    try:
+        assert process.wait(30) not in (0, None) and f"the controller's store belongs in {a}" in log.read_text()
+    finally:
+        process.signal(9)
+    (a / "__cluster_metadata").rename(b / "__cluster_metadata")
+    cluster.reconfigure(1, log_dirs(b))
+    cluster.restart(1)
+
+
+@pytest.mark.isolated("mount")
+def test_an_unmounted_disk_counts_as_failed(binary: Path, start_cluster: Start, workspace: Path) -> None:
+    a, disk = workspace / "a", SmallDisk(workspace, "disk", 512)
+    cluster = start_cluster(log_dirs(a, disk.path / "b"), brokers=1)
+    site = Operator(binary, cluster)
+    cluster.stop(1)
+    subprocess.run(["umount", disk.path], check=True)
+    for topic in ("first", "second"):
+        cluster.restart(1)
+        site.run(f"topic create {topic} -p 4")
+        site.write(topic, "kept")
+        site.run("cluster health", code=1)
+        assert not list(disk.path.iterdir())
+        cluster.stop(1)
+    # A replacement needs no confirmation.
+    subprocess.run(["mount", "-t", "tmpfs", "none", disk.path], check=True)
+    cluster.restart(1)
+    site.run("cluster health --wait 60s")
 
 
 def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) -> None:

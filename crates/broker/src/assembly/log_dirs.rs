@@ -24,7 +24,7 @@ use crate::{
 /// Those with an I/O error are left out, unless all have one.
 pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedDir)>, StartError> {
     let mut all: Vec<(LogDir, OpenedDir)> = Vec::new();
-    let count = config.log_dirs.len();
+    let count = config.log_dirs.len() + config.unusable_dirs.len();
     for dir in std::mem::take(&mut config.log_dirs) {
         let opened =
             LogDir::open_one_of(count, &dir.path, config.broker_id, Arc::clone(&dir.files));

@@ -1,0 +1,129 @@
+//! A file in each of several log directories that says what the others were at the last start.
+//!
+//! An unmounted disk looks like a new directory, and a dropped one takes the controller's store
+//! along. Only the remaining directories can tell. The file only prevents mistakes, so one that is
+//! missing or corrupt is ignored.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+};
+
+use tracing::warn;
+
+use ottla_format::LAYOUT;
+
+use super::resolve;
+use crate::members::replace_file;
+
+const FILE: &str = "ottla-layout";
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Layout {
+    /// The mount points of the log directories.
+    mounts: BTreeSet<PathBuf>,
+    /// The log directory with the controller's store.
+    pub(super) store: Option<PathBuf>,
+}
+
+impl Layout {
+    /// Combines what the directories have recorded.
+    pub(super) fn read(dirs: &[PathBuf]) -> Layout {
+        let mut layout = Layout::default();
+        for dir in dirs.iter().filter(|dir| is_used(dir)) {
+            let bytes = fs::read(dir.join(FILE)).unwrap_or_default();
+            for line in LAYOUT.open_text(&bytes).unwrap_or_default().lines() {
+                match line.split_once(' ') {
+                    Some(("mount", path)) => drop(layout.mounts.insert(path.into())),
+                    Some(("store", path)) => layout.store = Some(path.into()),
+                    _ => {}
+                }
+            }
+        }
+        layout
+    }
+
+    /// Returns the mount point that is missing, if `dir` is unused and was on a file system there.
+    pub(super) fn missing_mount(&self, dir: &Path) -> Option<&Path> {
+        let real = resolve(dir);
+        let mut earlier = self.mounts.iter().rev().map(PathBuf::as_path);
+        let earlier = earlier.find(|it| real.starts_with(it))?;
+        let is_mounted = mount_point(&real).is_some_and(|now| now.starts_with(earlier));
+        (!is_mounted && !is_used(dir)).then_some(earlier)
+    }
+
+    /// Writes the present layout to the directories that are in use.
+    pub(super) fn record(dirs: &[PathBuf], store: Option<PathBuf>) {
+        let before = Layout::read(dirs);
+        if dirs.len() == 1 && before == Layout::default() {
+            return;
+        }
+        let mount = |dir: &PathBuf| {
+            let missing = before.missing_mount(dir).map(Path::to_owned);
+            missing.or_else(|| mount_point(&resolve(dir)).map(Path::to_owned))
+        };
+        let mounts = dirs.iter().filter_map(mount).collect();
+        let bytes = Layout { mounts, store }.encode();
+        for dir in dirs.iter().filter(|dir| is_used(dir)) {
+            if fs::read(dir.join(FILE)).ok().as_ref() != Some(&bytes)
+                && let Err(error) = replace_file(dir, FILE, &bytes)
+            {
+                warn!(%error, path = %dir.display(), "record the layout of the log directories");
+            }
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mounts = self.mounts.iter().map(|path| ("mount", path));
+        let lines = mounts.chain(self.store.iter().map(|path| ("store", path)));
+        let lines = lines.map(|(kind, path)| format!("{kind} {}\n", path.display()));
+        LAYOUT.seal(String::from_iter(lines).as_bytes())
+    }
+}
+
+fn is_used(dir: &Path) -> bool {
+    dir.join("meta.properties").exists()
+}
+
+/// Returns where the file system that has, or would get, `path` is mounted, unless that is the root.
+fn mount_point(path: &Path) -> Option<&Path> {
+    let device = |path: &Path| Some(fs::metadata(path).ok()?.dev());
+    path.ancestors().find(|it| {
+        let devices = device(it).zip(it.parent().and_then(device));
+        devices.is_some_and(|(own, outer)| own != outer)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_mount_is_remembered_while_its_directory_is_named() {
+        let root = tempfile::tempdir().unwrap();
+        let [a, disk, new] = ["a", "disk", "new"].map(|name| resolve(&root.path().join(name)));
+        let dirs = [a.clone(), disk.join("ottla"), new.clone()];
+        let (mounts, store) = ([disk.clone()].into(), None);
+        replace_file(&a, "meta.properties", b"").unwrap();
+        replace_file(&a, FILE, &Layout { mounts, store }.encode()).unwrap();
+        for _ in 0..2 {
+            let layout = Layout::read(&dirs);
+            let missing = dirs.each_ref().map(|dir| layout.missing_mount(dir));
+            assert_eq!(missing, [None, Some(&*disk), None]);
+            Layout::record(&dirs, None);
+        }
+        Layout::record(&dirs[..1], None);
+        assert_eq!(Layout::read(&dirs).missing_mount(&dirs[1]), None);
+    }
+
+    #[test]
+    fn golden_layout() {
+        let layout = Layout {
+            mounts: ["/disk1".into(), "/disk2".into()].into(),
+            store: Some("/disk1/ottla".into()),
+        };
+        ottla_golden::check_bytes(ottla_types::Level::V2, FILE, &layout.encode());
+    }
+}
