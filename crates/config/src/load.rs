@@ -357,6 +357,10 @@ controller.listener.names=CONTROLLER
             ("remote.log.storage.system.enable=true", "tiering"),
             ("log.cleanup.policy=purge", "purge"),
             ("log.dirs=,", "a directory"),
+            (
+                "log.dirs=/a,/b\ncordoned.log.dirs=/c",
+                "entries of log.dirs",
+            ),
         ] {
             let error = errors(&load(line, &[], &[])).remove(0);
             assert!(error.reason.contains(word), "{error}");

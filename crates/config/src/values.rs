@@ -7,6 +7,7 @@ use ottla_types::{BrokerId, Levels};
 
 use crate::{
     access::{self, QuotaConfig},
+    dynamic::CORDONED_LOG_DIRS,
     error::{ConfigError, ConfigErrors},
     listeners::Listeners,
     metrics::{MetricsConfig, NamePattern},
@@ -197,6 +198,12 @@ impl Values<'_> {
         let directories: Vec<PathBuf> = split_list(&text).map(PathBuf::from).collect();
         if directories.is_empty() {
             return Err(self.0.error(key, "must name a directory"));
+        }
+        let cordoned = self.text(CORDONED_LOG_DIRS).unwrap_or_default();
+        let is_known = |entry: &str| directories.contains(&PathBuf::from(entry));
+        if cordoned.trim() != "*" && !split_list(&cordoned).all(is_known) {
+            let reason = "must be * or a list of entries of log.dirs";
+            return Err(self.0.error(CORDONED_LOG_DIRS, reason));
         }
         Ok(directories)
     }
