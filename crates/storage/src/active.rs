@@ -4,6 +4,7 @@
 //! new end to readers. The index files are written lazily, because they can be rebuilt.
 
 mod index_files;
+mod preallocation;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use ottla_records::BatchHeader;
 use ottla_types::{Offset, WallClockMs};
 
+use self::preallocation::Preallocation;
 use crate::config::{LogConfig, SEGMENT_BYTES_MAX};
 use crate::dir_state::DirState;
 use crate::error::DiskError;
@@ -67,8 +69,8 @@ pub(crate) struct ActiveSegment {
     offsets_written: usize,
     times_written: usize,
     index_files: [Option<Arc<dyn File>>; 2],
-    /// Whether disk space beyond the written size is preallocated.
-    allocated: bool,
+    /// Set while disk space beyond the written size is preallocated.
+    allocated: Option<Preallocation>,
 }
 
 impl ActiveSegment {
@@ -116,24 +118,26 @@ impl ActiveSegment {
             offsets_written: 0,
             times_written: 0,
             index_files: [None, None],
-            allocated: false,
+            allocated: None,
         }
     }
 
-    /// Preallocates `bytes` of disk space if the file system supports it. The file size does not
-    /// change, so readers never see the unwritten part.
+    /// Preallocates `bytes` of disk space if the file system supports it and the directory's budget
+    /// allows. The file size does not change, so readers never see the unwritten part.
     pub(crate) fn allocate(&mut self, bytes: u64) {
-        if !self.allocated {
+        if self.allocated.is_none()
+            && let Some(charge) = Preallocation::charge(&self.state, bytes)
+        {
             let result = self.segment.file.allocate(bytes);
             if let Err(error) = &result {
                 tracing::debug!(path = %self.path(names::LOG).display(), %error, "preallocate");
             }
-            self.allocated = result.is_ok();
+            self.allocated = result.is_ok().then_some(charge);
         }
     }
 
-    fn release_preallocated(&mut self) {
-        if std::mem::take(&mut self.allocated) {
+    pub(crate) fn release_preallocated(&mut self) {
+        if self.allocated.take().is_some() && !self.state.failed() {
             let result = self.segment.file.set_size(self.end.position);
             // An I/O error takes the log directory offline, so later calls will report it.
             let _ = self

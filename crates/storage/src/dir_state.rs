@@ -80,6 +80,7 @@ pub(crate) struct DirState {
     failed: AtomicBool,
     /// Incremented after a reader has recorded damage on a log.
     pub(crate) damage_reports: AtomicU64,
+    pub(crate) preallocated_bytes: AtomicU64,
     temporary: AtomicU64,
     generations: AtomicU64,
     checkpoints_begun: AtomicU64,
@@ -101,6 +102,7 @@ impl DirState {
             path,
             failed: AtomicBool::new(false),
             damage_reports: AtomicU64::new(0),
+            preallocated_bytes: AtomicU64::new(0),
             temporary: AtomicU64::new(0),
             generations: AtomicU64::new(0),
             checkpoints_begun: AtomicU64::new(0),

@@ -299,11 +299,17 @@ impl Log {
         self.derived.retire();
     }
 
+    /// Frees preallocated space, which nothing would account for once the log is dropped.
+    pub(crate) fn release_preallocated(&mut self) {
+        self.active.release_preallocated();
+    }
+
     /// Closes the log cleanly. Syncs all data, so that the next startup has nothing to replay.
     ///
     /// # Errors
     /// The log cannot be written or synced. The next startup runs recovery.
     pub fn close(mut self) -> Result<(), LogError> {
+        self.release_preallocated();
         self.sync_files()?;
         // A compaction pass in flight must not write after the clean-shutdown marker.
         self.retire();

@@ -294,7 +294,8 @@ impl LogDir {
     }
 
     /// Releases the log of a partition that is leaving this broker. Call [`LogDir::dispose`] next.
-    pub fn release_log(&self, log: Log) {
+    pub fn release_log(&self, mut log: Log) {
+        log.release_preallocated();
         log.retire();
         // Record the final offsets, which are saved with the log if it becomes a stray partition.
         let key = (log.topic().to_owned(), log.id().partition);

@@ -66,6 +66,18 @@ fn segment_is_preallocated_on_first_append_and_trimmed_on_roll() {
     drop(dir);
     let (_dir, log) = open(root.path(), true);
     assert_eq!(log.log_end_offset(), end, "no zeros are taken for records");
+    assert!(segments(&log)[1].1 < SEGMENT_BYTES);
+}
+
+#[test]
+fn a_released_log_keeps_no_preallocated_space() {
+    let root = tempfile::tempdir().unwrap();
+    let (dir, mut log) = open(root.path(), true);
+    log.append_as_leader(batch("first", 1), epoch(0), NOW)
+        .unwrap();
+    let segment = log.path().join("00000000000000000000.log");
+    dir.release_log(log);
+    assert!(std::fs::metadata(segment).unwrap().blocks() * 512 < SEGMENT_BYTES);
 }
 
 #[test]
