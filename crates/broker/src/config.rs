@@ -33,6 +33,8 @@ pub struct BrokerConfig {
     pub log_dirs: Vec<LogDirConfig>,
     /// Configured directories that cannot be used, and were taken out of `log_dirs`.
     pub unusable_dirs: Vec<PathBuf>,
+    /// The most segments of a log that changes disks. Its shard waits while they are opened again.
+    pub moved_segments_max: usize,
     /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
     pub controllers: Vec<(Option<BrokerId>, String)>,
     /// The security protocols and credentials for connections to other nodes.
@@ -76,6 +78,7 @@ impl BrokerConfig {
             broker_id: server.node_id,
             log_dirs: server.log_dirs.iter().map(log_dir).collect(),
             unusable_dirs: Vec::new(),
+            moved_segments_max: 4_000,
             controllers: Vec::new(),
             connectors: ottla_link::Connectors::default(),
             events: ottla_events::Events::default(),

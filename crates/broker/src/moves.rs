@@ -15,7 +15,7 @@ use std::{
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
-use ottla_storage::{LogCopy, LogDirError};
+use ottla_storage::{LogCopy, LogDirError, LogReader};
 use ottla_types::{MonotonicMs, PartitionId};
 
 use self::{leftovers::Leftover, progress::Progress};
@@ -183,8 +183,11 @@ impl Mover {
             let (target, view) = (&self.disks[wish.target], handle.view.load());
             let missing_bytes = view.size_bytes.saturating_sub(wish.size_bytes);
             let (storage, running) = (&shared.config.server.storage, self.running.get(id));
+            let segments = view.reader.as_ref().map_or(0, LogReader::segment_count);
             let reason = if target.log_dir.failed() || view.failed {
                 "a log directory has failed"
+            } else if segments > shared.config.moved_segments_max {
+                "the log has too many segments"
             } else if !target.has_room_for(missing_bytes, storage.produce_free_bytes_min) {
                 "the replica does not fit on the target"
             } else if is_cordoned(&shared.config, &image, target.log_dir.path()) {

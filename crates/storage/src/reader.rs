@@ -207,6 +207,10 @@ impl LogReader {
             .sum()
     }
 
+    pub fn segment_count(&self) -> usize {
+        self.shared.snapshot.load().segments.len()
+    }
+
     /// Returns the log generation, which increases with every truncation.
     pub fn generation(&self) -> u64 {
         self.shared.snapshot.load().generation

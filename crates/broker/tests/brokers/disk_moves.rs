@@ -202,3 +202,16 @@ async fn reassigned_replicas_go_to_the_disk_with_most_space() {
         assert_eq!(rig.path_of(id).as_deref(), Some("/b"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_with_too_many_segments_is_not_moved() {
+    let rig = Rig::start().await;
+    let (id, broker) = (rig.create("many", &[1], "/a").await, rig.cluster.handle(1));
+    for _ in 0..101 {
+        rig.cluster.produce_all(id, &"x".repeat(1_500)).await;
+    }
+    broker.move_replica("many", 0, "/b").unwrap();
+    let has_ended = || broker.replica_location(id).is_some_and(|it| it.1.is_none());
+    wait_for("the end of the move", has_ended).await;
+    assert_eq!(rig.path_of(id).as_deref(), Some("/a"));
+}

@@ -121,6 +121,7 @@ impl Cluster {
             config.log_dirs = disks.iter().map(log_dir).collect();
             config.server.threads.shards = 1;
         }
+        config.moved_segments_max = 100;
         config.journal.file_bytes = 256 << 10;
         config.server.threads.flush_threads = 4;
         // A disk that hangs keeps two of them.
