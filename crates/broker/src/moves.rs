@@ -127,6 +127,14 @@ impl Mover {
             (self.leftovers).extend(copy.map(|it| ((id, target.number), Leftover::ended(it))));
         }
         leftovers::sweep(&mut self.leftovers, &self.shared, &self.disks).await;
+        for disk in self.disks.iter() {
+            let incoming = wanted.iter().filter(|(_, it)| it.1.target == disk.number);
+            if (disk.log_dir).set_moving_in(incoming.map(|(id, _)| *id).collect()) {
+                let log_dir = Arc::clone(&disk.log_dir);
+                // An error only leaves the gauge behind.
+                disk.io_pool.submit(move || drop(log_dir.recount_strays()));
+            }
+        }
         for (id, (handle, wish)) in &wanted {
             if !self.running.contains_key(id) {
                 let target = Arc::clone(&self.disks[wish.target]);

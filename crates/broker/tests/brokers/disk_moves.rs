@@ -80,6 +80,7 @@ async fn a_throttled_move_is_listed_survives_a_restart_and_ends_with_its_reason(
             .and_then(|it| it.1)
     };
     wait_for("the first bytes", || has_path(&rig.b, "-future/")).await;
+    assert_eq!(rig.cluster.handle(1).list_strays().await.unwrap(), []);
     let listed = future(&rig, resumed).unwrap();
     assert_eq!((listed.log_dir, listed.offset_lag), (1, 1));
     let (a, b) = (rig.a.clone(), rig.b.clone());
@@ -171,6 +172,9 @@ async fn s20_a_copy_is_kept_while_its_source_is_absent() {
     })
     .await;
     assert!(has_copy("only"));
+    let strays = rig.cluster.handle(1).list_strays().await.unwrap();
+    let listed = Vec::from_iter(strays.iter().map(|it| it.topic_id));
+    assert_eq!(listed, [Some(only.topic_id)]);
     configure(&rig, RATE, "1000000").await;
     rig.restart(&[("/a", &a), ("/b", &b)]).await;
     wait_for("the move", || rig.path_of(only).as_deref() == Some("/b")).await;

@@ -1,11 +1,13 @@
 //! Stray partitions: logs that are neither assigned to this broker nor known to be deleted. They are
-//! kept as `<topic>-<partition>.<id>-stray`, as in Kafka.
+//! kept as `<topic>-<partition>.<id>-stray`, as in Kafka. The copy of a move that has stopped counts
+//! as one too, until the broker removes it (ADR 47).
 //!
 //! # Invariants
 //! * Only [`LogDir::purge_strays`] deletes a stray (S-20).
 //! * After a crash during an import the records are in the stray or in the partition, and the
 //!   import can be repeated.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -29,7 +31,7 @@ const MARKS: &str = "ottla-stray";
 /// A partition directory that is neither assigned to this broker nor known to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stray {
-    /// The id in the directory's name.
+    /// The id in the directory's name, or one that is derived from it.
     pub id: Uuid,
     pub directory: String,
     pub topic: String,
@@ -52,6 +54,8 @@ pub(super) struct Strays {
     count: AtomicUsize,
     /// Held while strays are counted, created, imported or renamed for a purge.
     pub(super) changing: Mutex<()>,
+    /// The partitions whose copies are being filled.
+    moving_in: Mutex<BTreeSet<PartitionId>>,
 }
 
 /// What a directory needs to become a partition again, after it has left the checkpoint files.
@@ -103,6 +107,13 @@ impl LogDir {
     /// Returns the cached number of stray partitions, without disk access.
     pub fn stray_count(&self) -> usize {
         self.strays.count.load(Ordering::Relaxed)
+    }
+
+    /// Sets the partitions whose copies are no strays, without disk access. Returns whether they
+    /// have changed.
+    pub fn set_moving_in(&self, ids: BTreeSet<PartitionId>) -> bool {
+        let mut moving_in = self.strays.moving_in.lock();
+        std::mem::replace(&mut *moving_in, ids) != *moving_in
     }
 
     /// Counts the strays on disk, which an operator may have moved by hand.
@@ -345,13 +356,24 @@ impl LogDir {
         let entries =
             check_partition_read("list", self.path(), self.state.files.list(self.path()))?;
         let directories = entries.iter().filter(|entry| entry.is_directory);
+        let (moving_in, salt) = (self.strays.moving_in.lock().clone(), self.directory_id());
         let strays: Vec<Stray> = directories
             .filter_map(|entry| {
-                let (topic, partition, id) = names::parse_stray_dir(&entry.name)?;
+                let copy = names::parse_future_dir(&entry.name);
+                let copy = copy.filter(|(_, id)| !moving_in.contains(id));
+                let (topic, partition, id) = match copy {
+                    Some((topic, id)) => {
+                        let unique = id.topic_id.uuid().as_u128() ^ salt.as_u128();
+                        let unique = unique ^ (u128::from(id.partition.get().unsigned_abs()) << 96);
+                        (topic, id.partition, Uuid::from_u128(unique))
+                    }
+                    None => names::parse_stray_dir(&entry.name)?,
+                };
                 Some(Stray {
                     id,
                     directory: entry.name.clone(),
                     topic: topic.to_owned(),
+                    topic_id: copy.map(|(_, id)| id.topic_id),
                     partition,
                     ..Stray::default()
                 })
@@ -373,7 +395,7 @@ impl LogDir {
 
     fn describe(&self, stray: &mut Stray) -> Result<(), DiskError> {
         let (files, dir) = (&*self.state.files, self.path().join(&stray.directory));
-        stray.topic_id = self.topic_id_in(&dir)?;
+        stray.topic_id = self.topic_id_in(&dir)?.or(stray.topic_id);
         if let Some(marks) = self.stray_marks(&dir)? {
             (stray.topic, stray.log_start_offset) = (marks.topic, marks.log_start_offset);
         }

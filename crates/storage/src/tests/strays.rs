@@ -231,3 +231,22 @@ fn p39_a_retained_log_that_lost_a_segment_is_not_restored() {
     assert!(!dir.has_partition(TOPIC, id()).unwrap());
     assert_eq!(dir.stray_count(), 1);
 }
+
+#[test]
+fn the_copy_of_a_stopped_move_can_be_imported_or_purged() {
+    let mut rig = TestLog::new(config());
+    fill(&mut rig, 30);
+    let target = open(&MemFiles::with_seed(2));
+    for id in [id(), new_id()] {
+        let mut copy = target.begin_copy(TOPIC, id);
+        copy.step(&rig.log.reader(), u64::MAX).unwrap();
+    }
+    let strays = target.list_strays().unwrap();
+    assert_eq!(strays[0].log_end_offset, offset(60));
+    target.purge_strays(&[strays[0].id]).unwrap();
+    target.import_stray(strays[1].id, TOPIC, new_id()).unwrap();
+    let (log, _) = target.open_log(TOPIC, new_id(), config(), NOW).unwrap();
+    assert_eq!(read_all(&log).unwrap(), rig.contents());
+    assert_eq!(log.epochs().entries(), rig.log.epochs().entries());
+    assert_eq!(target.recount_strays().unwrap(), 0);
+}
