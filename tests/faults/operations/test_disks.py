@@ -56,6 +56,7 @@ def test_directories_are_added_reordered_emptied_and_removed(
     site.run("topic delete-records -y orders --before-offset 3")
     assert "LOG_DIR_NOT_FOUND" in site.run(f"cluster move-replica orders:0 --broker 1 --to {b}/", code=1)
     site.run(f"cluster move-replica orders:0 orders:1 orders:2 orders:3 --broker 1 --to {a} --wait")
+    assert f"move a replica of broker 1: orders-3 to {a}" in cluster.log_path(1).read_text()
     cluster.kill(1)
     cluster.reconfigure(1, log_dirs(a))
     cluster.restart(1)

@@ -14,15 +14,20 @@ use ottla_wire::{
     },
 };
 
-use crate::denied::Deny;
+use crate::{audit::audit, denied::Deny};
 
 pub(crate) async fn handle(
     cx: &RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     respond(&request, |topic, partition, path| {
+        let broker = cx.broker().broker_id();
+        let change = format!("move a replica of broker {broker}: {topic}-{partition} to {path}");
+        let entry = audit(cx, change);
         let started = cx.broker().move_replica(topic, partition, path);
-        started.map_or_else(error_code::move_replica, |()| ErrorCode::None)
+        let error = started.err().map(error_code::move_replica);
+        entry.finish(error);
+        error.unwrap_or(ErrorCode::None)
     })
 }
 
