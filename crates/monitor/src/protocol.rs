@@ -118,6 +118,7 @@ impl Report {
             records_in: it.records_in,
             bytes_in: it.bytes_in,
             bytes_out: it.bytes_out,
+            follower_bytes_out: it.follower_bytes_out,
         };
         let report = proto::Report {
             backlogs: map(self.backlogs, |it| proto::Backlog {
@@ -153,6 +154,7 @@ impl Report {
                 records_in: it.records_in,
                 bytes_in: it.bytes_in,
                 bytes_out: it.bytes_out,
+                follower_bytes_out: it.follower_bytes_out,
             })
         };
         let watermarks = report.watermarks.into_iter().map(|it| {
@@ -266,6 +268,7 @@ mod tests {
             records_in: 3.0,
             bytes_in: 4.0,
             bytes_out: 5.0,
+            follower_bytes_out: 6.0,
         };
         // An unknown value must not turn into zero, nor zero into unknown.
         let partition = |known: bool| PartitionLag {

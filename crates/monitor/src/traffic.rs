@@ -10,17 +10,17 @@ const HISTORY_MS: i64 = 15 * 60 * 1000;
 /// The age at which every broker is assumed to have taken a sample, despite clock skew.
 const SETTLED_MS: i64 = 500;
 
-/// The counters of records in, bytes in and bytes out, and their rates since the reading before.
+/// The counters in the order of [`Rates`], and their rates since the reading before.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Meter {
-    counts: [u64; 3],
+    counts: [u64; 4],
     pub(crate) rates: Rates,
 }
 
 impl Meter {
     /// Returns the meter after another reading. A counter that went down has restarted from zero.
-    pub(crate) fn advance(self, counts: [u64; 3], elapsed: Duration) -> Meter {
-        let [records_in, bytes_in, bytes_out] = std::array::from_fn(|index| {
+    pub(crate) fn advance(self, counts: [u64; 4], elapsed: Duration) -> Meter {
+        let [records_in, bytes_in, bytes_out, follower_bytes_out] = std::array::from_fn(|index| {
             let increase = counts[index].checked_sub(self.counts[index]);
             increase.unwrap_or(counts[index]) as f64 / elapsed.as_secs_f64().max(0.001)
         });
@@ -30,6 +30,7 @@ impl Meter {
                 records_in,
                 bytes_in,
                 bytes_out,
+                follower_bytes_out,
             },
         }
     }
@@ -97,8 +98,8 @@ mod tests {
     fn a_recreated_topic_counts_from_zero() {
         let elapsed = Duration::from_secs(2);
         let meter = Meter::default()
-            .advance([10, 100, 0], elapsed)
-            .advance([30, 8, 0], elapsed);
+            .advance([10, 100, 0, 0], elapsed)
+            .advance([30, 8, 0, 0], elapsed);
         assert_eq!((meter.rates.records_in, meter.rates.bytes_in), (10.0, 4.0));
     }
 

@@ -12,6 +12,8 @@ pub struct Rates {
     pub bytes_in: f64,
     /// Bytes consumed per second, as stored.
     pub bytes_out: f64,
+    /// The part of `bytes_out` that followers served. It is not measured for topics.
+    pub follower_bytes_out: f64,
 }
 
 impl AddAssign for Rates {
@@ -19,6 +21,7 @@ impl AddAssign for Rates {
         self.records_in += other.records_in;
         self.bytes_in += other.bytes_in;
         self.bytes_out += other.bytes_out;
+        self.follower_bytes_out += other.follower_bytes_out;
     }
 }
 

@@ -1,11 +1,13 @@
 """When a leader redirects a Fetch request, and when a follower sends it back."""
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
 import pytest
 from confluent_kafka.admin import NewTopic
 
+from features.console.site import Site
 from features.racks.layout import RACKS, SELECTOR, connect, metric
 from harness import requests, topics
 from harness.batches import valid_batch
@@ -59,6 +61,18 @@ def test_the_leader_redirects_to_a_replica_in_the_rack(start_cluster: Callable[.
         for epoch in (1, 2):
             again = client.succeed("Fetch", 12, **session, SessionEpoch=epoch)
             assert requests.only_partition(again)["PreferredReadReplica"] == 2
+
+
+def test_the_console_shows_what_a_follower_serves(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start(start_cluster, SELECTOR)
+    site = Site(cluster.nodes[1].http)
+
+    def is_shown() -> bool:
+        fetch(cluster, 2)
+        (text,) = site.get("brokers/2").texts("#consumed")
+        return re.fullmatch(r"([1-9].*), of which \1 served as a follower", text) is not None
+
+    until("the traffic", 30, is_shown, poll_s=0.2)
 
 
 def test_without_a_selector_the_leader_serves_every_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:

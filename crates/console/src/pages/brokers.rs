@@ -157,6 +157,10 @@ impl Broker {
     fn bytes_out(&self) -> Option<f64> {
         self.rates.map(|rates| rates.bytes_out)
     }
+
+    fn follower_bytes_out(&self) -> Option<f64> {
+        self.rates.map(|rates| rates.follower_bytes_out)
+    }
 }
 
 fn roles(quorum: &QuorumDescription, id: BrokerId) -> &'static str {

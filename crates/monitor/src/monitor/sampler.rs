@@ -35,7 +35,12 @@ impl Monitor {
             let counters = self.broker.metrics().values();
             let elapsed = mem::replace(&mut sampled_at, Instant::now()).elapsed();
             meter = meter.advance(
-                [counters.messages_in, counters.bytes_in, counters.bytes_out],
+                [
+                    counters.messages_in,
+                    counters.bytes_in,
+                    counters.bytes_out,
+                    counters.follower_bytes_out,
+                ],
                 elapsed,
             );
             let mut history = self.state.throughput.lock();
@@ -64,7 +69,12 @@ impl Monitor {
             .into_iter()
             .map(|(name, counters)| {
                 let meter = meters.get(&name).copied().unwrap_or_default();
-                let counts = [counters.messages_in, counters.bytes_in, counters.bytes_out];
+                let counts = [
+                    counters.messages_in,
+                    counters.bytes_in,
+                    counters.bytes_out,
+                    0,
+                ];
                 (name, meter.advance(counts, elapsed))
             });
         *meters = advanced.collect();
