@@ -116,18 +116,25 @@ def test_an_unmounted_disk_counts_as_failed(binary: Path, start_cluster: Start, 
     a, disk = workspace / "a", SmallDisk(workspace, "disk", 512)
     cluster = start_cluster(log_dirs(a, disk.path / "b"), brokers=1)
     site = Operator(binary, cluster)
+    site.run(f"config set broker/1 cordoned.log.dirs={a}")
+    site.run("topic create hidden")
+    site.write("hidden", "kept")
+    site.run("config unset broker/1 cordoned.log.dirs")
     cluster.stop(1)
     subprocess.run(["umount", disk.path], check=True)
     for topic in ("first", "second"):
         cluster.restart(1)
         site.run(f"topic create {topic} -p 4")
         site.write(topic, "kept")
-        site.run("cluster health", code=1)
+        page = Site(cluster.nodes[1].http).get("brokers/1")
+        assert page.column("Log directory", "#disks") == [str(a), f"{disk.path / 'b'} failed"]
         assert not list(disk.path.iterdir())
         cluster.stop(1)
+    assert "its log is in a log directory that is absent" in cluster.log_path(1).read_text()
     # A replacement needs no confirmation.
     subprocess.run(["mount", "-t", "tmpfs", "none", disk.path], check=True)
     cluster.restart(1)
+    site.run("topic delete hidden --yes")
     site.run("cluster health --wait 60s")
 
 

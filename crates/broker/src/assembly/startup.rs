@@ -201,8 +201,12 @@ impl Parts {
             let awaits_import = has_strays && record.imported_from.is_some();
             // The log of an offline replica may be intact on a disk that is absent.
             let is_awaited = awaits_import || record.is_offline_on(broker_id);
+            let topic = image.topic_name(id.topic_id).unwrap_or_default();
+            if record.is_offline_on(broker_id) && record.leader.is_none() && !found.contains(&id) {
+                error!(%topic, partition = %id.partition,
+                    "partition has no leader, and its log is in a log directory that is absent or has failed");
+            }
             if is_electable && !found.contains(&id) && !is_awaited {
-                let topic = image.topic_name(id.topic_id).unwrap_or_default();
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
                 // Without that proof, the log may never have been created.
