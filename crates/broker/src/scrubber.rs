@@ -15,7 +15,7 @@ use std::{
 
 use tracing::{info, warn};
 
-use ottla_storage::LogScrub;
+use ottla_storage::{LogReader, LogScrub};
 use ottla_types::{MonotonicMs, WallClockMs};
 
 use crate::{handle::Shared, scrub_status::DamagedReplica, view::PartitionHandle};
@@ -24,6 +24,8 @@ use crate::{handle::Shared, scrub_status::DamagedReplica, view::PartitionHandle}
 const JOB_BYTES: usize = 1 << 20;
 /// Interval between checks for logs to scrub while the broker has none.
 const IDLE_INTERVAL_MS: u64 = 10_000;
+/// Interval between checks for deleted files during a pause.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 /// Percentage of the scrub period within which a periodic pass aims to finish.
 const TARGET_PERCENT: u64 = 90;
 
@@ -100,11 +102,16 @@ async fn pass(shared: &Shared, requested: bool) {
 }
 
 async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &Pace) -> io::Result<()> {
-    let view = log.view.load();
-    let Some(reader) = view.reader.as_ref().filter(|_| !view.is_unwritten) else {
-        return Ok(());
+    let (mut scrub, generation) = {
+        let view = log.view.load();
+        let Some(reader) = view.reader.as_ref().filter(|_| !view.is_unwritten) else {
+            return Ok(());
+        };
+        (reader.scrub(view.flushed_offset), reader.generation())
     };
-    let mut scrub = reader.scrub(view.flushed_offset);
+    // A log that was deleted, moved or truncated has no reader, or one of another generation.
+    let is_same_log =
+        || log.view.load().reader.as_ref().map(LogReader::generation) == Some(generation);
     let buffer_bytes = shared.config.scrub_buffer_bytes.max(1);
     loop {
         let job = shared
@@ -124,13 +131,21 @@ async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &Pace) -> io::R
             status.read_bytes += read;
             status.found.extend(found);
         }
-        if read > 0 {
-            shared
-                .clock
-                .sleep(pace.pause(read, shared.clock.now()))
-                .await;
+        let mut pause = pace.pause(read, shared.clock.now());
+        // A pause can take days, and must not keep the space of deleted files from being freed.
+        while !is_done && !pause.is_zero() && is_same_log() {
+            if scrub.is_outdated() {
+                let job = shared.io_pool.run(move || (scrub.refresh(), scrub).1);
+                scrub = job.await.ok_or(io::ErrorKind::Interrupted)?;
+            }
+            shared.clock.sleep(pause.min(RELEASE_INTERVAL)).await;
+            pause = pause.saturating_sub(RELEASE_INTERVAL);
         }
-        if is_done {
+        if is_done || !is_same_log() {
+            shared.io_pool.submit(move || drop(scrub));
+            if !pause.is_zero() {
+                shared.clock.sleep(pause).await;
+            }
             return Ok(());
         }
     }

@@ -224,3 +224,25 @@ def test_a_follower_leaves_its_full_disk(binary: Path, start_cluster: Start, wor
     site.run("config unset broker/1 cordoned.log.dirs")
     until("the move", 90, lambda: set(placed(site, "orders").values()) == {b.path})
     assert site.read("orders") == written
+
+
+def test_a_paused_scrub_keeps_no_deleted_file_open(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster({"ottla.scrub.period.ms": "604800000", "log.segment.delete.delay.ms": "0"}, brokers=1)
+    site = Operator(binary, cluster)
+    site.run("topic create orders -p 1 --config segment.bytes=2000000")
+    site.write("orders", "x" * 10_000, count=500)
+    cluster.stop(1)
+    cluster.restart(1)
+
+    def held() -> list[str]:
+        listing = subprocess.getoutput(f"ls -l /proc/{cluster.process(1).pid}/fd")
+        return [line for line in listing.splitlines() if "/orders-0" in line]
+
+    def has_segment(line: str) -> bool:
+        return f"/{0:020}.log" in line
+
+    until("the scrub begins", 60, lambda: sum(map(has_segment, held())) == 2)
+    site.run("topic delete-records -y orders --before-offset 450")
+    until("the first segment is closed", 60, lambda: not any(map(has_segment, held())))
+    site.run("topic delete -y orders")
+    until("the log is closed", 60, lambda: not held())

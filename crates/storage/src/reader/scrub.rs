@@ -153,6 +153,30 @@ impl LogScrub {
         }
     }
 
+    /// Returns whether the log's segments have changed since the last [`LogScrub::refresh`].
+    pub fn is_outdated(&self) -> bool {
+        !Arc::ptr_eq(&self.reader.shared.snapshot.load(), &self.snapshot)
+    }
+
+    /// Lets go of the segments that were deleted, which may block while their space is freed.
+    pub fn refresh(&mut self) {
+        let (before, current) = (&self.snapshot, self.reader.shared.snapshot.load_full());
+        if current.generation != before.generation {
+            return;
+        }
+        let opened = (self.next.checked_sub(1)).and_then(|at| before.segments.get(at));
+        if opened.is_none_or(|it| current.segment_in(it.base_offset, &it.file).is_none()) {
+            self.open = None;
+        }
+        let next = before.segments.get(self.next).map(|it| it.base_offset);
+        let open = self.open.as_ref().map(|it| it.base_offset);
+        self.next = current.segments.partition_point(|it| match open {
+            Some(open) => it.base_offset <= open,
+            None => next.is_none_or(|next| it.base_offset < next),
+        });
+        self.snapshot = current;
+    }
+
     /// Returns the corruption that ended the scrub, even if the log has been repaired since.
     pub fn damage(&self) -> Option<Damage> {
         self.damage

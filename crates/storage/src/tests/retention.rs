@@ -368,6 +368,21 @@ fn p28_scrub_ignores_only_batches_entirely_below_the_log_start() {
 }
 
 #[test]
+fn p28_a_refreshed_scrub_reads_every_byte_once() {
+    let mut rig = TestLog::new(config());
+    let all = fill(&mut rig, 50);
+    rig.flush();
+    let (mut scrub, mut total) = (rig.log.reader().scrub(rig.log.log_end_offset()), 0);
+    while let Some(read) = scrub.step(&mut [0; 300]).unwrap() {
+        total += read;
+        let later = batch_at(NOW.0, &"x".repeat(300), 1);
+        rig.log.append_as_leader(later, epoch(99), NOW).unwrap();
+        scrub.refresh();
+    }
+    assert_eq!(total, all.iter().map(Bytes::len).sum::<usize>());
+}
+
+#[test]
 fn x20_a_log_over_its_share_of_segments_rolls_only_by_size() {
     for (is_held, rolls) in [(false, true), (true, false)] {
         let mut rig = TestLog::new(crate::LogConfig {
