@@ -60,7 +60,7 @@ pub(crate) type FileSystemSync = Box<dyn Fn() -> io::Result<()>>;
 /// A guard that holds a file lock until it is dropped.
 pub trait Lock: Send + Sync + fmt::Debug {
     /// Returns whether the path of the file's directory now leads elsewhere or nowhere, as after a
-    /// move or an unmount.
+    /// move or an unmount, or the directory has lost its `meta.properties`.
     fn is_displaced(&self) -> bool {
         false
     }

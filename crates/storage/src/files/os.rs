@@ -16,6 +16,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, getrlimit};
 
 use super::{Access, DiskSpace, Entry, File, Files, Lock, PAGE_BYTES, uncached::Uncached};
+use crate::meta::META;
 use crate::nonblocking::may_wait;
 
 /// Number of log directories that this process has locked. They share its limit on open files.
@@ -42,7 +43,7 @@ fn identity(dir: &Path) -> io::Result<(u64, u64)> {
 
 impl Lock for OsLock {
     fn is_displaced(&self) -> bool {
-        match identity(&self.dir) {
+        match identity(&self.dir.join(META)).and_then(|_| identity(&self.dir)) {
             Ok(found) => found != self.identity,
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         }

@@ -19,13 +19,13 @@ use crate::files::read_small_file;
 use crate::meta::{self, MetaProperties};
 
 impl LogDir {
-    /// Takes the directory offline if it was moved or unmounted. Open files would keep working, but
-    /// new ones would be created at the old path, where no later startup looks for them.
+    /// Takes the directory offline if it was moved, emptied or unmounted. Open files would keep
+    /// working, but new ones would be created where no later startup looks for them.
     pub(super) fn ensure_in_place(&self) -> Result<(), DiskError> {
         if !self.lock.is_displaced() {
             return Ok(());
         }
-        let error = io::Error::other("the directory was moved, replaced or unmounted");
+        let error = io::Error::other("the directory was moved, replaced, emptied or unmounted");
         self.state.check_write("open", self.path(), Err(error))
     }
 
@@ -191,5 +191,22 @@ fn write_boot(state: &DirState) -> Result<(), DiskError> {
             state.replace_file(&state.path.join(meta::BOOT), &meta::encode_boot(&boot_id))
         }
         None => state.remove_file(&state.path.join(meta::BOOT)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::OsFiles;
+
+    #[test]
+    fn a_directory_that_is_emptied_while_in_use_fails() {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, _) = LogDir::open(root.path(), BrokerId(1), Arc::new(OsFiles)).unwrap();
+        dir.space().unwrap();
+        std::fs::remove_file(root.path().join(meta::META)).unwrap();
+        assert!(dir.space().is_err() && dir.failed());
     }
 }
