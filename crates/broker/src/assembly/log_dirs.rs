@@ -6,7 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use ottla_metadata::Image;
 use ottla_storage::{Disposal, LogDir, LogDirError, OpenedDir};
@@ -26,6 +26,10 @@ pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedD
     let mut all: Vec<(LogDir, OpenedDir)> = Vec::new();
     let count = config.log_dirs.len() + config.unusable_dirs.len();
     for dir in std::mem::take(&mut config.log_dirs) {
+        if count > 1 {
+            // A disk that hangs stops the start here.
+            info!(path = %dir.path.display(), "opening log directory");
+        }
         let opened =
             LogDir::open_one_of(count, &dir.path, config.broker_id, Arc::clone(&dir.files));
         let (mut log_dir, opened) = match opened {
