@@ -45,7 +45,12 @@ impl AppendTimes {
         self.marks.push_back((from, now));
     }
 
-    /// Returns the append time of the record at `offset`, rounded down.
+    /// Returns whether the append time of `offset` has been dropped.
+    pub(crate) fn has_forgotten(&self, offset: Offset) -> bool {
+        self.marks.front().is_none_or(|(from, _)| offset < *from)
+    }
+
+    /// Returns the append time of the record at `offset`, rounded down unless it has been dropped.
     pub(crate) fn appended_at(&self, offset: Offset) -> MonotonicMs {
         let after = self.marks.partition_point(|(from, _)| *from <= offset);
         let mark = after.checked_sub(1).and_then(|index| self.marks.get(index));

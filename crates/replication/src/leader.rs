@@ -127,6 +127,12 @@ impl Leader {
         self.isr.maximal().collect()
     }
 
+    /// Returns whether the high watermark waits for a follower, which is in the ISR or about to join.
+    pub fn waits_for(&self, now: MonotonicMs, broker: BrokerId) -> bool {
+        let follower = self.followers.get(&broker);
+        self.isr.in_maximal(broker) || follower.is_some_and(|it| self.is_joining(now, broker, it))
+    }
+
     pub fn replicas(&self) -> &[BrokerId] {
         &self.replicas
     }
@@ -402,7 +408,10 @@ impl Leader {
     /// Returns whether a follower outside the ISR is eligible and so nearly caught up that the high
     /// watermark should wait for it.
     fn is_joining(&self, now: MonotonicMs, broker: BrokerId, follower: &Follower) -> bool {
+        // Records from before this epoch, or before the replica was added, may have any age.
+        let is_dated = |at| at >= self.epoch_start_offset && !self.append_times.has_forgotten(at);
         !self.isr.in_maximal(broker)
+            && self.stored(broker).is_some_and(is_dated)
             && self.may_join(broker, follower)
             && self.unconfirmed_ms(now, broker) <= NEARLY_CAUGHT_UP_MS
     }

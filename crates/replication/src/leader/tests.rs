@@ -1,6 +1,7 @@
 //! Unit tests for individual leader rules. `tests/model.rs` tests them together under faults.
 
 mod idle;
+mod joining;
 
 use super::*;
 
@@ -391,40 +392,6 @@ fn a_follower_joins_only_under_its_registered_broker_epoch() {
         .clone()
         .on_report(MonotonicMs(0), other_epoch, &mut Vec::new());
     assert_eq!(late, Err(ReportRejected::WrongEpoch), "R-11");
-}
-
-fn nearly_caught_up() -> Fixture {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
-    f.log(10, 10);
-    f.report(report(B2, 10, 10));
-    f.log(20, 20);
-    assert_eq!(
-        proposed(&f.report(report(B3, 8, 8))),
-        None,
-        "R-13: below the high watermark"
-    );
-    f.report(report(B2, 20, 20));
-    assert_eq!(
-        f.leader.high_watermark(),
-        o(10),
-        "broker 3 can reach it and join"
-    );
-    f
-}
-
-#[test]
-fn a_nearly_caught_up_follower_can_join() {
-    let mut f = nearly_caught_up();
-    assert_eq!(
-        proposed(&f.report(report(B3, 12, 12))),
-        Some(vec![ME, B2, B3])
-    );
-}
-
-#[test]
-fn a_stuck_follower_delays_the_high_watermark_only_briefly() {
-    let mut f = nearly_caught_up();
-    assert!(f.tick(400).contains(&Effect::HighWatermark(o(20))));
 }
 
 /// Returns the report of a caught-up follower with the given log start offset.
