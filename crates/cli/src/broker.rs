@@ -19,7 +19,7 @@ Examples:
   ottla broker decommission 4 --cancel
   ottla broker maintenance 2 on
 
-`ottla cluster describe` lists the brokers, and `ottla cluster balance --dry-run` shows their state.";
+`ottla cluster describe` lists the brokers and their state.";
 
 /// Arguments of `ottla broker`.
 #[derive(Debug, Args)]

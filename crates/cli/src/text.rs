@@ -74,6 +74,11 @@ pub(crate) fn show_bytes(bytes: u64) -> String {
     format!("{bytes} B")
 }
 
+/// Formats a broker's state with its flags, such as `up, maintenance`.
+pub(crate) fn show_state(state: &str, flags: &[String]) -> String {
+    (flags.iter()).fold(state.to_owned(), |text, flag| format!("{text}, {flag}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

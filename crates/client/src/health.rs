@@ -21,6 +21,8 @@ pub struct Health {
     pub active_controller: Option<BrokerId>,
     /// The registered brokers.
     pub brokers: BTreeMap<BrokerId, NodeStatus>,
+    /// The flags of brokers, such as `maintenance`. They are no problem by themselves.
+    pub flags: BTreeMap<BrokerId, Vec<String>>,
     /// The controllers; empty if the quorum could not be described.
     pub controllers: BTreeMap<BrokerId, NodeStatus>,
     /// The partitions, including internal ones; empty if no broker has current metadata.

@@ -325,15 +325,21 @@ impl BrokerRecord {
 
     /// Returns the words that describe the broker to an operator; none if it is simply up.
     pub fn conditions(&self) -> Vec<&'static str> {
-        let flags = self.flags.iter().map(|flag| match flag {
+        let down = (!self.in_service()).then_some("down");
+        let full = self.no_space.then_some("full");
+        down.into_iter()
+            .chain(full)
+            .chain(self.flag_names())
+            .collect()
+    }
+
+    pub fn flag_names(&self) -> impl Iterator<Item = &'static str> {
+        self.flags.iter().map(|flag| match flag {
             BrokerFlag::Maintenance => "maintenance",
             BrokerFlag::Decommissioning => "decommissioning",
             BrokerFlag::Lost => "lost",
             BrokerFlag::Cordoned => "cordoned",
-        });
-        let down = (!self.in_service()).then_some("down");
-        let full = self.no_space.then_some("full");
-        down.into_iter().chain(full).chain(flags).collect()
+        })
     }
 
     /// Returns whether the broker's replicas are to be rebuilt on other brokers.

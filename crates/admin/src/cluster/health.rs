@@ -6,7 +6,9 @@ use ottla_access::{Operation, Resource};
 use ottla_broker::BrokerState;
 use ottla_gateway::RequestContext;
 use ottla_translate::Rejection;
-use ottla_wire::messages::{DescribeHealthRequest, DescribeHealthResponse};
+use ottla_wire::messages::{
+    DescribeHealthRequest, DescribeHealthResponse, describe_health_response::BrokerFlag,
+};
 
 pub(crate) async fn describe(
     cx: &RequestContext,
@@ -36,7 +38,15 @@ pub(crate) async fn describe(
     }
     let image = cx.image();
     let has_full_disk = (broker.log_dirs().iter()).any(|it| !it.failed && (it.full || it.stalled));
+    let flags = image.brokers.values().flat_map(|record| {
+        record.flag_names().map(move |name| {
+            BrokerFlag::default()
+                .with_broker(record.broker_id.get())
+                .with_name(name.to_owned().into())
+        })
+    });
     Ok(response
+        .with_flags(flags.collect())
         .with_no_space(image.broker(id).is_some_and(|own| own.no_space) || has_full_disk)
         .with_shutting_down(matches!(
             broker.state(),

@@ -13,7 +13,7 @@ use crate::{
     items::{or_dash, parse_broker},
     output::{Columns, Report, print, print_json},
     session::Session,
-    text::show_bytes,
+    text::{show_bytes, show_state},
 };
 
 #[derive(Serialize)]
@@ -31,6 +31,7 @@ struct Broker {
     port: i32,
     rack: Option<String>,
     state: &'static str,
+    flags: Vec<String>,
     #[serde(skip)]
     address: String,
 }
@@ -39,6 +40,10 @@ struct Broker {
 pub(crate) async fn describe(session: &Session) -> Outcome {
     let doubts = &session.admin.doubts().await;
     let cluster = session.admin.describe_cluster().await?;
+    let flags = match doubts.is_empty() {
+        true => session.admin.broker_flags().await?,
+        false => BTreeMap::new(),
+    };
     let rows = |mut nodes: Vec<Node>, status| {
         nodes.sort_by_key(|node| node.id);
         let status = move |id| doubts.get(&id).map_or(status, |doubt| doubt.0);
@@ -46,6 +51,7 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
             id: node.id.get(),
             address: node.address(),
             state: status(node.id).label(),
+            flags: flags.get(&node.id).cloned().unwrap_or_default(),
             host: node.host,
             port: node.port,
             rack: node.rack,
@@ -72,7 +78,7 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
             broker.id.to_string(),
             broker.address.clone(),
             or_dash(broker.rack.as_ref()),
-            broker.state.to_owned(),
+            show_state(broker.state, &broker.flags),
         ]);
     }
     columns.print()?;

@@ -13,6 +13,7 @@ use crate::{
     items::{or_dash, parse_broker},
     output::{Columns, print, print_json},
     session::Session,
+    text::show_state,
     time::parse_duration,
 };
 
@@ -96,7 +97,8 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
             Some(_) if health.active_controller == Some(id) => Some("active"),
             status => status.map(|status| status.label()),
         };
-        let broker = health.brokers.get(&id).map(|status| status.label());
+        let flags = health.flags.get(&id).cloned().unwrap_or_default();
+        let broker = (health.brokers.get(&id)).map(|status| show_state(status.label(), &flags));
         columns.row([id.to_string(), or_dash(broker), or_dash(controller)]);
     }
     columns.print()
@@ -138,6 +140,7 @@ fn to_json(health: &Health, node: Option<BrokerId>) -> Value {
         json!({
             "id": id.get(),
             "broker": health.brokers.get(&id).copied().map(NodeStatus::label),
+            "flags": health.flags.get(&id).cloned().unwrap_or_default(),
             "controller": health.controllers.get(&id).copied().map(NodeStatus::label),
         })
     });

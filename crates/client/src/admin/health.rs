@@ -104,6 +104,14 @@ impl Admin {
         })
     }
 
+    /// Returns [`Health::flags`]; none without DESCRIBE on the cluster.
+    ///
+    /// # Errors
+    /// No broker responded.
+    pub async fn broker_flags(&self) -> Result<BTreeMap<BrokerId, Vec<String>>, AdminError> {
+        Ok(flags(&self.describe_health(Duration::ZERO).await?))
+    }
+
     /// Returns the reasons to distrust the metadata, by broker: every broker that it lists as live
     /// must respond, and confirm its metadata with the quorum. Unlike [`Admin::staleness`], this
     /// notices a failure that the cluster has not detected yet.
@@ -336,12 +344,22 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
         health.brokers.insert(*id, NodeStatus::Down);
     }
     let (source, probe) = source?;
+    health.flags = flags(&probe.own);
     if let Some((leader, controllers)) = &probe.quorum {
         (health.active_controller, health.controllers) = (Some(*leader), controllers.clone());
         let is_removed = |id: &BrokerId| probe.own.removed_voters.contains(&id.get());
         (health.controllers).retain(|id, it| *it != NodeStatus::NotVoter || !is_removed(id));
     }
     Some(*source)
+}
+
+fn flags(response: &DescribeHealthResponse) -> BTreeMap<BrokerId, Vec<String>> {
+    let mut flags = BTreeMap::<_, Vec<_>>::new();
+    for flag in &response.flags {
+        let names = flags.entry(BrokerId(flag.broker)).or_default();
+        names.push(flag.name.to_string());
+    }
+    flags
 }
 
 impl QuorumDescription {

@@ -39,7 +39,7 @@ struct List<'a> {
 struct Broker {
     record: BrokerRecord,
     /// The state and its CSS class.
-    state: (&'static str, &'static str),
+    state: (String, &'static str),
     /// Unknown without a description of the quorum.
     roles: Option<&'static str>,
     leaders: usize,
@@ -53,7 +53,7 @@ struct Broker {
 
 const COLUMNS: &[Column<Broker>] = &[
     Column::Ordinal("id", |row| row.record.broker_id.get().whole()),
-    Column::Text("state", |row| Some(row.state.0.to_owned())),
+    Column::Text("state", |row| Some(row.state.0.clone())),
     Column::Text("roles", |row| row.roles.map(str::to_owned)),
     Column::Text("rack", |row| row.record.rack.clone()),
     Column::Amount("leaders", |row| row.leaders.whole()),
@@ -116,12 +116,20 @@ impl Reports {
 
     fn summarize(&self, cx: &Context, image: &Image) -> BTreeMap<BrokerId, Broker> {
         let mut brokers = BTreeMap::new();
+        let sees_cluster = cx.allows(Operation::Describe, Resource::CLUSTER);
         for (id, record) in &image.brokers {
             let samples = self.throughput.value.get(&id.get());
             let problem = health::broker_problem(cx, record);
+            let mut words = vec![problem.unwrap_or("up")];
+            words.extend(record.flag_names().filter(|_| sees_cluster));
+            let tone = match problem {
+                Some(_) => "bad",
+                None if words.len() > 1 => "warn",
+                None => "ok",
+            };
             let broker = Broker {
                 record: BrokerRecord::clone(record),
-                state: problem.map_or(("up", "ok"), |problem| (problem, "bad")),
+                state: (words.join(", "), tone),
                 roles: self.quorum.as_ref().map(|quorum| roles(quorum, *id)),
                 leaders: 0,
                 followers: 0,
