@@ -23,6 +23,8 @@ pub struct Health {
     pub brokers: BTreeMap<BrokerId, NodeStatus>,
     /// The flags of brokers, such as `maintenance`. They are no problem by themselves.
     pub flags: BTreeMap<BrokerId, Vec<String>>,
+    /// Each Ottla broker's log directories that are `failed`, `full` or `stalled`, by path.
+    pub impaired_dirs: BTreeMap<BrokerId, BTreeMap<String, String>>,
     /// The controllers; empty if the quorum could not be described.
     pub controllers: BTreeMap<BrokerId, NodeStatus>,
     /// The partitions, including internal ones; empty if no broker has current metadata.

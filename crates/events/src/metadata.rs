@@ -126,7 +126,15 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
     let has_same_directories = old.directory_ids.len() == new.directory_ids.len()
         && (old.directory_ids.iter()).all(|id| new.directory_ids.contains(id));
     if !is_same_epoch && !has_same_directories {
-        add(Warning, "registered with another log directory");
+        let is_subset = |one: &BrokerRecord, other: &BrokerRecord| {
+            (one.directory_ids.iter()).all(|id| other.directory_ids.contains(id))
+        };
+        let what = match (is_subset(old, new), is_subset(new, old)) {
+            (true, _) => "registered with an additional log directory",
+            (_, true) => "registered without one of its log directories",
+            _ => "registered with another log directory",
+        };
+        add(Warning, what);
     } else if !is_same_epoch && new.directory_epoch.stale {
         add(
             Warning,

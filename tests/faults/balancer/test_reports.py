@@ -1,5 +1,6 @@
 """What the commands and the console tell an operator about brokers and their disks."""
 
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 
 from faults.operations.steps import Operator
 from harness import http
+from harness.disks import SmallDisk
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -23,3 +25,18 @@ def test_maintenance_is_shown(start_cluster: Start, binary: Path) -> None:
         until(path, 30, lambda path=path: "up, maintenance" in http.get(address, path, 30)[1])
     assert "up, maintenance" in operator.run("cluster health --wait 60s")
     assert [row["flags"] for row in operator.json("cluster describe")["brokers"]] == [[], ["maintenance"]]
+
+
+@pytest.mark.isolated("mount")
+def test_full_and_failed_disks_are_named(start_cluster: Start, binary: Path, workspace: Path) -> None:
+    small, good, broken = SmallDisk(workspace, "small", 512), workspace / "good", workspace / "broken"
+    broken.write_text("not a directory")
+    settings = {"metadata.log.dir": str(workspace / "metadata"), "log.dirs": f"{small.path},{good},{broken}"}
+    cluster = start_cluster(settings, brokers=1)
+    operator = Operator(binary, cluster)
+    small.fill(leave_mib=0)
+    until("a full disk", 60, lambda: operator.json("cluster log-dirs")[0]["error"] == "full", poll_s=0.5)
+    command = [binary, "cluster", "health", "-b", cluster.bootstrap]
+    report = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False).stdout
+    assert f"{small.path} of broker 1: full" in report and f"{broken} of broker 1: failed" in report
+    until("the dry run", 60, lambda: "failed disk" in operator.run("cluster balance --dry-run"), poll_s=0.5)

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use ottla_access::{Operation, Resource};
-use ottla_broker::BrokerState;
+use ottla_broker::{BrokerState, LogDirInfo};
 use ottla_gateway::RequestContext;
 use ottla_translate::Rejection;
 use ottla_wire::messages::{
-    DescribeHealthRequest, DescribeHealthResponse, describe_health_response::BrokerFlag,
+    DescribeHealthRequest, DescribeHealthResponse,
+    describe_health_response::{BrokerFlag, ImpairedDirectory},
 };
 
 pub(crate) async fn describe(
@@ -47,10 +48,24 @@ pub(crate) async fn describe(
     });
     Ok(response
         .with_flags(flags.collect())
+        .with_directories(broker.log_dirs().iter().filter_map(impaired).collect())
         .with_no_space(image.broker(id).is_some_and(|own| own.no_space) || has_full_disk)
         .with_shutting_down(matches!(
             broker.state(),
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown
         ))
         .with_removed_voters(image.quorum.removed.iter().map(|id| id.get()).collect()))
+}
+
+fn impaired(dir: &LogDirInfo) -> Option<ImpairedDirectory> {
+    let conditions = [
+        (dir.failed, "failed"),
+        (dir.stalled, "stalled"),
+        (dir.full, "full"),
+    ];
+    let (_, condition) = conditions.into_iter().find(|(applies, _)| *applies)?;
+    let row = ImpairedDirectory::default()
+        .with_path(dir.path.display().to_string().into())
+        .with_condition(condition.to_owned().into());
+    Some(row)
 }

@@ -13,7 +13,7 @@ use crate::{
     items::{or_dash, parse_broker},
     output::{Columns, print, print_json},
     session::Session,
-    text::show_state,
+    text::{one_line, show_state},
     time::parse_duration,
 };
 
@@ -82,6 +82,12 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
     for problem in obstacles {
         text += &format!("  {problem}{}\n", details(problem));
     }
+    for (id, dirs) in &health.impaired_dirs {
+        for (path, condition) in dirs {
+            let line = format!("log directory {path} of broker {id}: {condition}");
+            text += &format!("  {}\n", one_line(&line));
+        }
+    }
     if obstacles.is_empty() {
         text += &format!("  {} partitions checked\n", health.partitions.len());
     }
@@ -141,6 +147,7 @@ fn to_json(health: &Health, node: Option<BrokerId>) -> Value {
             "id": id.get(),
             "broker": health.brokers.get(&id).copied().map(NodeStatus::label),
             "flags": health.flags.get(&id).cloned().unwrap_or_default(),
+            "impaired_dirs": health.impaired_dirs.get(&id),
             "controller": health.controllers.get(&id).copied().map(NodeStatus::label),
         })
     });

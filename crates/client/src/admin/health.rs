@@ -112,6 +112,18 @@ impl Admin {
         Ok(flags(&self.describe_health(Duration::ZERO).await?))
     }
 
+    /// Returns one broker's entry of [`Health::impaired_dirs`].
+    ///
+    /// # Errors
+    /// The broker did not respond.
+    pub async fn impaired_dirs(
+        &self,
+        broker: BrokerId,
+    ) -> Result<BTreeMap<String, String>, AdminError> {
+        let admin = self.pinned_to(broker).timeout(self.timeout);
+        Ok(impaired_dirs(&admin.describe_health(Duration::ZERO).await?))
+    }
+
     /// Returns the reasons to distrust the metadata, by broker: every broker that it lists as live
     /// must respond, and confirm its metadata with the quorum. Unlike [`Admin::staleness`], this
     /// notices a failure that the cluster has not detected yet.
@@ -329,6 +341,7 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
         health
             .brokers
             .insert(*id, found.map_or(NodeStatus::Up, |it| it.1));
+        health.impaired_dirs.insert(*id, impaired_dirs(&probe.own));
         health.unchecked.extend(probe.unchecked.iter().cloned());
     }
     if probes.is_empty() {
@@ -360,6 +373,12 @@ fn flags(response: &DescribeHealthResponse) -> BTreeMap<BrokerId, Vec<String>> {
         names.push(flag.name.to_string());
     }
     flags
+}
+
+fn impaired_dirs(response: &DescribeHealthResponse) -> BTreeMap<String, String> {
+    let dirs = response.directories.iter();
+    dirs.map(|it| (it.path.to_string(), it.condition.to_string()))
+        .collect()
 }
 
 impl QuorumDescription {

@@ -60,6 +60,7 @@ pub struct Usage {
     pub closed_bytes: u64,
     /// The most usable bytes in any one of the other directories.
     pub largest_free_bytes: u64,
+    pub has_failed_disk: bool,
     /// The replicas that are not empty, sorted by topic and partition.
     pub topics: Vec<(TopicId, Vec<ReplicaUsage>)>,
     /// The other brokers that it has called, by their epochs, and whether they have responded.

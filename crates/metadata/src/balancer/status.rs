@@ -63,8 +63,8 @@ pub struct Totals {
 pub struct BrokerBalance {
     pub broker_id: BrokerId,
     pub rack: Option<String>,
-    /// See [`BrokerRecord::conditions`], to which this adds `unreachable`, `drained`, `voter` and
-    /// `has deleted topics`.
+    /// See [`BrokerRecord::conditions`], to which this adds `unreachable`, `failed disk`, `drained`,
+    /// `voter` and `has deleted topics`.
     pub conditions: Vec<String>,
     pub replicas: u64,
     pub leaders: u64,
@@ -292,6 +292,10 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
                 .is_unreachable(broker_id, view.now)
                 .then_some("unreachable"),
         );
+        let has_failed_disk = balancer
+            .usage_of(broker)
+            .is_some_and(|it| it.has_failed_disk);
+        conditions.extend(has_failed_disk.then_some("failed disk"));
         if broker.has(BrokerFlag::Decommissioning) {
             conditions.extend((replicas == 0).then_some("drained"));
             let is_voter = view.image.quorum.voters.contains_key(&broker_id);

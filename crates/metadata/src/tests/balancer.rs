@@ -115,6 +115,7 @@ impl Site {
                 usable_bytes: 0,
                 closed_bytes: 0,
                 largest_free_bytes: 0,
+                has_failed_disk: false,
                 topics: vec![(topic_id(1), held.collect())],
                 peers: peers.collect(),
             });

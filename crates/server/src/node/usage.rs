@@ -110,8 +110,8 @@ async fn report(
                 replicas.iter().map(|it| (it.id, it.size_bytes)),
                 elapsed,
             );
-            let disks = file_systems(&broker.log_dirs(), &devices);
-            let usage = usage(own, &disks, &samples, peers.borrow().clone());
+            let (dirs, peers) = (broker.log_dirs(), peers.borrow().clone());
+            let usage = usage(own, &dirs, &devices, &samples, peers);
             if current != recipient || !sent.as_ref().is_some_and(|sent| is_alike(sent, &usage)) {
                 let request = Request::Report(usage.clone());
                 let result = broker
@@ -197,7 +197,14 @@ fn file_systems(dirs: &[LogDirInfo], devices: &[Option<u64>]) -> Vec<FileSystem>
     found.into_values().collect()
 }
 
-fn usage(own: &BrokerRecord, disks: &[FileSystem], samples: &Samples, peers: Peers) -> Usage {
+fn usage(
+    own: &BrokerRecord,
+    dirs: &[LogDirInfo],
+    devices: &[Option<u64>],
+    samples: &Samples,
+    peers: Peers,
+) -> Usage {
+    let disks = file_systems(dirs, devices);
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (id, &(bytes, rate)) in samples {
         // Rounded, so that the reports end soon after the writes.
@@ -215,6 +222,7 @@ fn usage(own: &BrokerRecord, disks: &[FileSystem], samples: &Samples, peers: Pee
         usable_bytes: disks.iter().map(|it| it.usable_bytes).sum(),
         closed_bytes: usable(false).sum(),
         largest_free_bytes: usable(true).max().unwrap_or(0),
+        has_failed_disk: dirs.iter().any(|it| it.failed),
         topics: topics.into_iter().collect(),
         peers,
     }
@@ -225,6 +233,7 @@ fn is_alike(one: &Usage, other: &Usage) -> bool {
     let free = |it: &Usage| [it.usable_bytes, it.closed_bytes, it.largest_free_bytes];
     let is_near = |(one, other): (u64, u64)| one.abs_diff(other) < step && (one > 0) == (other > 0);
     (one.total_bytes, &one.topics, &one.peers) == (other.total_bytes, &other.topics, &other.peers)
+        && one.has_failed_disk == other.has_failed_disk
         && free(one).into_iter().zip(free(other)).all(is_near)
 }
 
