@@ -127,6 +127,9 @@ pub(crate) fn show(session: &Session, status: &BalancerStatus) -> Outcome {
         text += &format!("\n{}", partitions(&status.partitions));
     }
     text += &format!("\n{}\n", summary(status));
+    for outlook in status.brokers.iter().filter_map(|it| it.outlook.as_deref()) {
+        text += &format!("{}\n", one_line(outlook));
+    }
     if status.paused {
         text += "the balancer is paused: `ottla cluster balance resume` continues\n";
     }
@@ -179,6 +182,7 @@ fn to_json(status: &BalancerStatus) -> serde_json::Value {
             "leaders": it.leaders,
             "size_bytes": it.size_bytes,
             "disk_percent": (it.disk_percent >= 0).then_some(it.disk_percent),
+            "outlook": it.outlook.as_deref(),
         })
     });
     let partitions = status.partitions.iter().map(|it| {

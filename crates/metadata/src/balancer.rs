@@ -10,6 +10,7 @@
 
 mod disk_faults;
 mod inputs;
+mod outlook;
 mod round;
 mod slots;
 mod status;

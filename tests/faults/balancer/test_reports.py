@@ -15,10 +15,12 @@ from harness.waiting import until
 pytestmark = pytest.mark.full
 
 Start = Callable[..., OttlaProcesses]
+# All nodes share one disk, which may be nearly full.
+SETTINGS = {"ottla.balancer.disk.percent.max": "100"}
 
 
 def test_maintenance_is_shown(start_cluster: Start, binary: Path) -> None:
-    cluster = start_cluster({"ottla.balancer.disk.percent.max": "100"}, brokers=2, controllers=1)
+    cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
     operator, address = Operator(binary, cluster), cluster.nodes[2].http
     operator.run("broker maintenance 2 on")
     for path in ("/brokers", "/brokers/2"):
@@ -40,3 +42,12 @@ def test_full_and_failed_disks_are_named(start_cluster: Start, binary: Path, wor
     report = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False).stdout
     assert f"{small.path} of broker 1: full" in report and f"{broken} of broker 1: failed" in report
     until("the dry run", 60, lambda: "failed disk" in operator.run("cluster balance --dry-run"), poll_s=0.5)
+
+
+def test_the_coming_repair_is_shown(start_cluster: Start, binary: Path) -> None:
+    cluster = start_cluster(SETTINGS, controllers=1)
+    operator = Operator(binary, cluster)
+    operator.run("topic create orders -p 3 -r 2")
+    cluster.stop(3)
+    until("the dry run", 60, lambda: "broker 3 is down: " in operator.run("cluster balance --dry-run"), poll_s=0.5)
+    assert "will be rebuilt on other brokers" in http.get(cluster.nodes[1].http, "/brokers/balancer", 30)[1]

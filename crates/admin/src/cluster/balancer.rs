@@ -67,6 +67,7 @@ fn broker_row(broker: BrokerBalance) -> BalancedBroker {
         .with_leaders(broker.leaders.cast_signed())
         .with_size_bytes(broker.bytes.cast_signed())
         .with_disk_percent(percent.unwrap_or(-1))
+        .with_outlook(broker.outlook.map(Into::into))
 }
 
 fn partition_row(image: &Image, row: PartitionBalance) -> Option<BalancedPartition> {

@@ -70,6 +70,8 @@ pub struct BrokerBalance {
     pub leaders: u64,
     pub bytes: u64,
     pub disk_percent: Option<u64>,
+    /// What will become of its replicas, if it is down and not lost yet.
+    pub outlook: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -317,6 +319,7 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
             leaders,
             bytes,
             disk_percent,
+            outlook: balancer.outlook(view, broker),
         }
     });
     brokers.collect()

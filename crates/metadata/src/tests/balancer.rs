@@ -16,6 +16,7 @@ use BrokerFlag::{Cordoned, Decommissioning, Lost, Maintenance};
 mod disk_faults;
 mod mistakes;
 mod properties;
+mod reports;
 mod tenants;
 
 const MINUTE: Duration = Duration::from_secs(60);

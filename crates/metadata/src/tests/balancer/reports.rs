@@ -1,0 +1,27 @@
+//! What the status tells an operator.
+
+use super::*;
+
+#[test]
+fn the_coming_repair_of_a_broker_that_is_down_is_announced() {
+    let outlook = |status: Status| status.brokers.last().unwrap().outlook.clone();
+    let mut site = Site::new(4, 8);
+    assert_eq!(outlook(site.settle(MINUTE)), None);
+    site.world.fence(4);
+    let text = outlook(site.settle(MINUTE)).unwrap();
+    assert!(
+        text.contains("(6) will be rebuilt") && text.contains("within 14 min"),
+        "{text}"
+    );
+    assert!(text.contains("decommission 4"), "{text}");
+    site.flag(4, Maintenance, true);
+    assert_eq!(outlook(site.settle(MINUTE)), None);
+
+    let mut site = Site::new(3, 1);
+    site.world.fence(3);
+    assert!(
+        outlook(site.settle(MINUTE))
+            .unwrap()
+            .contains("cannot be rebuilt")
+    );
+}
