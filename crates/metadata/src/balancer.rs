@@ -96,7 +96,8 @@ enum Hold {
     Maintenance(BrokerId),
     NoUsage(BrokerId),
     Unreachable(BrokerId),
-    Delay,
+    /// With the time that is left.
+    Delay(Duration),
     /// Only partitions that have made [`LEVELING_MOVES_MAX`] are left to move.
     MoveLimit,
 }
@@ -193,7 +194,9 @@ impl Balancer {
         .or(down.map(|it| Hold::Unavailable(it.broker_id)))
         .or(unreported.next().map(Hold::NoUsage))
         .or(unreached.next().map(Hold::Unreachable))
-        .or(end.filter(|end| now < *end).map(|_| Hold::Delay))
+        .or(end
+            .filter(|end| now < *end)
+            .map(|end| Hold::Delay(end - now)))
     }
 
     /// Returns the next time at which a delay ends.

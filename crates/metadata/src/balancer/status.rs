@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use ottla_placement::{Mobility, Obstacle, Plan, Reason};
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 
-use super::{Balancer, Hold, Usage, round::View};
+use super::{Balancer, Hold, Usage, outlook::within, round::View};
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 
 /// The number of partitions in each state that a status lists.
@@ -221,8 +221,11 @@ impl Survey {
             })
         };
         let states = [MoveState::Blocked, MoveState::Moving, MoveState::Planned];
+        // The other holds do not delay a decommission or a change of the replication factor.
+        let hold =
+            (self.hold).filter(|it| scope == Scope::Cluster || matches!(it, Hold::Starting(_)));
         Status {
-            waiting: self.hold.map(Hold::describe),
+            waiting: hold.map(Hold::describe),
             is_paused: self.is_paused,
             brokers: self.brokers.clone(),
             totals: self.totals(scope),
@@ -392,9 +395,10 @@ impl Hold {
             Hold::MoveLimit => "leveling waits because these partitions have made their moves for \
                                 the day: `ottla cluster balance` allows more"
                 .to_owned(),
-            Hold::Delay => "leveling waits for ottla.balancer.delay.ms after a change of \
-                               brokers or of the active controller"
-                .to_owned(),
+            Hold::Delay(left) => format!(
+                "leveling starts {} (ottla.balancer.delay.ms), or with `ottla cluster balance`",
+                within(left)
+            ),
         }
     }
 }

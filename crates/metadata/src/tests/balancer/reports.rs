@@ -25,3 +25,20 @@ fn the_coming_repair_of_a_broker_that_is_down_is_announced() {
             .contains("cannot be rebuilt")
     );
 }
+
+#[test]
+fn the_delay_of_leveling_shows_its_end_and_only_for_the_cluster() {
+    let mut site = Site::new(3, 8);
+    site.world.start(4);
+    assert!(
+        site.settle(MINUTE)
+            .waiting
+            .unwrap()
+            .contains("within 4 min")
+    );
+    let (image, live) = (site.world.state.image(), &site.world.live);
+    let survey = site.balancer.round(image, live, site.now, true).survey;
+    for scope in [Scope::Topic(topic_id(1)), Scope::Broker(BrokerId(1))] {
+        assert_eq!(survey.status(scope).waiting, None);
+    }
+}
