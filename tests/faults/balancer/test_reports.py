@@ -51,3 +51,13 @@ def test_the_coming_repair_is_shown(start_cluster: Start, binary: Path) -> None:
     cluster.stop(3)
     until("the dry run", 60, lambda: "broker 3 is down: " in operator.run("cluster balance --dry-run"), poll_s=0.5)
     assert "will be rebuilt on other brokers" in http.get(cluster.nodes[1].http, "/brokers/balancer", 30)[1]
+
+
+def test_a_wait_for_leveling_fails_during_maintenance(start_cluster: Start, binary: Path) -> None:
+    cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
+    operator = Operator(binary, cluster)
+    operator.run("topic create orders -p 12 -r 2")
+    operator.run("broker maintenance 2 on")
+    cluster.add_broker(3, SETTINGS)
+    until("planned moves", 60, lambda: operator.json("cluster balance --dry-run")["planned"], poll_s=0.5)
+    assert "maintenance 2 off" in operator.run("cluster balance --wait", code=1)

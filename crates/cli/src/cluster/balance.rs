@@ -1,7 +1,7 @@
 //! `cluster balance`: shows, starts, pauses and resumes the balancer.
 
 use clap::{Args, Subcommand};
-use ottla_client::{AlterConfig, BalancerScope, ConfigChange, ConfigResource};
+use ottla_client::{AlterConfig, BalancerScope, BalancerStatus, ConfigChange, ConfigResource};
 
 use crate::{
     balancer::{follow, show},
@@ -74,6 +74,9 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
                 let paused = Failure::failed("the balancer is paused");
                 return Err(paused.hint("`ottla cluster balance resume` continues"));
             }
+            if arguments.wait {
+                check_no_maintenance(&status)?;
+            }
             admin.start_balancer().await?;
             return show(session, &follow(session, scope, arguments.wait).await?);
         }
@@ -81,6 +84,21 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
     let mut report = Report::new(session.format);
     report.add("the balancer", done, result);
     report.end()
+}
+
+/// Fails if planned moves wait for a maintenance, which only an operator ends.
+fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
+    let resting = status.brokers.iter().find(|broker| {
+        let is = |condition: &str| broker.conditions.iter().any(|it| it.as_str() == condition);
+        is("maintenance") && !is("decommissioning")
+    });
+    match resting.map(|it| it.id).filter(|_| status.planned > 0) {
+        Some(id) => Err(Failure::failed(format!(
+            "leveling waits while broker {id} is in maintenance"
+        ))
+        .hint(format!("`ottla broker maintenance {id} off` ends it"))),
+        None => Ok(()),
+    }
 }
 
 async fn enable(session: &Session, is_enabled: bool) -> Outcome {
