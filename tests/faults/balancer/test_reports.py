@@ -61,3 +61,24 @@ def test_a_wait_for_leveling_fails_during_maintenance(start_cluster: Start, bina
     cluster.add_broker(3, SETTINGS)
     until("planned moves", 60, lambda: operator.json("cluster balance --dry-run")["planned"], poll_s=0.5)
     assert "maintenance 2 off" in operator.run("cluster balance --wait", code=1)
+
+
+def test_move_replica_explains_itself(start_cluster: Start, binary: Path, workspace: Path) -> None:
+    a, b = workspace / "a", workspace / "b"
+    rate = "replica.alter.log.dirs.io.max.bytes.per.second"
+    cluster = start_cluster({"log.dirs": f"{a},{b}"}, brokers=1)
+    operator = Operator(binary, cluster)
+    operator.run("topic create orders")
+    operator.write("orders", "x" * 10_000, count=200)
+    operator.run(f"config set broker/1 {rate}=1")
+    source, target = (a, b) if list(a.glob("orders-0")) else (b, a)
+    move = "cluster move-replica orders:0 --broker 1 --to"
+    assert f"exactly one of {a}, {b}" in operator.run(f"{move} {target}/", code=1)
+    assert "is already in" in operator.run(f"{move} {source}")
+    command = [binary, *move.split(), target, "--wait", "-b", cluster.bootstrap]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as waiting:
+        try:
+            assert "MiB copied" in waiting.stderr.readline()
+        finally:
+            waiting.kill()
+    assert "its move is cancelled" in operator.run(f"{move} {source}")

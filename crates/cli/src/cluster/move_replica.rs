@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use clap::Args;
-use ottla_client::{BrokerId, TopicPartition};
+use ottla_client::{AdminError, BrokerId, ErrorCode, LogDir, TopicPartition};
+use tokio::time::Instant;
 
 use crate::{
     failure::{Failure, Outcome},
     items::{parse_broker, parse_one_partition},
     output::Report,
     session::Session,
+    text::{one_line, show_bytes},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -39,23 +42,55 @@ pub(crate) async fn run(session: &Session, arguments: &MoveArguments) -> Outcome
         to,
         wait,
     } = arguments;
+    let wanted = Some(partitions.as_slice());
+    let dirs = session.admin.describe_log_dirs_of(*broker, wanted).await?;
     let mut results = Vec::new();
     for partition in partitions {
         let started = session
             .admin
             .alter_replica_log_dir(*broker, partition, to)
             .await;
-        results.push(started.map_err(Failure::from));
+        results.push(started.map_err(|error| explain(error, &dirs)));
     }
     let mut report = Report::new(session.format);
     for (partition, mut result) in partitions.iter().zip(results) {
         if *wait && result.is_ok() {
             result = wait_for(session, arguments, partition).await;
         }
-        let done = if *wait { "moved" } else { "moving" };
-        report.add(partition.to_string(), format!("{done} to {to}"), result);
+        let stays = (dirs.iter()).any(|it| it.path == *to && it.replicas.contains_key(partition));
+        let was_moving = (dirs.iter()).any(|it| it.future_replicas.contains_key(partition));
+        let done = match (stays, was_moving) {
+            (true, true) => format!("stays in {to}; its move is cancelled"),
+            (true, false) => format!("is already in {to}"),
+            (false, _) if *wait => format!("moved to {to}"),
+            (false, _) => format!("moving to {to}"),
+        };
+        report.add(partition.to_string(), done, result);
     }
     report.end()
+}
+
+/// Adds the reason, because AlterReplicaLogDirs returns only a code.
+fn explain(error: AdminError, dirs: &[LogDir]) -> Failure {
+    let AdminError::Rejected(rejection) = &error else {
+        return error.into();
+    };
+    let hint = match rejection.code {
+        ErrorCode::LogDirNotFound => {
+            let paths = Vec::from_iter(dirs.iter().map(|it| it.path.as_str())).join(", ");
+            format!("--to must be exactly one of {}", one_line(&paths))
+        }
+        ErrorCode::ReplicaNotAvailable => {
+            "the broker has no replica of it: `ottla topic reassign` moves between brokers".into()
+        }
+        ErrorCode::InvalidReplicaAssignment => "the target is in cordoned.log.dirs".into(),
+        ErrorCode::KafkaStorageError => {
+            "the target or the replica is offline, or it does not fit: see `ottla cluster log-dirs`"
+                .into()
+        }
+        _ => return error.into(),
+    };
+    Failure::from(error).hint(hint)
 }
 
 async fn wait_for(
@@ -63,6 +98,7 @@ async fn wait_for(
     arguments: &MoveArguments,
     partition: &TopicPartition,
 ) -> Outcome {
+    let mut progress_due = Instant::now();
     loop {
         let wanted = Some(std::slice::from_ref(partition));
         let dirs = session
@@ -72,7 +108,14 @@ async fn wait_for(
         match dirs.iter().find(|dir| dir.path == arguments.to) {
             Some(dir) if dir.replicas.contains_key(partition) => return Ok(()),
             Some(dir) if dir.future_replicas.contains_key(partition) => {
-                tokio::time::sleep(POLL_INTERVAL).await
+                if Instant::now() >= progress_due {
+                    progress_due = Instant::now() + PROGRESS_INTERVAL;
+                    let current = dirs.iter().find_map(|it| it.replicas.get(partition));
+                    let [copied, total] = [dir.future_replicas.get(partition), current]
+                        .map(|it| show_bytes(it.map_or(0, |it| it.size_bytes.unsigned_abs())));
+                    eprintln!("{partition}: {copied} of {total} copied");
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             _ => {
                 return Err(Failure::failed("the move was cancelled or has failed")
