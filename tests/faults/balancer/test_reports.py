@@ -82,3 +82,13 @@ def test_move_replica_explains_itself(start_cluster: Start, binary: Path, worksp
         finally:
             waiting.kill()
     assert "its move is cancelled" in operator.run(f"{move} {source}")
+
+
+def test_a_factor_below_min_isr_needs_confirmation(start_cluster: Start, binary: Path) -> None:
+    operator = Operator(binary, start_cluster(SETTINGS, controllers=1))
+    operator.run("topic create strict -r 3 --config min.insync.replicas=2")
+    operator.run("topic create plain -r 3")
+    operator.run("topic alter plain -r 1")
+    operator.run("topic alter strict -r 2 --wait")
+    assert "min.insync.replicas=2" in operator.run("topic alter strict -r 1", code=2)
+    operator.run("topic alter strict -r 1 --yes --wait")

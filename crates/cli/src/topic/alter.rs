@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
-use ottla_client::BalancerScope;
+use ottla_client::{BalancerScope, ConfigResource};
 
 use super::select;
 use crate::{
     balancer::follow, confirm::Confirm, failure::Outcome, output::Report, session::Session,
+    text::show_partitions,
 };
 
 const EXAMPLES: &str = "\
@@ -77,11 +78,25 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
     let topics = select::named(session, &names).await?;
     let partitions = select::from_metadata(&topics).into_values();
     let shrinking = partitions.filter(|it| it.replicas.len() > factor.unsigned_abs().into());
-    if let count @ 1.. = shrinking.count()
-        && !arguments.dry_run
-    {
-        let action = format!("keep only {factor} replicas of {count} partitions");
-        arguments.confirm.ask(&action)?;
+    if let count @ 1.. = shrinking.count() {
+        let action = format!(
+            "lower the replication factor to {factor} in {}",
+            show_partitions(count)
+        );
+        let mut weakened = Vec::new();
+        for name in &names {
+            weakened.extend(undercut(session, name, factor).await);
+        }
+        for warning in &weakened {
+            eprintln!("ottla: warning: {warning}");
+        }
+        match (arguments.dry_run, weakened.is_empty()) {
+            (true, _) => {}
+            (false, true) => arguments.confirm.ask(&action)?,
+            (false, false) => {
+                (arguments.confirm).require(&format!("{action}, below min.insync.replicas"))?
+            }
+        }
     }
     let mut results = Vec::new();
     for name in &names {
@@ -107,6 +122,24 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
         report.add(name, format!("{verb} replication factor {factor}"), result);
     }
     report.end()
+}
+
+/// Returns a warning if `factor` is, or may be, below a `min.insync.replicas` that someone has set.
+/// The factor caps that config (P-1).
+async fn undercut(session: &Session, name: &str, factor: i16) -> Option<String> {
+    const SOURCE_DEFAULT: i8 = 5;
+    let topic = ConfigResource::Topic(name.to_owned());
+    let configs = match session.admin.describe_configs(&topic).await {
+        Ok(configs) => configs,
+        Err(error) => return Some(format!("min.insync.replicas of {name} is unknown: {error}")),
+    };
+    let entry = configs.get("min.insync.replicas")?;
+    let min_isr: i32 = entry.value.as_ref()?.trim().parse().ok()?;
+    (entry.source != SOURCE_DEFAULT && min_isr > i32::from(factor)).then(|| {
+        format!(
+            "{name} has min.insync.replicas={min_isr}, but acks=all will need only {factor} in sync"
+        )
+    })
 }
 
 /// Fails if a reassignment or another request has overridden the factor meanwhile.
