@@ -92,3 +92,16 @@ def test_a_factor_below_min_isr_needs_confirmation(start_cluster: Start, binary:
     operator.run("topic alter strict -r 2 --wait")
     assert "min.insync.replicas=2" in operator.run("topic alter strict -r 1", code=2)
     operator.run("topic alter strict -r 1 --yes --wait")
+
+
+def test_a_replica_that_awaits_its_directory_is_offline(start_cluster: Start, binary: Path, workspace: Path) -> None:
+    a, b = workspace / "a", workspace / "b"
+    cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), "log.dirs": f"{a},{b}"}, brokers=1)
+    operator = Operator(binary, cluster)
+    operator.run("topic create orders")
+    operator.write("orders", "kept")
+    cluster.stop(1)
+    cluster.reconfigure(1, {"log.dirs": str(b if list(a.glob("orders-0")) else a)})
+    cluster.restart(1)
+    (replica,) = operator.json("topic describe-partition orders 0")["replica_logs"]
+    assert not replica["in_sync"] and replica["error"].startswith("offline")

@@ -171,7 +171,12 @@ async fn replica_logs(
             Some(leader) if leader == *broker => "leader",
             _ => "follower",
         };
-        log.in_sync = description.isr.contains(broker);
+        // The ISR may still list an offline replica.
+        let is_offline = description.offline_replicas.contains(broker);
+        log.in_sync = description.isr.contains(broker) && !is_offline;
+        if is_offline && log.error.is_none() {
+            log.error = Some("offline: its log directory has failed or is missing".to_owned());
+        }
         match ends.remove(broker) {
             Some(Ok(end)) => log.log_end_offset = Some(end),
             // This broker serves offsets only as leader. The lag from DescribeLogDirs is shown
