@@ -12,7 +12,7 @@ use crate::{
     items::or_dash,
     output::{Columns, print, print_json},
     session::Session,
-    text::{one_line, show_bytes},
+    text::{one_line, show_bytes, show_partitions},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -71,7 +71,7 @@ fn check(status: &BalancerStatus) -> Outcome {
         let line = format!("{}-{}: {}", row.topic, row.partition, row.reason);
         eprintln!("ottla: {}", one_line(&line));
     }
-    Err(Failure::failed(format!("{} partitions are blocked", status.blocked)).hint(
+    Err(Failure::failed(format!("{} cannot move", show_partitions(status.blocked))).hint(
         "the request stays in effect and continues when it can: see `ottla cluster balance --dry-run`",
     ))
 }
@@ -85,7 +85,8 @@ fn summary(status: &BalancerStatus) -> String {
             let waiting = waiting.as_ref().filter(|_| moving == 0 && planned > 0);
             let waiting = waiting.map(|it| format!("; {}", one_line(it)));
             format!(
-                "{moving} partitions moving, {planned} planned, {blocked} blocked; {bytes} to copy{}",
+                "{} moving, {planned} planned, {blocked} blocked; {bytes} to copy{}",
+                show_partitions(moving),
                 waiting.unwrap_or_default()
             )
         }
@@ -135,8 +136,8 @@ pub(crate) fn show(session: &Session, status: &BalancerStatus) -> Outcome {
     }
     if status.unmanaged > 0 {
         text += &format!(
-            "{} partitions keep their assignment until `ottla cluster balance adopt`\n",
-            status.unmanaged
+            "leveling skips {} until `ottla cluster balance adopt`\n",
+            show_partitions(status.unmanaged)
         );
     }
     print(&text)

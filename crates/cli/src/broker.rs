@@ -21,6 +21,11 @@ Examples:
 
 `ottla cluster describe` lists the brokers and their state.";
 
+const MAINTENANCE_EXAMPLES: &str = "\
+Examples:
+  ottla broker maintenance 2 on
+  ottla broker maintenance 2 off";
+
 /// Arguments of `ottla broker`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
@@ -37,7 +42,7 @@ enum BrokerCommand {
     #[command(after_help = EXAMPLES)]
     Decommission(DecommissionArguments),
     /// Move leadership off a broker, and do not rebuild its replicas while it is down
-    #[command(after_help = EXAMPLES)]
+    #[command(after_help = MAINTENANCE_EXAMPLES)]
     Maintenance {
         /// Id of the broker
         #[arg(value_name = "ID", value_parser = parse_broker)]

@@ -2,7 +2,7 @@
 
 mod import;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 
 use ottla_client::StrayPartition;
@@ -71,11 +71,12 @@ struct Selection {
 
 #[derive(Debug, Args)]
 #[command(after_help = PURGE_EXAMPLES)]
+#[command(group(ArgGroup::new("strays").args(["topic", "all"]).required(true)))]
 struct PurgeArguments {
     #[command(flatten)]
     selection: Selection,
     /// Purge the strays of all topics
-    #[arg(long, conflicts_with = "topic", required_unless_present = "topic")]
+    #[arg(long)]
     all: bool,
     /// Delete the strays instead of listing them
     #[arg(long)]

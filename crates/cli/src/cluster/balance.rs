@@ -55,6 +55,7 @@ enum BalanceCommand {
 
 pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outcome {
     let (admin, scope) = (&session.admin, BalancerScope::Cluster);
+    let adoption;
     let (done, result) = match arguments.command {
         Some(_) if arguments.dry_run || arguments.wait => {
             let reason = "--dry-run and --wait do not apply to pause, resume and adopt";
@@ -64,7 +65,11 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
         Some(BalanceCommand::Resume) => ("is running", enable(session, true).await),
         Some(BalanceCommand::Adopt { topics, .. }) => {
             let adopted = admin.adopt_topics(&topics).await;
-            ("has adopted the topics", adopted.map_err(Into::into))
+            adoption = match topics.is_empty() {
+                true => "has adopted all topics".to_owned(),
+                false => format!("has adopted {}", topics.join(", ")),
+            };
+            (adoption.as_str(), adopted.map_err(Into::into))
         }
         None => {
             let status = admin.describe_balancer(scope).await?;

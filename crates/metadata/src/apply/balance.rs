@@ -139,7 +139,7 @@ impl Draft<'_> {
             return Ok(());
         }
         let more = stranded.count();
-        named.extend((more > 0).then(|| format!("and {more} more partitions")));
+        named.extend((more > 0).then(|| format!("and {more} more")));
         Err(CommandError::InvalidReplicationFactor(format!(
             "without broker {broker_id}, {others} brokers would remain, but {}: add a broker, \
              or lower the replication factor, as `ottla broker decommission --force` does",
