@@ -85,6 +85,22 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free."
           runbook: docs/operations/runbook.md#ottladiskfilling
 
+      - alert: OttlaBalancerBlocked
+        expr: max by (kafka_cluster) (ottla_balancer_blocked_partitions) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions need a move that the balancer cannot make."
+          runbook: docs/operations/runbook.md#ottlabalancerblocked
+
+      - alert: OttlaLongMaintenance
+        expr: max by (kafka_cluster) (ottla_controller_maintenance_brokers) > 0
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          summary: "A broker has been in maintenance for four hours."
+          runbook: docs/operations/runbook.md#ottlalongmaintenance
+
       - alert: OttlaDamagedReplicas
         expr: ottla_broker_damaged_replicas > 0
         for: 15m

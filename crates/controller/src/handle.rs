@@ -10,6 +10,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
+use ottla_metadata::BrokerFlag;
 use ottla_types::BrokerId;
 use uuid::Uuid;
 
@@ -65,6 +66,8 @@ pub struct ControllerMetrics {
     pub active_brokers: usize,
     /// The number of fenced brokers (`FencedBrokerCount`).
     pub fenced_brokers: usize,
+    /// The number of brokers in maintenance.
+    pub maintenance_brokers: usize,
     /// The number of topics (`GlobalTopicCount`).
     pub topics: usize,
     /// The number of partitions (`GlobalPartitionCount`).
@@ -210,6 +213,9 @@ impl ControllerHandle {
         self.cluster.read(|image, counts| {
             metrics.fenced_brokers = image.fenced_brokers().count();
             metrics.active_brokers = image.brokers.len() - metrics.fenced_brokers;
+            let brokers = image.brokers.values();
+            metrics.maintenance_brokers =
+                brokers.filter(|it| it.has(BrokerFlag::Maintenance)).count();
             metrics.topics = image.topics.len();
             metrics.partitions = counts.partitions();
             metrics.offline_partitions = counts.offline();

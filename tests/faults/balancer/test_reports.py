@@ -27,6 +27,8 @@ def test_maintenance_is_shown(start_cluster: Start, binary: Path) -> None:
         until(path, 30, lambda path=path: "up, maintenance" in http.get(address, path, 30)[1])
     assert "up, maintenance" in operator.run("cluster health --wait 60s")
     assert [row["flags"] for row in operator.json("cluster describe")["brokers"]] == [[], ["maintenance"]]
+    controller = cluster.nodes[cluster.active_controller()]
+    assert http.metric(controller.http, "ottla_controller_maintenance_brokers") == 1
 
 
 @pytest.mark.isolated("mount")

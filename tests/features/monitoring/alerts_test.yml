@@ -19,6 +19,8 @@ tests:
         values: 16+0x60 14+0x60
       - series: ottla_log_dir_size_bytes{kafka_cluster="a"}
         values: 100+0x120
+      - series: ottla_balancer_blocked_partitions{kafka_cluster="a"}
+        values: 0+0x60 1+0x60
       - series: ottla_broker_damaged_replicas{kafka_cluster="a"}
         values: 0+0x60 1+0x60
       - series: ottla_broker_clock_skew_seconds{kafka_cluster="a"}
@@ -56,6 +58,7 @@ tests:
           - {labels: '{alertname="OttlaPossibleDataLoss"}', value: 1}
           - {labels: '{alertname="OttlaLogDirectoryOffline"}', value: 1}
           - {labels: '{alertname="OttlaDiskFilling"}', value: 1}
+          - {labels: '{alertname="OttlaBalancerBlocked"}', value: 1}
           - {labels: '{alertname="OttlaDamagedReplicas"}', value: 1}
           - {labels: '{alertname="OttlaClockSkew"}', value: 1}
           - {labels: '{alertname="OttlaSlowProduce"}', value: 1}
@@ -65,3 +68,13 @@ tests:
           - {labels: '{alertname="OttlaFileDescriptorsLow"}', value: 1}
           - {labels: '{alertname="OttlaStoredStateFilling"}', value: 1}
           - {labels: '{alertname="OttlaMetricsDropped"}', value: 1}
+  - interval: 1m
+    input_series:
+      - series: ottla_controller_maintenance_brokers{kafka_cluster="a"}
+        values: 0+0x60 1+0x300
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5h, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 310m
+        exp_samples:
+          - {labels: '{alertname="OttlaLongMaintenance"}', value: 1}

@@ -69,6 +69,8 @@ pub(super) fn availability(
             "Registered brokers that are not fenced.";
         gauge "kafka_controller_kafkacontroller_fencedbrokercount" = stats.fenced_brokers,
             "Registered brokers that are fenced.";
+        gauge "ottla_controller_maintenance_brokers" = stats.maintenance_brokers,
+            "Registered brokers that are in maintenance.";
     }
 }
 
