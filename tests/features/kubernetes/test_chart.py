@@ -41,6 +41,11 @@ def test_the_chart_has_the_version_of_the_binary(release: Release) -> None:
     release.run("helm", "lint", "--strict", CHART, "--set=image.repository=ottla")
 
 
+@pytest.mark.parametrize("values", ["--set=image.tag=20260101", "--set-json=image.tag=20260101"])
+def test_an_image_tag_may_be_a_number(release: Release, values: str) -> None:
+    assert '"ottla:20260101"' in release.run("helm", "template", CHART, "--set=image.repository=ottla", values)
+
+
 def test_every_value_reaches_objects_that_the_api_server_accepts(release: Release) -> None:
     output = release.apply(
         **_SECURED, replicas=6, controllers=5, zones={"label": ZONE}, schemaRegistry={"enabled": True},
