@@ -23,7 +23,7 @@ def replace(
     words = re.sub(r"--baseline[ =]\S+", "--baseline BINARY", words)
     lines = [
         f"{datetime.now(UTC):%Y-%m-%d}, commit {commit.strip()}, {how}, {_machine()}. Command:",
-        f"`KAFKA_HOME=… tests/python.sh -m {module} {words}`", "",
+        f"`KAFKA_HOME=… tests/python.sh -m {f'{module} {words}'.strip()}`", "",
         *(f"| {' | '.join(row)} |" for row in (header, ("---",) * len(header), *rows)),
     ]
     path.write_text(before + "\n".join([marks[0], *lines, marks[1]]) + after)
