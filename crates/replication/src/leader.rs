@@ -39,6 +39,8 @@ struct Follower {
     no_space: bool,
     /// Whether the follower's disk has stopped completing flushes.
     stalled: bool,
+    /// Whether a replication throttle has held back its records since its latest report.
+    throttled: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -125,12 +127,6 @@ impl Leader {
     /// Returns the committed ISR plus the replicas that a pending proposal may add (KIP-497).
     pub fn maximal_isr(&self) -> BTreeSet<BrokerId> {
         self.isr.maximal().collect()
-    }
-
-    /// Returns whether the high watermark waits for a follower, which is in the ISR or about to join.
-    pub fn waits_for(&self, now: MonotonicMs, broker: BrokerId) -> bool {
-        let follower = self.followers.get(&broker);
-        self.isr.in_maximal(broker) || follower.is_some_and(|it| self.is_joining(now, broker, it))
     }
 
     pub fn replicas(&self) -> &[BrokerId] {
@@ -250,6 +246,7 @@ impl Leader {
         follower.connected = true;
         follower.no_space = report.no_space;
         follower.stalled = report.stalled;
+        follower.throttled = false;
         // Reports can be reordered. Offsets only grow within one incarnation and epoch, so keep the
         // maximum.
         let known = follower.stored.unwrap_or(Stored {
@@ -276,6 +273,18 @@ impl Leader {
     ) {
         if let Some(follower) = self.followers.get_mut(&broker) {
             follower.connected = false;
+            self.advance(now, effects);
+        }
+    }
+
+    pub(crate) fn on_throttled(
+        &mut self,
+        now: MonotonicMs,
+        broker: BrokerId,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(follower) = self.followers.get_mut(&broker) {
+            follower.throttled = true;
             self.advance(now, effects);
         }
     }
@@ -411,6 +420,7 @@ impl Leader {
         // Records from before this epoch, or before the replica was added, may have any age.
         let is_dated = |at| at >= self.epoch_start_offset && !self.append_times.has_forgotten(at);
         !self.isr.in_maximal(broker)
+            && !follower.throttled
             && self.stored(broker).is_some_and(is_dated)
             && self.may_join(broker, follower)
             && self.unconfirmed_ms(now, broker) <= NEARLY_CAUGHT_UP_MS

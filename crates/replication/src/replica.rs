@@ -290,6 +290,19 @@ impl Replica {
         self.sync_high_watermark();
     }
 
+    /// Stops the high watermark from waiting for a follower outside the ISR until its next report.
+    pub fn on_follower_throttled(
+        &mut self,
+        now: MonotonicMs,
+        broker: BrokerId,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.on_throttled(now, broker, effects);
+        }
+        self.sync_high_watermark();
+    }
+
     /// Handles the controller's response to an ISR proposal. A response for an older partition
     /// epoch does not affect the proposal that is pending now.
     pub fn on_isr_response(

@@ -17,6 +17,7 @@ use crate::{
     env::Env,
     lane::Lane,
     mailbox::{AckInput, ChunkRead, Input, SubscribeInput},
+    throttle::Grant,
 };
 
 use super::{
@@ -136,7 +137,6 @@ impl Partition {
         // lost.
         input.lane.push_control(self.frame(input.subscription));
         self.report(env, now, input.report);
-        self.advance_session(env, input.report.broker_id);
     }
 
     fn reject(&self, env: &Env, input: &SubscribeInput, error: rpc::FrameError) {
@@ -179,15 +179,21 @@ impl Partition {
         self.confirmations
             .record_echo(ack.report.broker_id, ack.confirm);
         self.report(env, now, ack.report);
-        self.advance_session(env, ack.report.broker_id);
     }
 
+    /// Counts a follower's progress, and sends it more records.
     fn report(&mut self, env: &Env, now: Now, report: FollowerReport) {
         if let Err(error) = self.replica.on_report(now.at, report, &mut self.effects) {
             debug!(topic = %self.handle.topic, partition = %self.id.partition,
                 follower = %report.broker_id, %error, "ignored follower progress report");
         }
         self.perform(env, now);
+        let follower = report.broker_id;
+        self.advance_session(env, follower);
+        if (self.sessions.get(&follower)).is_some_and(|it| it.grant == Grant::Wait) {
+            (self.replica).on_follower_throttled(now.at, follower, &mut self.effects);
+            self.perform(env, now);
+        }
     }
 
     pub(crate) fn on_stream_closed(&mut self, env: &Env, now: Now, follower: BrokerId, lane: u64) {

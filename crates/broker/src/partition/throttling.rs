@@ -13,15 +13,15 @@ impl Partition {
     /// Returns the size of a follower's next catch-up read, or `None` if the follower must wait.
     pub(super) fn catch_up_bytes(&mut self, env: &Env, follower: BrokerId) -> Option<usize> {
         let session = self.sessions.get_mut(&follower)?;
-        // Delaying a follower that holds back the high watermark would delay the producers.
-        let (leader, now) = (self.replica.leader(), env.clock.now());
-        session.grant = if leader.is_some_and(|leader| leader.waits_for(now, follower)) {
+        // A proposed ISR member already holds back the high watermark, so it is exempt too.
+        let leader = self.replica.leader();
+        session.grant = if leader.is_some_and(|leader| leader.maximal_isr().contains(&follower)) {
             Grant::Unlimited
         } else {
             let log_bytes = usize::try_from(self.log.as_ref()?.size_bytes()).unwrap_or(usize::MAX);
             env.peers
                 .throttle
-                .reserve((self.id, follower), now, log_bytes, CHUNK_BYTES)
+                .reserve((self.id, follower), env.clock.now(), log_bytes, CHUNK_BYTES)
         };
         match session.grant {
             Grant::Unlimited => Some(CHUNK_BYTES),
@@ -29,7 +29,7 @@ impl Partition {
             Grant::Wait => {
                 session.state = State::Waiting;
                 // A throttled follower is not stuck, so compaction must keep its tombstones.
-                session.progressed_at = now;
+                session.progressed_at = env.clock.now();
                 None
             }
         }

@@ -33,9 +33,18 @@ fn a_nearly_caught_up_follower_can_join() {
 #[test]
 fn a_stuck_follower_delays_the_high_watermark_only_briefly() {
     let mut f = nearly_caught_up();
-    assert!(f.leader.waits_for(MonotonicMs(f.now), B3));
     assert!(f.tick(400).contains(&Effect::HighWatermark(o(20))));
-    assert!(!f.leader.waits_for(MonotonicMs(f.now), B3));
+}
+
+#[test]
+fn a_throttled_follower_does_not_delay_the_high_watermark() {
+    let mut f = nearly_caught_up();
+    let effects = f.run(|leader, now, effects| leader.on_throttled(now, B3, effects));
+    assert_eq!(effects, [Effect::HighWatermark(o(20))]);
+    f.log(30, 30);
+    f.report(report(B3, 15, 15));
+    f.report(report(B2, 30, 30));
+    assert_eq!(f.leader.high_watermark(), o(20), "its records flow again");
 }
 
 #[test]
