@@ -43,7 +43,7 @@ step_unit() {
     fi || return
     if [ -n "$full" ]; then
         in_profile test --config "profile.$OTTLA_PROFILE.package.ottla-placement.opt-level=3" \
-            --package ottla-placement --lib -- --ignored || return
+            --package ottla-placement --lib -- --ignored --nocapture || return
     fi
     if [ -n "$full" ] && [ -z "${KAFKA_HOME:-}" ]; then
         echo "!! SKIPPED the comparison with Kafka's codecs: KAFKA_HOME is not set"
