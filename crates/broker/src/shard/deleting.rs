@@ -206,6 +206,19 @@ mod tests {
     };
 
     #[test]
+    fn p60_the_shard_does_not_wait_for_a_removal_on_a_stalled_disk() {
+        let mut rig = Rig::new(|_| {});
+        rig.apply(&topic(1, "t", 1, &on(1)));
+        rig.parts.disks[0].space.set_stalled(true);
+        let topic_id = id(1, 0).topic_id;
+        rig.post(&[Record::RemoveTopic { topic_id }]);
+        rig.step();
+        assert_eq!(rig.directories("t-0"), 1);
+        rig.settle();
+        assert_eq!(rig.directories("t-0"), 0);
+    }
+
+    #[test]
     fn x20_purges_take_one_thread_of_the_io_pool() {
         let mut rig = Rig::new(|_| {});
         let (shared, disk) = (

@@ -136,11 +136,12 @@ impl Shard {
         for (disk, ids) in by_disk.into_iter().enumerate() {
             match self.directories.inline_left.checked_sub(ids.len()) {
                 Some(_) if ids.is_empty() => {}
-                Some(left) => {
+                // A stalled disk would block the shard, and with it the other disks' replicas.
+                Some(left) if !self.disks[disk].space.stalled() => {
                     self.directories.inline_left = left;
                     self.finish(now, &mut self.plan(now, disk, ids));
                 }
-                None => {
+                Some(_) | None => {
                     let queued =
                         Vec::from_iter(ids.into_iter().map(|id| (id, self.plan_opening(id))));
                     self.directories.by_disk[disk].waiting.extend(queued);
