@@ -194,6 +194,9 @@ impl Mover {
             let segments = view.reader.as_ref().map_or(0, LogReader::segment_count);
             let reason = if target.log_dir.failed() || view.failed {
                 "a log directory has failed"
+            } else if target.space.stalled() || self.disks[handle.disk()].space.stalled() {
+                // The switch would block the shard.
+                "a log directory has stalled"
             } else if segments > shared.config.moved_segments_max {
                 "the log has too many segments"
             } else if !target.has_room_for(missing_bytes, storage.produce_free_bytes_min) {

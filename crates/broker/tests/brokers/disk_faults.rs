@@ -314,7 +314,12 @@ async fn p60_a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
     rig.cluster.produce_all(shared, "second").await;
     let is_marked = || rig.record(only).disk_faults.contains_key(&ONE);
     wait_for("the stall", is_marked).await;
-    assert!(!rig.cluster.handle(1).log_dirs()[1].failed);
+    let broker = rig.cluster.handle(1);
+    assert!(!broker.log_dirs()[1].failed);
+    broker.move_replica("only", 0, "/a").unwrap();
+    let has_ended = || (broker.replica_location(only)).is_some_and(|it| it.1.is_none());
+    wait_for("the end of the move", has_ended).await;
+    assert_eq!(rig.path_of(only).as_deref(), Some("/b"));
     let reassignments = vec![Reassignment {
         topic: "only".to_owned(),
         partition: only.partition,
