@@ -60,8 +60,8 @@ pub enum StartError {
 /// The clock and executors of a broker: the only inputs that differ in the simulator.
 pub(crate) struct Platform {
     pub(crate) clock: Clock,
-    /// One for each log directory.
-    pub(crate) flush_pools: Vec<Arc<WorkerPool>>,
+    /// The flush pool and the I/O pool of each log directory.
+    pub(crate) disk_pools: Vec<[Arc<WorkerPool>; 2]>,
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) cleaner_pool: Arc<WorkerPool>,
     /// The runtime for connections to leaders; `None` if the simulator provides the network.
@@ -94,9 +94,9 @@ impl Parts {
         let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
         let router = Arc::new(Router::new(mailboxes.collect()));
         let flush_threads = config.server.threads.flush_threads + config.shard_count();
-        let disks = log_dirs.into_iter().zip(platform.flush_pools).enumerate();
-        let disks = disks.map(|(number, (log_dir, flush_pool))| {
-            let (io_pool, router) = (Arc::clone(&platform.io_pool), Arc::clone(&router));
+        let disks = log_dirs.into_iter().zip(platform.disk_pools).enumerate();
+        let disks = disks.map(|(number, (log_dir, [flush_pool, io_pool]))| {
+            let router = Arc::clone(&router);
             Arc::new(Disk::new(
                 number,
                 log_dir,

@@ -32,7 +32,7 @@ pub(crate) struct Disk {
     pub(crate) empty_reader: LogReader,
     /// Thread pool for fsync, and for creating and closing logs.
     pub(crate) flush_pool: Arc<WorkerPool>,
-    /// The broker's thread pool for reads, file deletions and checkpoints.
+    /// Thread pool for replication reads, deletions and checkpoints. A single disk uses the broker's.
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) space: Space,
     pub(crate) flushes: Arc<Flushes>,

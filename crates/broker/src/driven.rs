@@ -66,10 +66,10 @@ impl DrivenBroker {
             u64::from(incarnation),
         );
         let io_pool = Arc::new(WorkerPool::manual());
-        let flush_pool = |_| Arc::new(WorkerPool::manual());
+        let pools = |_| [Arc::new(WorkerPool::manual()), Arc::clone(&io_pool)];
         let platform = Platform {
             clock: Clock::Driven(clock),
-            flush_pools: config.log_dirs.iter().map(flush_pool).collect(),
+            disk_pools: config.log_dirs.iter().map(pools).collect(),
             cleaner_pool: Arc::clone(&io_pool),
             io_pool,
             runtime: None,

@@ -44,16 +44,25 @@ impl Broker {
     /// # Errors
     /// See [`StartError`]. Later failures are logged and show in [`BrokerHandle::state`].
     pub async fn start(config: BrokerConfig) -> Result<Broker, StartError> {
-        let flush_threads = config.server.threads.flush_threads;
-        let flush_pool = |_| WorkerPool::start("flush", flush_threads).map(Arc::new);
+        let threads = &config.server.threads;
+        let new_io_pool = || WorkerPool::start("io", threads.io_threads).map(Arc::new);
+        let io_pool = new_io_pool()?;
+        let pools = |_| {
+            let flush_pool = Arc::new(WorkerPool::start("flush", threads.flush_threads)?);
+            // A disk that hangs must not take the threads of the others (P-60).
+            match config.log_dirs.len() {
+                1 => Ok([flush_pool, Arc::clone(&io_pool)]),
+                _ => Ok([flush_pool, new_io_pool()?]),
+            }
+        };
         let platform = Platform {
             clock: Clock::new(),
-            flush_pools: config
+            disk_pools: config
                 .log_dirs
                 .iter()
-                .map(flush_pool)
+                .map(pools)
                 .collect::<io::Result<_>>()?,
-            io_pool: Arc::new(WorkerPool::start("io", config.server.threads.io_threads)?),
+            io_pool,
             cleaner_pool: Arc::new(WorkerPool::start_in_background("cleaner", 1)?),
             runtime: Some(tokio::runtime::Handle::current()),
         };
@@ -147,6 +156,7 @@ impl Broker {
                 let _ = shard.join();
             }
             parts.disks.iter().for_each(|disk| disk.flush_pool.close());
+            parts.disks.iter().for_each(|disk| disk.io_pool.close());
             parts.shared.io_pool.close();
             parts.shared.cleaner.pool.close();
         });

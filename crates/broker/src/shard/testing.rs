@@ -88,10 +88,11 @@ impl Rig {
         config.server.threads.shards = 1;
         configure(&mut config);
         let pool = || Arc::new(WorkerPool::manual());
+        let io_pool = pool();
         let platform = Platform {
             clock: Clock::Driven(Arc::clone(&clock)),
-            flush_pools: vec![pool()],
-            io_pool: pool(),
+            disk_pools: vec![[pool(), Arc::clone(&io_pool)]],
+            io_pool,
             cleaner_pool: pool(),
             runtime: None,
         };
