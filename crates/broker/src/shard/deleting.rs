@@ -130,7 +130,13 @@ impl Shard {
             });
             self.final_states
                 .extend(final_state.map(|state| (id, state)));
-            disk.log_dir.release_log(*log);
+            if disk.log_dir.failed() && disk.space.stalled() {
+                // A checkpoint that hangs holds the lock that this takes.
+                let log_dir = Arc::clone(&disk.log_dir);
+                disk.flush_pool.submit(move || log_dir.release_log(*log));
+            } else {
+                disk.log_dir.release_log(*log);
+            }
         }
         if disk.log_dir.failed() {
             return;
