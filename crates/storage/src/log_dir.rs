@@ -86,6 +86,7 @@ pub struct LogDir {
     boot_recorded: AtomicBool,
     meta: Mutex<MetaProperties>,
     checkpoints: Mutex<Checkpoints>,
+    checkpoints_on_disk: Mutex<checkpoints::OnDisk>,
     reservations: NameReservations,
     strays: strays::Strays,
     retained: retained::RetainedLogs,
@@ -135,7 +136,7 @@ impl LogDir {
         let boot_known = new_directory || marker.is_some() || !boot_id_changed;
         let boot_recorded = boot_known && record_boot(&state)?;
         state.sync_dir(path)?;
-        let checkpoints = Checkpoints::read(&state)?;
+        let (checkpoints, on_disk) = Checkpoints::read(&state)?;
         let opened = OpenedDir {
             directory_id: meta.directory_id,
             cluster_id: meta.cluster_id.clone(),
@@ -159,6 +160,7 @@ impl LogDir {
             boot_recorded: AtomicBool::new(boot_recorded),
             meta: Mutex::new(meta),
             checkpoints: Mutex::new(checkpoints),
+            checkpoints_on_disk: Mutex::new(on_disk),
             reservations: NameReservations::default(),
             strays: strays::Strays::default(),
             retained: Mutex::default(),

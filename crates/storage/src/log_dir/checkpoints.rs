@@ -5,8 +5,12 @@
 //! * After [`LogDir::write_log_starts`] returns, a crash cannot restore an earlier log start offset
 //!
 //! * A recreated partition never inherits the checkpoint entries of a deleted one.
+//! * The files are written from a copy of the entries, so a sync that hangs blocks only other writers
+//!   of these files (P-60). Lock [`OnDisk`] before [`Checkpoints`].
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::MutexGuard;
 
 use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
@@ -48,7 +52,6 @@ pub(super) struct Checkpoints {
     pub(super) high_watermarks: Offsets,
     /// Logs whose checkpointed high watermark may exceed their flushed offset.
     pub(super) page_logs: BTreeSet<Key>,
-    page_logs_on_disk: BTreeSet<Key>,
     /// The topic id of each open log. Offsets submitted with another id belong to a deleted topic.
     pub(super) owners: BTreeMap<Key, TopicId>,
     /// Logs that this process has opened. The previous clean-shutdown marker no longer covers them.
@@ -56,14 +59,19 @@ pub(super) struct Checkpoints {
     /// Deleted partitions that the checkpoint files may still list. The files must be rewritten
     /// before a new partition reuses the name.
     pub(super) stale_on_disk: BTreeSet<Key>,
-    /// The content of [`WRITTEN_LOGS`].
-    written: BTreeSet<PartitionId>,
-    /// Its content at startup.
+    /// The content of [`WRITTEN_LOGS`] at startup.
     written_before: BTreeSet<PartitionId>,
 }
 
+/// The content of the files that are rewritten only when it changes. Its lock orders all writes.
+#[derive(Debug)]
+pub(super) struct OnDisk {
+    page_logs: BTreeSet<Key>,
+    written: BTreeSet<PartitionId>,
+}
+
 impl Checkpoints {
-    pub(super) fn read(state: &DirState) -> Result<Checkpoints, DiskError> {
+    pub(super) fn read(state: &DirState) -> Result<(Checkpoints, OnDisk), DiskError> {
         let high_watermarks = read_checkpoint(state, HIGH_WATERMARKS)?;
         let page_logs = match read_derived(state, PAGE_LOGS)? {
             None => BTreeSet::new(),
@@ -79,20 +87,22 @@ impl Checkpoints {
         };
         let written = read_derived(state, WRITTEN_LOGS)?.and_then(|bytes| decode_written(&bytes));
         let written = written.unwrap_or_default();
+        let on_disk = OnDisk {
+            page_logs: page_logs.clone(),
+            written: written.clone(),
+        };
         let mut read = Checkpoints {
             owners: BTreeMap::new(),
             opened: BTreeSet::new(),
             stale_on_disk: BTreeSet::new(),
-            written_before: written.clone(),
-            written,
+            written_before: written,
             recovery_points: read_checkpoint(state, RECOVERY_POINTS)?,
             log_starts: read_checkpoint(state, LOG_STARTS)?,
             high_watermarks,
-            page_logs_on_disk: page_logs.clone(),
             page_logs,
         };
         read.forget_deleted(state)?;
-        Ok(read)
+        Ok((read, on_disk))
     }
 
     /// Drops entries without a partition directory, left by deletions just before the last
@@ -182,6 +192,7 @@ impl LogDir {
     /// # Errors
     /// The directory cannot be written. Files that were not replaced remain valid.
     pub fn write_checkpoints(&self, marks: &[PartitionMarks]) -> Result<(), LogDirError> {
+        let mut on_disk = self.checkpoints_on_disk.lock();
         let mut checkpoints = self.checkpoints.lock();
         let serial = self.state.checkpoint_begins();
         for mark in marks {
@@ -206,7 +217,7 @@ impl LogDir {
                 .clamp_offsets(topic, *partition, *point, *point, *point);
             *point = clamped.recovery_point;
         }
-        self.replace_checkpoints(&mut checkpoints)?;
+        self.replace_checkpoints(&mut on_disk, checkpoints)?;
         self.state.checkpoint_done(serial);
         Ok(())
     }
@@ -219,6 +230,7 @@ impl LogDir {
     pub fn write_log_starts(&self) -> Result<(), DiskError> {
         self.state.ensure_online()?;
         self.state.sync_start_files()?;
+        let _on_disk = self.checkpoints_on_disk.lock();
         let mut checkpoints = self.checkpoints.lock();
         for (key, start) in self.state.log_starts() {
             if checkpoints.owners.contains_key(&key) {
@@ -226,6 +238,7 @@ impl LogDir {
             }
         }
         let text = checkpoint::encode(&checkpoints.log_starts);
+        drop(checkpoints);
         let path = self.path().join(LOG_STARTS);
         self.state.replace_file(&path, &text)?;
         self.state.sync_dir(self.path())
@@ -233,52 +246,62 @@ impl LogDir {
 
     /// Rewrites the checkpoint files if they may list a deleted partition of this name.
     pub(super) fn drop_stale_checkpoints(&self, key: &Key) -> Result<(), DiskError> {
-        let mut checkpoints = self.checkpoints.lock();
+        if !self.checkpoints.lock().stale_on_disk.contains(key) {
+            return Ok(());
+        }
+        let mut on_disk = self.checkpoints_on_disk.lock();
+        let checkpoints = self.checkpoints.lock();
         if checkpoints.stale_on_disk.contains(key) {
-            self.replace_checkpoints(&mut checkpoints)?;
+            self.replace_checkpoints(&mut on_disk, checkpoints)?;
         }
         Ok(())
     }
 
+    /// Writes all checkpoint files, after unlocking `checkpoints`.
     pub(super) fn replace_checkpoints(
         &self,
-        checkpoints: &mut Checkpoints,
+        on_disk: &mut OnDisk,
+        mut checkpoints: MutexGuard<'_, Checkpoints>,
     ) -> Result<(), DiskError> {
-        let known = &checkpoints.page_logs_on_disk;
-        self.write_page_logs(checkpoints, known | &checkpoints.page_logs)?;
-        for (name, offsets) in [
+        let Checkpoints {
+            page_logs,
+            high_watermarks,
+            ..
+        } = &mut *checkpoints;
+        page_logs.retain(|key| high_watermarks.contains_key(key));
+        let (page_logs, written) = (page_logs.clone(), checkpoints.written_logs());
+        let stale = checkpoints.stale_on_disk.clone();
+        let files = [
             (RECOVERY_POINTS, &checkpoints.recovery_points),
             (LOG_STARTS, &checkpoints.log_starts),
             (HIGH_WATERMARKS, &checkpoints.high_watermarks),
-        ] {
-            self.state
-                .replace_file(&self.path().join(name), &checkpoint::encode(offsets))?;
+        ];
+        let files = files.map(|(name, offsets)| (name, checkpoint::encode(offsets)));
+        drop(checkpoints);
+
+        self.write_page_logs(on_disk, &on_disk.page_logs | &page_logs)?;
+        for (name, text) in files {
+            self.state.replace_file(&self.path().join(name), &text)?;
         }
-        let written = checkpoints.written_logs();
-        if written != checkpoints.written {
+        if written != on_disk.written {
             let path = self.path().join(WRITTEN_LOGS);
             self.state.replace_file(&path, &encode_written(&written))?;
-            checkpoints.written = written;
+            on_disk.written = written;
         }
         self.state.sync_dir(self.path())?;
-        checkpoints.stale_on_disk.clear();
-        let has_log = |key: &Key| checkpoints.high_watermarks.contains_key(key);
-        checkpoints.page_logs.retain(has_log);
-        self.write_page_logs(checkpoints, checkpoints.page_logs.clone())
+        // A partition that was deleted during the write is still in the files.
+        (self.checkpoints.lock().stale_on_disk).retain(|key| !stale.contains(key));
+        self.write_page_logs(on_disk, page_logs)
     }
 
     /// Persists the list of logs in flush mode `page`, if it has changed.
-    fn write_page_logs(
-        &self,
-        checkpoints: &mut Checkpoints,
-        logs: BTreeSet<Key>,
-    ) -> Result<(), DiskError> {
-        if logs != checkpoints.page_logs_on_disk {
+    fn write_page_logs(&self, on_disk: &mut OnDisk, logs: BTreeSet<Key>) -> Result<(), DiskError> {
+        if logs != on_disk.page_logs {
             let path = self.path().join(PAGE_LOGS);
             self.state
                 .replace_file(&path, &page_logs::encode(ottla_format::PAGE_LOGS, &logs))?;
             self.state.sync_dir(self.path())?;
-            checkpoints.page_logs_on_disk = logs;
+            on_disk.page_logs = logs;
         }
         Ok(())
     }

@@ -241,6 +241,7 @@ impl LogDir {
         self.state.sync_dir(&from)?;
 
         let key = (topic.to_owned(), id.partition);
+        let mut on_disk = self.checkpoints_on_disk.lock();
         self.forget(&key);
         let mut checkpoints = self.checkpoints.lock();
         if let Some(marks) = marks {
@@ -257,8 +258,8 @@ impl LogDir {
         }
         // Force recovery of the imported log: the clean-shutdown marker does not cover strays.
         checkpoints.opened.insert(key);
-        self.replace_checkpoints(&mut checkpoints)?;
-        drop(checkpoints);
+        self.replace_checkpoints(&mut on_disk, checkpoints)?;
+        drop(on_disk);
 
         // The rename fails if the target is a non-empty directory.
         self.state

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::support::{
-    NOW, TestLog, batch, config, epoch, fill, id, idempotent, offset, segment_path,
+    NOW, TOPIC, TestLog, batch, config, epoch, fill, id, idempotent, offset, segment_path,
 };
 use crate::testing::{FailedReads, Faults};
 use crate::{AppendError, LogConfig, LogError};
@@ -310,4 +310,34 @@ fn failed_full_truncation_rejects_appends_until_retried() {
         .unwrap();
     assert_eq!(appended.base_offset, offset(100));
     assert_eq!(rig.kill().contents(), [appended.bytes]);
+}
+
+#[test]
+fn p60_a_checkpoint_that_hangs_does_not_block_the_removal_of_a_log() {
+    let mut rig = TestLog::new(config());
+    rig.append("a", 1);
+    rig.flush();
+    let marks = [rig.marks(rig.log.flushed_offset())];
+    let (files, dir, log) = (rig.files, rig.dir, rig.log);
+    files.set_faults(Faults {
+        hold_syncs: true,
+        ..Faults::default()
+    });
+    let (removed, done) = std::sync::mpsc::channel();
+    std::thread::scope(|scope| {
+        scope.spawn(|| dir.write_checkpoints(&marks).unwrap());
+        let is_temporary = |path: &std::path::PathBuf| path.extension() == Some("tmp".as_ref());
+        while !files.paths(dir.path()).iter().any(is_temporary) {
+            std::thread::yield_now();
+        }
+        scope.spawn(|| removed.send(dir.delete_log(log)));
+        let outcome = done.recv_timeout(std::time::Duration::from_secs(30));
+        files.set_faults(Faults::default());
+        outcome.unwrap().unwrap();
+    });
+    // The files still list the deleted log, so a new one of its name must rewrite them.
+    let path = dir.path().join("replication-offset-checkpoint");
+    let listed = files.content(&path);
+    drop(dir.open_log(TOPIC, id(), config(), NOW).unwrap());
+    assert_ne!(files.content(&path), listed);
 }
