@@ -143,7 +143,8 @@ impl Mover {
                 info!(topic = %handle.topic, partition = %id.partition, to = %target.log_dir.path().display(),
                     automatic = wish.is_automatic, "moving replica");
                 // The directory lets a restart resume the move. The first step reports any error.
-                let create = move || (copy.create(), copy).1;
+                let log_dir = Arc::clone(&target.log_dir);
+                let create = move || (log_dir.create_copy(&mut copy), copy).1;
                 let copy = target.flush_pool.run(create).await;
                 self.running.insert(
                     *id,

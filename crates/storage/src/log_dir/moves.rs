@@ -32,6 +32,13 @@ impl LogDir {
         LogCopy::new(Arc::clone(&self.state), dir)
     }
 
+    /// Creates the directory of `copy`, once no purge or import can be renaming an earlier one of
+    /// that name. Call [`LogDir::set_moving_in`] first.
+    pub fn create_copy(&self, copy: &mut LogCopy) -> Result<(), DiskError> {
+        let _changing = self.strays.changing.lock();
+        copy.create()
+    }
+
     /// Lists the copies that an earlier process began. A long topic name is returned truncated.
     pub fn list_copies(&self) -> Result<Vec<(String, PartitionId)>, DiskError> {
         let entries = self.subdirectories()?;
