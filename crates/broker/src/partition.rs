@@ -49,6 +49,7 @@ use crate::{
     mailbox::RecoveredLog,
     metrics::TopicMetrics,
     settings::TopicSettings,
+    throttle,
     view::{PartitionHandle, ReadReplicas},
 };
 
@@ -379,7 +380,11 @@ impl Partition {
         if self.follower.no_space {
             return None;
         }
-        self.replica.next_deadline(now)
+        let retry = (self.throttled_followers().next()).map(|_| now.plus_ms(throttle::RETRY_MS));
+        retry
+            .into_iter()
+            .chain(self.replica.next_deadline(now))
+            .min()
     }
 
     fn perform(&mut self, env: &Env, now: Now) {

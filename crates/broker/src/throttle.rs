@@ -27,10 +27,12 @@ use crate::settings::Settings;
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
-/// The allowance must exceed the shard's tick, on which throttled sessions are retried.
+/// How often a throttled session is retried. Larger bursts delay the syncs of producers.
+pub(crate) const RETRY_MS: u64 = 25;
+/// The allowance covers a few late retries.
 const BURST: Burst = Burst {
-    initial: Duration::from_millis(500),
-    sustained: Duration::from_millis(500),
+    initial: Duration::from_millis(4 * RETRY_MS),
+    sustained: Duration::from_millis(4 * RETRY_MS),
 };
 /// A throttled read is sized so that this many fit into one second of the rate.
 const READS_PER_SECOND: usize = 10;
@@ -81,7 +83,7 @@ pub(crate) enum Grant {
     Unlimited,
     /// This many bytes were reserved for the read.
     Reserved(usize),
-    /// The rate is exceeded; retry at the next tick.
+    /// The rate is exceeded; retry after [`RETRY_MS`].
     Wait,
 }
 

@@ -41,10 +41,7 @@ impl Partition {
         // Kafka's default for `flush.ms` is `i64::MAX`, which means never.
         let has_flush_timer = self.flush.unflushed_since.is_some()
             && self.settings.log.flush_ms < i64::MAX.unsigned_abs();
-        let has_retries = self.follower.no_space
-            || self.flush.failed
-            || has_flush_timer
-            || self.throttled_followers().next().is_some();
+        let has_retries = self.follower.no_space || self.flush.failed || has_flush_timer;
         let has_requests =
             !self.produces.is_idle() || !self.confirmations.is_idle() || !self.log_start.is_idle();
         deadline.is_none() && self.damage.is_none() && !(is_behind || has_retries || has_requests)
