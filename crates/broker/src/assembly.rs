@@ -149,7 +149,6 @@ impl Parts {
             disk_reports: Default::default(),
             start_error: Default::default(),
             producer_ids: tokio::sync::Mutex::default(),
-            purging: tokio::sync::Mutex::default(),
             scrubbing: Scrubbing::default(),
             config,
             settings,
@@ -229,7 +228,7 @@ impl Parts {
             tasks.extend([
                 ("maintenance", maintenance::run(shared(), disk()).boxed()),
                 ("trash", maintenance::empty_trash(shared(), disk()).boxed()),
-                ("purge", maintenance::purge(shared(), disk()).boxed()),
+                ("purge", maintenance::purge(disk()).boxed()),
                 ("disk failure watch", failure_watch.boxed()),
                 ("journal maintenance", journal.boxed()),
             ]);

@@ -44,6 +44,8 @@ pub(crate) struct Disk {
     pub(crate) journal_work: Notify,
     /// Notified when directories were renamed for deletion.
     pub(crate) purge_due: Notify,
+    /// Held while deleted logs are removed, which takes a thread of the I/O pool for long.
+    pub(crate) purging: tokio::sync::Mutex<()>,
     /// Notified when the log directory fails (S-6).
     pub(crate) failed: Notify,
     /// Set once the directory has failed and the broker goes on without it.
@@ -74,6 +76,7 @@ impl Disk {
             has_new_views: AtomicBool::new(false),
             journal_work: Notify::new(),
             purge_due: Notify::new(),
+            purging: tokio::sync::Mutex::default(),
             failed: Notify::new(),
             is_dropped: AtomicBool::new(false),
         }

@@ -69,8 +69,6 @@ pub(crate) struct Shared {
     /// Why the broker will never finish starting.
     pub(crate) start_error: OnceLock<String>,
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
-    /// Held while deleted logs are removed, which takes a thread of the I/O pool for long.
-    pub(crate) purging: tokio::sync::Mutex<()>,
     pub(crate) scrubbing: Scrubbing,
 }
 

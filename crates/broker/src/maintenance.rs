@@ -75,11 +75,11 @@ pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
     }
 }
 
-/// Removes the directories of deleted logs. All disks share one thread of the I/O pool for that.
-pub(crate) async fn purge(shared: Arc<Shared>, disk: Arc<Disk>) {
+/// Removes the directories of deleted logs, on one thread of the disk's I/O pool at a time.
+pub(crate) async fn purge(disk: Arc<Disk>) {
     loop {
         disk.purge_due.notified().await;
-        let _purging = shared.purging.lock().await;
+        let _purging = disk.purging.lock().await;
         let log_dir = Arc::clone(&disk.log_dir);
         if let Some(Err(error)) = disk.io_pool.run(move || log_dir.purge_deleted()).await {
             warn!(%error, "could not remove deleted log directories");

@@ -56,7 +56,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             .keys()
             .any(|id| !image.retained_topics.contains_key(id))
         {
-            let _purging = shared.purging.lock().await;
+            let _purging = disk.purging.lock().await;
             let (log_dir, shared) = (Arc::clone(&disk.log_dir), Arc::clone(shared));
             let number = disk.number;
             let removed = disk

@@ -2,7 +2,7 @@
 //!
 //! Each round drains the whole mailbox, so that many small appends share one write and one flush.
 //! Partition state needs no locks. Reads and flushes run on thread pools, and the shard blocks only
-//! for its mailbox, for writes and for creating or removing a few logs.
+//! for its mailbox, for writes and, with a single disk, for creating or removing a few logs.
 
 mod assignment;
 mod cleaning;
@@ -24,7 +24,6 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_storage::FinalState;
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
 
 use crate::{
@@ -80,8 +79,7 @@ pub(crate) struct Shard {
     retry_open_at: BTreeMap<PartitionId, MonotonicMs>,
     /// Removed partitions whose directory could not be deleted yet.
     pending_deletions: BTreeMap<PartitionId, Location>,
-    /// The final state of those among them whose topic may be undeleted.
-    final_states: BTreeMap<PartitionId, FinalState>,
+    closed: BTreeMap<PartitionId, deleting::Closed>,
     /// Undeleted partitions whose log is missing or damaged, although the metadata relies on it.
     incomplete: BTreeSet<PartitionId>,
     /// Partitions that were reassigned away and back, with the leader epoch of the removal as
@@ -129,7 +127,7 @@ impl Shard {
             missing: BTreeMap::new(),
             retry_open_at: BTreeMap::new(),
             pending_deletions: BTreeMap::new(),
-            final_states: BTreeMap::new(),
+            closed: BTreeMap::new(),
             incomplete: BTreeSet::new(),
             readded: BTreeMap::new(),
             cleaning: cleaning::Cleaning::default(),

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from confluent_kafka.admin import NewTopic
 
 from faults.operations.steps import Operator
 from features.console.site import Site
@@ -161,6 +162,30 @@ def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) ->
         assert site.read("orders") == written
         assert len(list(b.glob("orders-*-stray"))) == 3 and len(list(a.glob("orders-?"))) == 6
         site.run("cluster debug-check")
+
+
+def test_p60_a_hung_disk_does_not_block_the_replicas_of_the_other(binary: Path, workspace: Path) -> None:
+    a, b = workspace / "a", workspace / "b"
+    settings = {"replica.high.watermark.checkpoint.interval.ms": "500", **log_dirs(a, b)}
+    cluster, shim = OttlaProcesses(binary, only={1: settings}), Shim(workspace, b)
+    cluster.launch[1] = shim.launch
+    with cluster:
+        site = Operator(binary, cluster)
+        topics.create(cluster.bootstrap, "doomed", 6)
+        request = NewTopic("kept", 1, replica_assignment=[[1]])
+        client = topics.admin(cluster.bootstrap)
+        client.create_topics([request])["kept"].result(30)
+        site.run(f"cluster move-replica kept:0 --broker 1 --to {a} --wait")
+        assert b in placed(site, "doomed").values()
+        shim.plan("sync-delay=600000 at=offset-checkpoint")
+        site.write("doomed", "before")
+        until("a checkpoint that hangs", 30, shim.hits)
+        shim.plan("sync-delay=600000")
+        site.run("topic delete -y doomed")
+        written = site.write("kept", "after")
+        assert site.read("kept") == written
+        shim.clear()
+        until("the removal", 60, lambda: not list(b.glob("doomed-?")))
 
 
 def test_kafkas_tool_moves_a_replica_that_is_not_there_yet(

@@ -31,7 +31,10 @@ impl Partition {
         let log = self.log.as_mut()?;
         // Compaction drops records below the log start offset, so that offset must be persisted
         // first.
-        if durable_start != log.log_start_offset() || self.retry_cleaning_at > Some(now.at) {
+        if durable_start != log.log_start_offset()
+            || self.retry_cleaning_at > Some(now.at)
+            || self.disk.space.stalled()
+        {
             return None;
         }
         // Removing tombstones under a follower that is copying them would restart its copy.
@@ -83,7 +86,8 @@ impl Partition {
         running: &mut RunningPass,
         step: Result<CleanStep, CleanError>,
     ) -> bool {
-        let Some(log) = self.log.as_mut() else {
+        // A swap waits for the log's syncs, so a stalled disk ends the pass.
+        let Some(log) = self.log.as_mut().filter(|_| !self.disk.space.stalled()) else {
             return false;
         };
         let (topic, partition) = (&self.handle.topic, self.id.partition);
@@ -120,6 +124,9 @@ impl Partition {
     /// Discards the follower's log and replicates it again, because compaction has made it
     /// impossible to continue (ADR 13).
     pub(super) fn refill(&mut self, env: &Env, now: Now, reason: &str) {
+        if self.waits_for_disk(now) {
+            return;
+        }
         let Some(log) = self.log.as_mut() else { return };
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
         warn!(topic = %self.handle.topic, partition = %self.id.partition, %end, reason, "refilling compacted replica from its leader");

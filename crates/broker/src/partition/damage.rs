@@ -97,6 +97,10 @@ impl Partition {
     /// Quarantines the first corrupt segment and all later ones, so that they are replicated again
     /// from the leader.
     pub(super) fn quarantine_damage(&mut self, env: &Env, now: Now) {
+        if self.replica.follower().is_some() && self.waits_for_disk(now) {
+            self.health = Health::TruncationDue;
+            return;
+        }
         let (Some(log), Some(_)) = (self.log.as_mut(), self.replica.follower()) else {
             return;
         };

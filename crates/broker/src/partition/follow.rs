@@ -126,6 +126,8 @@ impl Partition {
             FrameAction::Truncate { to } if self.would_lose_committed(to) => {
                 self.reject_truncation(env, now, input, to);
             }
+            FrameAction::Truncate { .. } | FrameAction::RestartAt { .. }
+                if self.waits_for_disk(now) => {}
             FrameAction::Truncate { to } => self.truncate(env, now, to),
             FrameAction::RestartAt { offset } => self.restart_at(env, now, offset),
         }
@@ -143,10 +145,14 @@ impl Partition {
         if let Err(error) = self.open_log(env) {
             return self.on_append_failed(env, now, &error);
         }
-        if let Err(error) = self.persist_start_inside_batch(header) {
-            self.on_log_error(env, &error);
-            self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
-            return;
+        if self.starts_inside_batch(header) {
+            if self.waits_for_disk(now) {
+                return;
+            }
+            if let Err(error) = self.disk.log_dir.write_log_starts() {
+                self.on_log_error(env, &error.into());
+                return self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
+            }
         }
         let Some(log) = self.log.as_mut() else { return };
         let appended = match log.continue_from(input.cleaner_marks) {
@@ -175,6 +181,16 @@ impl Partition {
         if self.settings.flush_mode == FlushMode::Page || active(Mutant::ReportBeforeFlush) {
             self.follower.ack_due = true;
         }
+    }
+
+    /// Call this before a sync on the shard's thread. On a stalled disk it returns `true` and
+    /// subscribes again later, because the sync would hold up the other disks' replicas (P-60).
+    pub(super) fn waits_for_disk(&mut self, now: Now) -> bool {
+        let is_stalled = self.disk.space.stalled();
+        if is_stalled {
+            self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
+        }
+        is_stalled
     }
 
     pub(super) fn is_replication_blocked(&self) -> bool {

@@ -294,15 +294,13 @@ impl Partition {
         }
     }
 
-    /// Checkpoints the log start offset before an empty log appends a batch that begins below it.
-    /// That append replaces the first segment, whose file name is the only durable record of an
-    /// acknowledged DeleteRecords if the disk was too full for a log start file.
-    pub(super) fn persist_start_inside_batch(&self, frame: &FrameHeader) -> Result<(), LogError> {
+    /// Returns whether an empty log is sent a batch that begins below its log start offset, which
+    /// must then be checkpointed first. The append replaces the first segment, whose file name is the
+    /// only durable record of an acknowledged DeleteRecords if the disk was too full for a log start
+    /// file.
+    pub(super) fn starts_inside_batch(&self, frame: &FrameHeader) -> bool {
         let start = self.replica.marks().log_start_offset;
-        if matches!(frame.kind, FrameKind::Data { base_offset, .. } if base_offset < start) {
-            self.disk.log_dir.write_log_starts()?;
-        }
-        Ok(())
+        matches!(frame.kind, FrameKind::Data { base_offset, .. } if base_offset < start)
     }
 
     pub(crate) fn on_log_start_persisted(&mut self, done: &LogStartPersisted) {

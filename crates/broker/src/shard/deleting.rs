@@ -7,18 +7,31 @@
 
 use std::sync::Arc;
 
-use ottla_storage::{Disposal, FinalState, LogDir, LogDirError};
+use ottla_storage::{Disposal, FinalState, Log, LogDir, LogDirError};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use tracing::{info, warn};
 
 use super::{Location, Shard};
 use crate::{api::ProduceError, partition::Now, view::LogCounts};
 
+/// What a replica leaves for the removal of its directory.
+#[derive(Default)]
+pub(super) struct Closed {
+    /// Its log, until a job releases it. That can wait for a sync, which the shard must not (P-60).
+    log: Option<Box<Log>>,
+    /// Set if the topic may be undeleted.
+    final_state: Option<FinalState>,
+    /// Whether the log is newer than its deletion, as after controllers were restored to a time
+    /// before an undelete.
+    outlived_deletion: bool,
+}
+
 /// The disk work that removes the directory of a closed log.
 pub(super) struct Removal {
     id: PartitionId,
     topic: Arc<str>,
     reason: Reason,
+    log: Option<Box<Log>>,
 }
 
 enum Reason {
@@ -31,7 +44,10 @@ enum Reason {
 
 impl Removal {
     /// Returns the partition if its directory is dealt with. Otherwise the next tick retries.
-    pub(super) fn run(self, log_dir: &LogDir) -> Option<PartitionId> {
+    pub(super) fn run(mut self, log_dir: &LogDir) -> Option<PartitionId> {
+        if let Some(log) = self.log.take() {
+            log_dir.release_log(*log);
+        }
         let (id, topic) = (self.id, &self.topic);
         let disposal = self.disposal(log_dir);
         let disposed = disposal.and_then(|disposal| {
@@ -102,64 +118,53 @@ impl Shard {
         };
         self.readded.remove(&id);
         let is_retained = self.image.retained_topics.contains_key(&id.topic_id);
-        // A purge that this process did not see coming may be that of a forgotten undelete.
-        let mut outlived_deletion = !(was_assigned || partition.has_metadata())
-            && self.image.deleted_topics.contains(&id.topic_id)
-            && disk.log_dir.was_undeleted(topic, id.partition);
-        if is_retained && partition.is_unwritten() {
-            let state = FinalState {
-                high_watermark: Offset::ZERO,
-                keep_ms_max: u64::MAX,
-            };
-            self.final_states.insert(id, state);
+        let has_metadata = was_assigned || partition.has_metadata();
+        let is_unwritten = partition.is_unwritten();
+        let marks = partition.marks();
+        let mut log = partition.end(&self.env, &error);
+        let log_dir = &disk.log_dir;
+        if log_dir.failed() {
+            return;
         }
-        let marks = partition.marks().filter(|_| is_retained);
-        if let Some(mut log) = partition.end(&self.env, &error) {
-            let last_state = self.image.retained_partition(id);
-            outlived_deletion |= last_state.is_some_and(|last| {
-                let log_dir = &disk.log_dir;
-                // A deletion counts as a removal in the epoch that an undelete begins.
-                let removal = last.leader_epoch.next();
-                let disposal = log_dir.disposal_after(log.topic(), id.partition, removal);
-                log.latest_epoch() > Some(last.leader_epoch)
-                    || disposal.is_ok_and(|it| it == Disposal::KeepAsStray)
-            });
-            let final_state = marks.map(|marks| FinalState {
+        let final_state = match log.as_mut().zip(marks) {
+            Some((log, marks)) => Some(FinalState {
                 high_watermark: marks.high_watermark,
                 keep_ms_max: log.ms_until_overdue(now.wall).unwrap_or(u64::MAX),
-            });
-            self.final_states
-                .extend(final_state.map(|state| (id, state)));
-            if disk.log_dir.failed() && disk.space.stalled() {
-                // A checkpoint that hangs holds the lock that this takes.
-                let log_dir = Arc::clone(&disk.log_dir);
-                disk.flush_pool.submit(move || log_dir.release_log(*log));
-            } else {
-                disk.log_dir.release_log(*log);
-            }
+            }),
+            None => is_unwritten.then_some(FinalState {
+                high_watermark: Offset::ZERO,
+                keep_ms_max: u64::MAX,
+            }),
+        };
+        // A purge that this process did not see coming may be that of a forgotten undelete.
+        let mut outlived_deletion = !has_metadata
+            && self.image.deleted_topics.contains(&id.topic_id)
+            && log_dir.was_undeleted(topic, id.partition);
+        if let Some((log, last)) = log.as_ref().zip(self.image.retained_partition(id)) {
+            // A deletion counts as a removal in the epoch that an undelete begins.
+            let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch.next());
+            outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch)
+                || disposal.is_ok_and(|it| it == Disposal::KeepAsStray);
         }
-        if disk.log_dir.failed() {
-            return;
-        }
-        // Controllers that were restored to a time before an undelete must not purge its log.
-        if outlived_deletion
-            && disk
-                .log_dir
-                .dispose(topic, id, Disposal::KeepAsStray)
-                .is_ok_and(|done| done)
-        {
-            return;
-        }
+        let closed = Closed {
+            log,
+            final_state: final_state.filter(|_| is_retained),
+            outlived_deletion,
+        };
+        self.closed.insert(id, closed);
         self.pending_deletions.insert(id, location);
     }
 
     /// Decides by the current metadata what happens to the directory of a pending deletion.
-    pub(super) fn plan_removal(&self, id: PartitionId) -> Option<Removal> {
+    pub(super) fn plan_removal(&mut self, id: PartitionId) -> Option<Removal> {
         let Location { topic, disk } = self.pending_deletions.get(&id)?;
-        let (image, state) = (&self.image, self.final_states.get(&id).copied());
-        let is_assigned = self.is_assigned(image, id);
-        // An undeleted log is set aside too, because restoring it records the undelete (S-20).
-        let reason = if image.retained_topics.contains_key(&id.topic_id)
+        let (image, is_assigned) = (&self.image, self.is_assigned(&self.image, id));
+        let closed = self.closed.entry(id).or_default();
+        let (log, state) = (closed.log.take(), closed.final_state);
+        let reason = if closed.outlived_deletion {
+            Reason::Decided(Disposal::KeepAsStray)
+        } else if image.retained_topics.contains_key(&id.topic_id)
+            // An undeleted log is set aside too, because restoring it records the undelete (S-20).
             || (is_assigned && state.is_some())
         {
             Reason::Decided(Disposal::Retain(state))
@@ -172,12 +177,17 @@ impl Shard {
             removal.map_or(Reason::Decided(Disposal::KeepAsStray), Reason::Reassigned)
         };
         let topic = Arc::clone(topic);
-        (!disk.log_dir.failed()).then_some(Removal { id, topic, reason })
+        (!disk.log_dir.failed()).then_some(Removal {
+            id,
+            topic,
+            reason,
+            log,
+        })
     }
 
     pub(super) fn on_removed(&mut self, id: PartitionId) {
         self.pending_deletions.remove(&id);
-        self.final_states.remove(&id);
+        self.closed.remove(&id);
         // Retry failed opens now, because the directory may have blocked a re-created topic.
         self.retry_open_at.clear();
     }
@@ -188,6 +198,7 @@ impl Shard {
         if let Some(removal) = self.image.last_removal(id, self.env.config.broker_id)
             && self.readded.get(&id) != Some(&removal)
             && let Some(partition) = self.partitions.get(&id)
+            && !partition.disk().space.stalled()
         {
             let (topic, disk) = (&partition.handle().topic, partition.disk());
             match disk.log_dir.record_readded(topic, id.partition, removal) {
@@ -227,11 +238,8 @@ mod tests {
     #[test]
     fn x20_purges_take_one_thread_of_the_io_pool() {
         let mut rig = Rig::new(|_| {});
-        let (shared, disk) = (
-            Arc::clone(&rig.parts.shared),
-            Arc::clone(&rig.parts.disks[0]),
-        );
-        let mut purge = maintenance::purge(shared, Arc::clone(&disk)).boxed();
+        let disk = Arc::clone(&rig.parts.disks[0]);
+        let mut purge = maintenance::purge(Arc::clone(&disk)).boxed();
         let mut new_jobs = || {
             assert!((&mut purge).now_or_never().is_none());
             Vec::from_iter(std::iter::from_fn(|| disk.io_pool.take()))

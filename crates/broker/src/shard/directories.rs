@@ -1,5 +1,6 @@
 //! Creates and removes partition directories: a few during a round, and many on the flush pool, so
-//! that a large topic does not stall the other partitions of the shard.
+//! that a large topic does not stall the other partitions of the shard. With several disks
+//! the pool changes all, so that a disk that hangs does not stall the replicas of the others (P-60).
 //!
 //! # Invariants
 //! * A partition that is queued or in a job is not hosted, and only that job touches its directory.
@@ -91,7 +92,11 @@ impl Directories {
     }
 
     pub(super) fn begin_round(&mut self) {
-        self.inline_left = INLINE_MAX;
+        self.inline_left = if self.by_disk.len() == 1 {
+            INLINE_MAX
+        } else {
+            0
+        };
     }
 
     /// Returns whether the partition is queued or in a job.
@@ -136,10 +141,10 @@ impl Shard {
         for (disk, ids) in by_disk.into_iter().enumerate() {
             match self.directories.inline_left.checked_sub(ids.len()) {
                 Some(_) if ids.is_empty() => {}
-                // A stalled disk would block the shard, and with it the other disks' replicas.
                 Some(left) if !self.disks[disk].space.stalled() => {
                     self.directories.inline_left = left;
-                    self.finish(now, &mut self.plan(now, disk, ids));
+                    let mut job = self.plan(now, disk, ids);
+                    self.finish(now, &mut job);
                 }
                 Some(_) | None => {
                     let queued =
@@ -162,7 +167,7 @@ impl Shard {
         names
     }
 
-    fn plan(&self, now: Now, disk: usize, ids: Vec<PartitionId>) -> Job {
+    fn plan(&mut self, now: Now, disk: usize, ids: Vec<PartitionId>) -> Job {
         Job {
             disk: Arc::clone(&self.disks[disk]),
             now,

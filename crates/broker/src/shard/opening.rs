@@ -152,7 +152,7 @@ impl Shard {
                 self.retry_open_at.remove(&id);
                 // The replica was assigned again before its old log was deleted, and reuses that log.
                 self.pending_deletions.remove(&id);
-                self.final_states.remove(&id);
+                self.closed.remove(&id);
                 self.adopt(disk, RecoveredLog::new(id, location.topic, log));
             }
             // A purge may have overtaken the undelete, which is no damage.

@@ -294,6 +294,7 @@ impl LogDir {
     }
 
     /// Releases the log of a partition that is leaving this broker. Call [`LogDir::dispose`] next.
+    /// Waits for a flush or compaction step that is writing to its directory.
     pub fn release_log(&self, mut log: Log) {
         log.release_preallocated();
         log.retire();
