@@ -1,11 +1,8 @@
 """Runs etcd and Kubernetes' API server, controller manager and scheduler on loopback, from conda-forge's packages."""
 
-import fcntl
-import hashlib
 import json
 import os
 import secrets
-import shutil
 import signal
 import ssl
 import subprocess
@@ -13,10 +10,9 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from harness.local import cache_directory
+from harness import conda
 from harness.ports import free_block
 from harness.process import Process
-from harness.scenario import Skipped
 from harness.security import Pki
 from harness.waiting import until
 
@@ -29,20 +25,7 @@ _CONTROLLERS = "statefulset,job,disruption,garbagecollector,pvc-protection"
 
 def programs() -> Path:
     """Returns the directory of the programs, which the first call installs. Raises `Skipped` if it cannot."""
-    prefix = cache_directory() / f"kubernetes-{hashlib.sha256(str(_PACKAGES).encode()).hexdigest()[:16]}"
-    with (cache_directory() / "kubernetes.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (prefix / "complete").exists():
-            conda = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
-            if conda is None:
-                raise Skipped("THE HELM CHART IS NOT TESTED: installing Kubernetes needs micromamba, mamba or conda")
-            shutil.rmtree(prefix, ignore_errors=True)
-            options = ["--yes", "--quiet", "--prefix", prefix, "--override-channels", "--channel", "conda-forge"]
-            done = subprocess.run([conda, "create", *options, *_PACKAGES], capture_output=True, text=True, check=False)
-            if done.returncode:
-                raise Skipped(f"THE HELM CHART IS NOT TESTED: cannot install Kubernetes: {done.stderr[-300:]}")
-            (prefix / "complete").touch()
-    return prefix / "bin"
+    return conda.install("kubernetes", _PACKAGES, "THE HELM CHART IS NOT TESTED")
 
 
 class ControlPlane:
