@@ -109,6 +109,22 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt replicas."
           runbook: docs/operations/runbook.md#ottladamagedreplicas
 
+      - alert: OttlaBucketUnusable
+        expr: ottla_remote_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the bucket."
+          runbook: docs/operations/runbook.md#ottlabucketunusable
+
+      - alert: OttlaBackupStale
+        expr: min by (kafka_cluster) (ottla_backup_age_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has no complete restore point of the last ten minutes."
+          runbook: docs/operations/runbook.md#ottlabackupstale
+
       - alert: OttlaClockSkew
         expr: abs(ottla_broker_clock_skew_seconds) > 30 or ottla_broker_clock_expiry_lag_seconds > 600
         for: 10m

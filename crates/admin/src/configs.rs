@@ -6,6 +6,7 @@ pub(crate) mod describe_configs;
 pub(crate) mod incremental_alter_configs;
 pub(crate) mod list_config_resources;
 mod logger_changes;
+pub(crate) mod tiering;
 
 use ottla_config::{ConfigSource, Kind};
 

@@ -10,7 +10,7 @@ use ottla_wire::{Api, ErrorCode};
 
 use crate::{
     cluster::{balancer, events, health, scrub},
-    topics::{strays, undelete},
+    topics::{restore, strays, undelete},
 };
 
 /// Like [`routes!`], for handlers that succeed or fail as a whole. A rule is a permission on the
@@ -49,6 +49,7 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     CheckDeletedTopic 0..=0 => undelete::check [each Create Topic | Cluster];
     UndeleteTopic 0..=0 => undelete::undelete [each Create Topic | Cluster];
     PurgeTopic 0..=0 => undelete::purge [each Delete Topic | Cluster];
+    RestoreTopic 0..=0 => restore::restore [Alter Cluster];
     StartScrub 0..=0 => scrub::start [Alter Cluster];
     DescribeScrub 0..=0 => scrub::describe [Describe Cluster];
     DescribeBalancer 0..=0 => balancer::describe [Describe Cluster, each Describe Topic];

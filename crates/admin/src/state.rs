@@ -8,6 +8,7 @@ use std::{
 use parking_lot::Mutex;
 
 use ottla_gateway::RequestContext;
+use ottla_remote::Remote;
 use ottla_types::{ScramMechanism, ScramUser};
 
 use crate::loggers::Loggers;
@@ -20,6 +21,8 @@ pub struct Admin {
     /// The SCRAM users and mechanisms with which this node logs in to other nodes.
     pub own_credentials: Vec<(String, ScramMechanism)>,
     pub events: ottla_events::Events,
+    /// `None` without a bucket.
+    pub remote: Option<Remote>,
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
 }
 
@@ -30,6 +33,7 @@ impl Admin {
             initial_users: BTreeMap::new(),
             own_credentials: Vec::new(),
             events: ottla_events::Events::default(),
+            remote: None,
             auto_creating: Mutex::default(),
         }
     }

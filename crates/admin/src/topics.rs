@@ -10,5 +10,6 @@ pub(crate) mod describe_topic_partitions;
 pub(crate) mod elect_leaders;
 pub(crate) mod list_partition_reassignments;
 mod mutation_quota;
+pub(crate) mod restore;
 pub(crate) mod strays;
 pub(crate) mod undelete;

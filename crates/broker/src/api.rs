@@ -324,12 +324,30 @@ pub enum FetchError {
     ShuttingDown,
 }
 
+/// A step in filling the log of a partition that is being restored.
+#[derive(Clone, Debug)]
+pub enum Download {
+    /// Empties the log. Compaction may have left gaps below `touched`.
+    Begin {
+        start: Offset,
+        touched: Offset,
+    },
+    Append(Bytes),
+    Flush,
+}
+
 /// The offset that a ListOffsets request looks up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
     /// The high watermark, or the last stable offset for `read_committed`.
     Latest,
     Earliest,
+    /// The first offset that is on the broker (KIP-405).
+    EarliestLocal,
+    /// The last offset that is in the bucket (KIP-1005).
+    LatestTiered,
+    /// The first offset that waits for its upload (KIP-1023).
+    EarliestPendingUpload,
     MaxTimestamp,
     /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),

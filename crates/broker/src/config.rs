@@ -40,6 +40,8 @@ pub struct BrokerConfig {
     /// The security protocols and credentials for connections to other nodes.
     pub connectors: ottla_link::Connectors,
     pub events: ottla_events::Events,
+    /// The bucket of `server.remote`.
+    pub bucket: Option<ottla_bucket::Bucket>,
     /// Advertised addresses of the Kafka listeners.
     pub endpoints: Vec<Endpoint>,
     /// Advertised `host:port` of the replication service.
@@ -82,6 +84,7 @@ impl BrokerConfig {
             controllers: Vec::new(),
             connectors: ottla_link::Connectors::default(),
             events: ottla_events::Events::default(),
+            bucket: None,
             endpoints: Vec::new(),
             replication_address: String::new(),
             internal_topics: Vec::new(),

@@ -23,11 +23,17 @@ impl BrokerHandle {
         if !self.shared.registry.contains(id) {
             return Err(self.not_hosted(id).into());
         }
+        let trimmed = self.trim_remote(id, before, deadline).await?;
         let (reply, response) = oneshot::channel();
-        let input = DeleteRecordsInput { id, before, reply };
+        let input = DeleteRecordsInput {
+            id,
+            before: trimmed.or(before),
+            reply,
+        };
         self.shared.router.of(id).post(Input::DeleteRecords(input));
         match self.shared.clock.timeout_at(deadline, response).await {
-            Ok(Ok(response)) => response.map_err(|error| self.unless_removed(id, error)),
+            Ok(Ok(Ok(low_watermark))) => Ok(trimmed.unwrap_or(low_watermark)),
+            Ok(Ok(Err(error))) => Err(self.unless_removed(id, error)),
             // The shard dropped the request: it has stopped or no longer hosts the partition.
             Ok(Err(_)) => Err(self.not_hosted(id).into()),
             Err(_) => Err(DeleteRecordsError::TimedOut),

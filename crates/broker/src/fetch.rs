@@ -10,11 +10,18 @@
 pub(crate) mod ranges;
 mod reading;
 mod redirect;
+mod remote;
 mod residency;
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+};
 
-use futures::future::join_all;
+use futures::{
+    FutureExt as _,
+    future::{join_all, select},
+};
 
 use ottla_mutants::{Mutant, active};
 use ottla_replication::lineage::{self, Position};
@@ -26,11 +33,12 @@ use crate::{
         FetchedRecords, Isolation, NotServed, Reader, ReplicaRole,
     },
     confirm::CONFIRMATION_WAIT,
-    handle::{BrokerHandle, Shared},
+    handle::BrokerHandle,
     view::{PartitionHandle, View, Waiter},
 };
 
 use reading::{Read, ReadLimits, ReadMode};
+use remote::Downloads;
 
 /// The result of checking one fetched partition against its published view.
 #[derive(Clone)]
@@ -44,6 +52,12 @@ enum ReadPlan {
         response: FetchedPartition,
         view: Arc<View>,
         upper: Offset,
+    },
+    /// The records are in the bucket. `chunk` is set once they have arrived.
+    Remote {
+        response: FetchedPartition,
+        view: Arc<View>,
+        chunk: Option<ottla_bucket::RemoteChunk>,
     },
 }
 
@@ -107,7 +121,8 @@ impl BrokerHandle {
         let may_wait = request.min_bytes > 0
             && !request.partitions.is_empty()
             && request.deadline > self.shared.clock.instant();
-        let (responses, done) = self.try_fetch(request, handles).await;
+        let mut downloads = Downloads::default();
+        let (responses, done) = self.try_fetch(request, handles, &mut downloads).await;
         if done || !may_wait {
             return responses;
         }
@@ -126,11 +141,15 @@ impl BrokerHandle {
                     handle.register(&waiting.waiter, slot);
                 }
             }
-            let (responses, done) = self.try_fetch(request, handles).await;
+            let (responses, done) = self.try_fetch(request, handles, &mut downloads).await;
             if done {
                 return responses;
             }
-            let woken = waiting.waiter.notify.notified();
+            let (changed, downloaded) = (
+                pin!(waiting.waiter.notify.notified()),
+                pin!(downloads.next()),
+            );
+            let woken = select(changed, downloaded);
             if self
                 .shared
                 .clock
@@ -206,6 +225,7 @@ impl BrokerHandle {
         &self,
         request: &FetchRequest,
         handles: &[Option<Arc<PartitionHandle>>],
+        downloads: &mut Downloads,
     ) -> (Vec<FetchResult>, bool) {
         let mut plans: Vec<ReadPlan> = request
             .partitions
@@ -219,10 +239,14 @@ impl BrokerHandle {
         if let Reader::Consumer { rack: Some(rack) } = &request.reader {
             self.redirect(rack, request, handles, &mut plans);
         }
+        downloads.advance(self, request, &mut plans);
         let urgent = plans.iter().any(|plan| matches!(plan, ReadPlan::Done(_)));
-        let readable = plans
-            .iter()
-            .any(|plan| matches!(plan, ReadPlan::Readable { .. }));
+        let readable = plans.iter().any(|plan| {
+            matches!(
+                plan,
+                ReadPlan::Readable { .. } | ReadPlan::Remote { chunk: Some(_), .. }
+            )
+        });
         let Read { results, has_more } = if readable {
             self.read(request, plans).await
         } else {
@@ -273,7 +297,9 @@ impl ReadPlan {
     fn without_records(self) -> Result<FetchedPartition, FetchError> {
         match self {
             ReadPlan::Done(result) => result,
-            ReadPlan::Empty(response) | ReadPlan::Readable { response, .. } => Ok(response),
+            ReadPlan::Empty(response)
+            | ReadPlan::Readable { response, .. }
+            | ReadPlan::Remote { response, .. } => Ok(response),
         }
     }
 }
@@ -294,14 +320,19 @@ fn plan(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHa
 
 /// Reads one partition for a consumer into memory on the calling thread, without waiting.
 pub(crate) fn fetch_now(
-    shared: &Shared,
+    broker: &BrokerHandle,
     request: &FetchRequest,
     partition: &FetchPartition,
 ) -> Result<FetchedPartition, FetchError> {
+    let shared = &broker.shared;
     let Some(handle) = shared.registry.get(partition.id) else {
         return Err(NotServed::not_hosted(&shared.image.load(), partition.id).into());
     };
-    let plans = vec![plan(request, partition, &handle)];
+    let mut plans = vec![plan(request, partition, &handle)];
+    if let ReadPlan::Remote { view, chunk, .. } = &mut plans[0] {
+        let read = broker.read_remote(partition.id, view, partition.offset);
+        *chunk = read.now_or_never().transpose()?;
+    }
     let limits = ReadLimits {
         partitions: vec![(partition.offset, partition.max_bytes)],
         max_bytes: request.max_bytes,
@@ -343,7 +374,7 @@ fn plan_range(view: Arc<View>, request: &FetchRequest, partition: &FetchPartitio
     };
     let response = view.without_records();
     let out_of_range = || {
-        let (log_start, end) = (view.log_start_offset, view.log_end_offset);
+        let (log_start, end) = (view.first_offset(), view.log_end_offset);
         ReadPlan::Done(Err(FetchError::OffsetOutOfRange { log_start, end }))
     };
     if let Some(epoch) = partition.last_fetched_epoch {
@@ -366,8 +397,15 @@ fn plan_range(view: Arc<View>, request: &FetchRequest, partition: &FetchPartitio
             }
         }
     }
-    if partition.offset < view.log_start_offset || partition.offset > view.log_end_offset {
+    if partition.offset < view.first_offset() || partition.offset > view.log_end_offset {
         return out_of_range();
+    }
+    if partition.offset < view.log_start_offset {
+        return ReadPlan::Remote {
+            response,
+            view,
+            chunk: None,
+        };
     }
     if partition.offset >= upper {
         return ReadPlan::Empty(response);
@@ -384,7 +422,7 @@ impl View {
         FetchedPartition {
             high_watermark: self.high_watermark,
             last_stable_offset: self.last_stable_offset(),
-            log_start_offset: self.log_start_offset,
+            log_start_offset: self.first_offset(),
             records: FetchedRecords::Empty,
             diverging: None,
             aborted: Vec::new(),

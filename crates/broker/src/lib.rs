@@ -44,6 +44,7 @@ mod offsets;
 mod partition;
 mod recovery;
 mod rejected;
+mod remote;
 mod replica_fetcher;
 mod replica_stream;
 mod retained;
@@ -63,10 +64,10 @@ mod vital;
 mod worker_pool;
 
 pub use api::{
-    Acks, BrokerState, ClientRack, DeleteRecordsError, DescribeProducersError, FetchError,
-    FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition, FetchedRecords,
-    FoundOffset, Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed, OffsetQuery,
-    ProduceEntry, ProduceError, Produced, Reader, ReplicaRole, ReplicaStatus,
+    Acks, BrokerState, ClientRack, DeleteRecordsError, DescribeProducersError, Download,
+    FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition,
+    FetchedRecords, FoundOffset, Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed,
+    OffsetQuery, ProduceEntry, ProduceError, Produced, Reader, ReplicaRole, ReplicaStatus,
 };
 pub use append_condition::{AppendCondition, VerificationGuard};
 pub use assembly::StartError;
@@ -90,9 +91,11 @@ pub use ottla_storage::{
     AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,
 };
 pub use rejected::BatchTarget;
+pub use remote::LedLog;
 pub use scrub_status::{DamagedReplica, ScrubStatus};
 pub use settings::TopicSettings;
 pub use statistics::ReplicaGauges;
 pub use strays::StrayError;
+pub use view::RemoteState;
 pub use vital::vital;
 pub use worker_pool::panics_are_caught;

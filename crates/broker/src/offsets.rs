@@ -1,5 +1,7 @@
 //! Offsets by time and by epoch: ListOffsets and OffsetForLeaderEpoch.
 
+mod remote;
+
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -32,13 +34,23 @@ impl BrokerHandle {
             Isolation::ReadUncommitted => view.high_watermark,
             Isolation::ReadCommitted => view.last_stable_offset(),
         };
-        if query == OffsetQuery::Earliest {
-            let offset = view.log_start_offset;
-            let leader_epoch = lineage::epoch_at(&view.epochs, offset);
-            return Ok(Some(FoundOffset {
+        let remote = view
+            .remote
+            .as_ref()
+            .map(|it| it.log)
+            .filter(|it| it.start < it.end);
+        let known = match query {
+            OffsetQuery::Earliest => Some(Some(view.first_offset())),
+            OffsetQuery::EarliestLocal => Some(Some(view.log_start_offset)),
+            OffsetQuery::LatestTiered => Some(remote.map(|it| it.end.plus(-1))),
+            OffsetQuery::EarliestPendingUpload => Some(remote.map(|it| it.end)),
+            OffsetQuery::Latest | OffsetQuery::MaxTimestamp | OffsetQuery::Timestamp(_) => None,
+        };
+        if let Some(offset) = known {
+            return Ok(offset.map(|offset| FoundOffset {
                 offset,
                 timestamp: None,
-                leader_epoch,
+                leader_epoch: lineage::epoch_at(&view.epochs, offset),
             }));
         }
         // A new leader's high watermark may be lower than one that clients have already seen
@@ -58,7 +70,19 @@ impl BrokerHandle {
             }));
         }
         let found = self.find_record(&view, query, upper, deadline).await;
-        let found = found.map_err(|error| self.unless_removed(id, error))?;
+        let mut found = found.map_err(|error| self.unless_removed(id, error))?;
+        // The search may have missed records that moved to the bucket after the view was taken.
+        let view = match view.remote {
+            Some(_) => self.leader_view(id, Some(view.leader_epoch))?,
+            None => view,
+        };
+        if view.first_offset() < view.log_start_offset {
+            let earlier = self.find_in_bucket(id, &view, query, found);
+            let earlier = self.shared.clock.timeout_at(deadline, earlier).await;
+            found = earlier
+                .map_err(|_| ListOffsetsError::OffsetNotAvailable)??
+                .or(found);
+        }
         if found.is_none() {
             self.confirm_view(id, &view, deadline).await?;
         }
@@ -85,9 +109,7 @@ impl BrokerHandle {
             let _permit = permit; // Hold the permit even if the request is cancelled.
             match query {
                 OffsetQuery::Timestamp(timestamp) => reader.offset_for_timestamp(timestamp, upper),
-                OffsetQuery::MaxTimestamp | OffsetQuery::Latest | OffsetQuery::Earliest => {
-                    reader.max_timestamp(upper)
-                }
+                _ => reader.max_timestamp(upper),
             }
         };
         let Some(Ok(found)) = self.shared.io_pool.run(job).await else {

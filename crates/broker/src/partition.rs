@@ -8,6 +8,8 @@
 mod cleaning;
 mod confirm;
 mod damage;
+mod download;
+mod effects;
 mod flush;
 mod follow;
 mod idle;
@@ -17,6 +19,7 @@ mod moving;
 mod produce;
 mod publish;
 mod read_replica;
+mod remote;
 mod teardown;
 mod throttling;
 mod transactions;
@@ -31,26 +34,25 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use ottla_link::Report;
 use ottla_metadata::Image;
-use ottla_mutants::{Mutant, active};
 use ottla_replication::{
     Assignment, BrokerMap, Effect, IsrProposal, IsrResponse, LogMarks, Registered, Replica,
     Settings, lineage::EpochStart,
 };
 use ottla_storage::Log;
-use ottla_types::{BrokerId, FlushMode, LeaderEpoch, MonotonicMs, PartitionId, WallClockMs};
-use tracing::info;
+use ottla_types::{
+    BrokerId, FlushMode, LeaderEpoch, MonotonicMs, Offset, PartitionId, WallClockMs,
+};
 
 use crate::{
-    api::{LeaderHint, ProduceError},
+    api::LeaderHint,
     disk::Disk,
     env::Env,
     mailbox::RecoveredLog,
     metrics::TopicMetrics,
     settings::TopicSettings,
     throttle,
-    view::{PartitionHandle, ReadReplicas},
+    view::{PartitionHandle, ReadReplicas, RemoteState},
 };
 
 use confirm::Confirmations;
@@ -102,6 +104,9 @@ pub(crate) struct Partition {
     confirmations: Confirmations,
     follower: FollowerState,
     read_replicas: ReadReplicas,
+    remote: Option<Arc<RemoteState>>,
+    /// The bound on tombstone removal in the last compaction pass.
+    purge_end: Offset,
     changes: Changes,
     idle: bool,
     /// Whether the shard has the partition among those that get timer ticks.
@@ -128,6 +133,8 @@ struct Metadata {
     may_serve: bool,
     /// Whether the topic is internal, and so replicates on a nearly full disk (G-11).
     is_internal: bool,
+    /// Whether the partition waits for a replica to download it from a restore point.
+    is_restoring: bool,
 }
 
 /// Changes in the current shard round that [`Partition::finish_round`] must announce.
@@ -199,6 +206,8 @@ impl Partition {
             confirmations: Confirmations::default(),
             follower: FollowerState::default(),
             read_replicas: ReadReplicas::default(),
+            remote: None,
+            purge_end: Offset::MAX,
             changes: Changes {
                 view: true,
                 ..Changes::default()
@@ -292,6 +301,7 @@ impl Partition {
         self.metadata.may_serve = read_replica::may_serve(image, record, env.config.broker_id);
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
+        self.on_remote_log(env, now, image, record);
         let quarantine_damage = self.may_quarantine_damage(env, record);
         self.replica
             .on_assignment(now.at, &assignment, &mut self.effects);
@@ -300,6 +310,7 @@ impl Partition {
         }
         self.changes.view = true;
         self.perform(env, now);
+        self.follow_remote_start(env, now);
         self.append_missed_markers(env, now);
         self.report_log(env, image, record);
     }
@@ -385,78 +396,6 @@ impl Partition {
             .into_iter()
             .chain(self.replica.next_deadline(now))
             .min()
-    }
-
-    fn perform(&mut self, env: &Env, now: Now) {
-        while !self.effects.is_empty() {
-            for effect in std::mem::take(&mut self.effects) {
-                self.perform_one(env, now, effect);
-            }
-        }
-    }
-
-    fn perform_one(&mut self, env: &Env, now: Now, effect: Effect) {
-        match effect {
-            Effect::BecameLeader {
-                leader_epoch,
-                start,
-            } => {
-                self.follow(env, None);
-                self.follower.no_space = false;
-                self.begin_epoch(leader_epoch, start);
-                env.metrics.became_leader.inc();
-                info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, %start,
-                    "became leader");
-                // Records appended as a follower cannot be committed until they are flushed.
-                self.start_flush_in_mode_ack(env);
-            }
-            Effect::LeadershipContinues {
-                leader_epoch,
-                start,
-            } => {
-                self.begin_epoch(leader_epoch, start);
-                info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, %start,
-                    "continuing as leader in a new epoch");
-            }
-            Effect::LeadershipEnded => {
-                self.abort_requests(&ProduceError::OutcomeUnknown);
-            }
-            Effect::BecameFollower {
-                leader,
-                leader_epoch,
-            } => {
-                info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, ?leader,
-                    "became follower");
-                self.drop_empty_epochs(env);
-                if active(Mutant::TruncateToOwnHighWatermark) {
-                    self.truncate(env, now, self.replica.high_watermark());
-                }
-                self.start_flush_in_mode_ack(env);
-                self.follow(env, leader.filter(|leader| *leader != env.config.broker_id));
-                self.changes.readable = true;
-            }
-            Effect::HighWatermark(_) => {
-                self.changes.view = true;
-                self.changes.readable = true;
-                self.changes.marks = true;
-            }
-            Effect::ProposeIsr(proposal) => env.link.report(Report::Isr(self.id, proposal)),
-            Effect::IsrChanged { joined, left } => {
-                env.metrics.isr_expands.add_len(joined.len());
-                env.metrics.isr_shrinks.add_len(left.len());
-                info!(topic = %self.handle.topic, partition = %self.id.partition, ?joined, ?left,
-                    "isr changed");
-                self.changes.view = true;
-            }
-            Effect::Subscribe {
-                leader,
-                leader_epoch,
-                subscription,
-            } => {
-                self.subscribe(env, now, leader, leader_epoch, subscription);
-            }
-            Effect::Acknowledge => self.follower.ack_due = true,
-        }
     }
 
     /// Finishes a shard round: starts a flush, notifies peers, publishes the view, sends responses

@@ -355,6 +355,7 @@ impl Fetchers {
                 cleaner_marks: decode::cleaner_marks(&frame),
                 records: frame.records,
                 confirm: frame.confirm,
+                producers: frame.producers,
                 credit,
             });
         }

@@ -12,7 +12,7 @@ use ottla_config::{self as config, CleanerConfig, TopicConfig};
 use ottla_metadata::{Changed, ConfigResource, Image};
 use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
 use ottla_storage::{CompactionConfig, LogConfig};
-use ottla_types::{FlushMode, WallClockMs};
+use ottla_types::{FlushMode, Level, WallClockMs};
 
 use crate::config::BrokerConfig;
 
@@ -24,8 +24,12 @@ type Lazy = Arc<OnceLock<Arc<TopicSettings>>>;
 pub struct TopicSettings {
     pub config: TopicConfig,
     /// The part that storage needs. It deletes no record that another broker's defaults keep.
-    pub(crate) log: LogConfig,
+    pub log: LogConfig,
     pub(crate) flush_mode: FlushMode,
+    /// Whether leaders upload the records, for tiering or for the backup.
+    pub is_uploaded: bool,
+    /// Whether uploaded records leave the brokers by `local.retention.*`.
+    pub(crate) is_tiered: bool,
 }
 
 impl TopicSettings {
@@ -49,7 +53,17 @@ impl TopicSettings {
         if let Some(tune) = &broker.tune_log {
             tune(topic, overrides.as_deref(), &mut log);
         }
+        let is_drill = image.restored.is_some_and(|it| it.era.is_none());
+        let remote = (server.remote.as_ref())
+            .filter(|it| it.is_writable && !is_drill && image.level() >= Level::V2);
+        // Coordinators read their topics from the local log.
+        let is_tiered = remote.is_some()
+            && config.remote_storage_enable
+            && !config.remote_log_copy_disable
+            && !image.internal_topics.contains_key(topic);
         TopicSettings {
+            is_uploaded: is_tiered || remote.is_some_and(|it| it.backup_interval_ms.is_some()),
+            is_tiered,
             flush_mode: FlushMode::of_flush_messages(log.flush_messages),
             config,
             log,
@@ -187,7 +201,9 @@ impl Settings {
 
 /// Compares all that [`TopicSettings::resolve`] reads from an image; see [`Settings::changed_topics`].
 fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
-    if a.internal_topics != b.internal_topics || !a.broker_files().eq(b.broker_files()) {
+    if (a.level(), a.restored, &a.internal_topics) != (b.level(), b.restored, &b.internal_topics)
+        || !a.broker_files().eq(b.broker_files())
+    {
         return None;
     }
     let mut topics = Vec::new();

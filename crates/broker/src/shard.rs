@@ -293,6 +293,9 @@ impl Shard {
             Input::DeleteRecords(input) => self.with(input.id, |p, env| {
                 p.on_delete_records(env, now, input);
             }),
+            Input::Download(id, step, reply) => self.with(id, |p, env| {
+                let _ = reply.send(p.on_download(env, now, step));
+            }),
             Input::LogStartsPersisted(all) => {
                 for done in all {
                     self.with(done.id, |p, _| p.on_log_start_persisted(&done));

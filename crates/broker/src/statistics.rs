@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::FutureExt as _;
+
 use ottla_types::{Offset, PartitionId};
 
 use crate::{
@@ -52,6 +54,18 @@ impl BrokerHandle {
         &self,
         positions: Vec<(PartitionId, Offset)>,
     ) -> Vec<((PartitionId, Offset), Option<i64>)> {
+        let (mut local, mut in_bucket) = (Vec::new(), Vec::new());
+        for (id, offset) in positions {
+            let view = self.shared.registry.get(id).map(|it| it.view.load());
+            match view.filter(|it| (it.first_offset()..it.log_start_offset).contains(&offset)) {
+                // A download that this begins serves the next sample.
+                Some(view) => {
+                    let found = self.timestamp_in_bucket(id, &view, offset).now_or_never();
+                    in_bucket.extend(found.flatten().map(|it| ((id, offset), Some(it))));
+                }
+                None => local.push((id, offset)),
+            }
+        }
         let registry = Arc::clone(&self.shared.registry);
         let look_up = move |(id, offset)| {
             let view = registry.get(id)?.view.load();
@@ -66,10 +80,7 @@ impl BrokerHandle {
             .await;
         let job = move || {
             let _permit = permit;
-            positions
-                .into_iter()
-                .filter_map(look_up)
-                .collect::<Vec<_>>()
+            Vec::from_iter(local.into_iter().filter_map(look_up).chain(in_bucket))
         };
         self.shared.io_pool.run(job).await.unwrap_or_default()
     }
@@ -81,7 +92,7 @@ fn gauges(handle: &PartitionHandle) -> ReplicaGauges {
         id: handle.id,
         topic: Arc::clone(&handle.topic),
         is_leader: view.role == ReplicaRole::Leader && !view.failed,
-        log_start_offset: view.log_start_offset,
+        log_start_offset: view.first_offset(),
         high_watermark: view.high_watermark,
         log_end_offset: view.log_end_offset,
         size_bytes: view.size_bytes,

@@ -17,6 +17,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use ottla_metadata::RemoteLog;
 use ottla_replication::lineage::EpochStart;
 use ottla_storage::LogReader;
 use ottla_types::{
@@ -37,6 +38,7 @@ pub(crate) struct View {
     pub(crate) leader: LeaderHint,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) epoch_start_offset: Option<Offset>,
+    /// The start of the local log; see [`View::first_offset`].
     pub(crate) log_start_offset: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) log_end_offset: Offset,
@@ -52,6 +54,28 @@ pub(crate) struct View {
     pub(crate) has_lost_records: bool,
     pub(crate) transactions: TransactionView,
     pub(crate) read_replicas: ReadReplicas,
+    /// Set if the partition has a remote log, or is to get one.
+    pub(crate) remote: Option<Arc<RemoteState>>,
+}
+
+/// A replica's knowledge of its partition's remote log (ADR 48).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RemoteState {
+    pub log: RemoteLog,
+    /// See [`RemoteLog::is_verified`].
+    pub is_verified: bool,
+    /// The log start offset that retention asks for, as far as the leader's local log shows.
+    pub expired: Offset,
+}
+
+impl RemoteState {
+    /// Returns the log start offset that clients see, given that of the local log.
+    pub fn first_offset(&self, local_start: Offset) -> Offset {
+        match self.log.start < self.log.end {
+            true => self.log.start,
+            false => self.log.start.max(local_start),
+        }
+    }
 }
 
 /// The followers that serve consumers (KIP-392), as far as this replica knows.
@@ -86,6 +110,12 @@ impl TransactionView {
 }
 
 impl View {
+    /// Returns the log start offset that clients see, which may be in the bucket.
+    pub(crate) fn first_offset(&self) -> Offset {
+        let local = self.log_start_offset;
+        (self.remote.as_ref()).map_or(local, |it| it.first_offset(local).min(self.high_watermark))
+    }
+
     /// Returns the offset below which every transaction has a replicated marker (T-8).
     pub(crate) fn last_stable_offset(&self) -> Offset {
         // The transaction state is not refreshed after the log has failed.

@@ -43,6 +43,7 @@ const NEEDS: [Needs; 4] = [
         ("cluster upgrade", "alter"), ("cluster features", "alter"), ("cluster unregister", "alter"),
         ("broker", "alter"), ("topic alter", "alter"), ("cluster balance pause", "alter_configs"),
         ("cluster balance resume", "alter_configs"), ("cluster balance", "alter"),
+        ("backup", "alter"),
     ]),
 ];
 

@@ -11,6 +11,7 @@
 
 mod acl;
 mod arguments;
+mod backup;
 mod balancer;
 mod batching;
 mod bench;
@@ -50,6 +51,7 @@ mod transaction;
 mod user;
 
 pub use arguments::EXIT_CODES;
+pub use backup::{BucketArguments, BucketReport, ReadBucket, Reading, RestorePoint};
 pub use habits::parse_arguments;
 pub use quorum::{QuorumArguments, RecoverArguments};
 pub use run::{Command, run};

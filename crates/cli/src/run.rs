@@ -5,7 +5,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::{
-    acl, bench, broker, chaos, cluster, config, consume, dump_log,
+    acl,
+    backup::{self, ReadBucket},
+    bench, broker, chaos, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
     group, healthcheck, produce, quorum, quota, schema, scrub, stray, topic, transaction, user,
 };
@@ -31,6 +33,8 @@ pub enum Command {
     Broker(broker::BrokerArguments),
     /// Describe the controller quorum, add and remove voters, or recover a lost quorum
     Quorum(quorum::QuorumArguments),
+    /// List and verify restore points, or restore a topic (Ottla only)
+    Backup(backup::BackupArguments),
     /// List, register, check and delete schemas in the schema registry
     Schema(schema::SchemaArguments),
     /// Manage SCRAM users
@@ -59,14 +63,14 @@ const WORKERS: usize = 2;
 
 /// Runs `command`, which was built from `matches`.
 #[must_use]
-pub fn run(command: Command, matches: &clap::ArgMatches) -> ExitCode {
-    match execute(command) {
+pub fn run(command: Command, matches: &clap::ArgMatches, read_bucket: ReadBucket) -> ExitCode {
+    match execute(command, read_bucket) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => crate::denied::explain(failure, matches).report(),
     }
 }
 
-fn execute(command: Command) -> Outcome {
+fn execute(command: Command, read_bucket: ReadBucket) -> Outcome {
     let command = match command {
         Command::DumpLog(arguments) => return dump_log::run(&arguments),
         Command::Healthcheck(arguments) => return healthcheck::run(&arguments),
@@ -92,6 +96,7 @@ fn execute(command: Command) -> Outcome {
             Command::Cluster(arguments) => cluster::run(arguments).await,
             Command::Broker(arguments) => broker::run(arguments).await,
             Command::Quorum(arguments) => quorum::run(arguments).await,
+            Command::Backup(arguments) => backup::run(arguments, read_bucket).await,
             Command::Schema(arguments) => schema::run(arguments).await,
             Command::User(arguments) => user::run(arguments).await,
             Command::Acl(arguments) => acl::run(arguments).await,

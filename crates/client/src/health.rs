@@ -25,6 +25,8 @@ pub struct Health {
     pub flags: BTreeMap<BrokerId, Vec<String>>,
     /// Each Ottla broker's log directories that are `failed`, `full` or `stalled`, by path.
     pub impaired_dirs: BTreeMap<BrokerId, BTreeMap<String, String>>,
+    /// The brokers that have a bucket and are not known to be able to use it, with the reasons.
+    pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
     /// The controllers; empty if the quorum could not be described.
     pub controllers: BTreeMap<BrokerId, NodeStatus>,
     /// The partitions, including internal ones; empty if no broker has current metadata.
@@ -151,6 +153,8 @@ pub enum Problem {
     Controllers(NodeStatus, Vec<BrokerId>),
     /// These partitions are impaired.
     Partitions(PartitionStatus, Vec<TopicPartition>),
+    /// These brokers are in [`Health::bucket_problems`].
+    Bucket(Vec<BrokerId>),
     /// An entry of [`Health::unchecked`].
     Unchecked(String),
     /// Without the node, too few voters would be up to date.
@@ -170,7 +174,7 @@ impl Health {
         self.problems().is_empty()
     }
 
-    /// Returns what is wrong: the quorum first, then nodes, partitions and gaps in the check.
+    /// Returns what is wrong: the quorum first, then nodes, partitions, the bucket and gaps in the check.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
         let impaired = |nodes: &BTreeMap<BrokerId, NodeStatus>| {
@@ -190,6 +194,11 @@ impl Health {
             .filter(|it| it.status < PartitionStatus::Reassigning)
             .map(|it| (it.status, it.partition.clone()));
         problems.extend(group(partitions.collect(), Problem::Partitions));
+        if !self.bucket_problems.is_empty() {
+            problems.push(Problem::Bucket(
+                self.bucket_problems.keys().copied().collect(),
+            ));
+        }
         problems.extend(self.unchecked.iter().cloned().map(Problem::Unchecked));
         problems
     }
@@ -262,6 +271,7 @@ impl Problem {
             Problem::NoQuorum
             | Problem::Brokers(..)
             | Problem::Controllers(..)
+            | Problem::Bucket(_)
             | Problem::Unchecked(_)
             | Problem::WouldLoseQuorum { .. } => &[],
         }
@@ -279,6 +289,7 @@ impl fmt::Display for Problem {
             Problem::Partitions(status, _) => {
                 write!(f, "{count} partition{plural} {are} {}", status.label())
             }
+            Problem::Bucket(ids) => write!(f, "{} cannot use the bucket", nodes("broker", ids)),
             Problem::Unchecked(what) => write!(f, "could not check {what}"),
             Problem::WouldLoseQuorum { remaining, voters } => write!(
                 f,
@@ -298,12 +309,18 @@ fn write_nodes(
     ids: &[BrokerId],
     status: NodeStatus,
 ) -> fmt::Result {
+    let are = if ids.len() == 1 { "is" } else { "are" };
+    write!(f, "{} {are} {}", nodes(role, ids), status.label())
+}
+
+/// Returns a subject such as "brokers 2 and 3".
+fn nodes(role: &str, ids: &[BrokerId]) -> String {
     match ids {
-        [] => Ok(()),
-        [id] => write!(f, "{role} {id} is {}", status.label()),
+        [] => format!("no {role}s"),
+        [id] => format!("{role} {id}"),
         [others @ .., last] => {
             let others = Vec::from_iter(others.iter().map(ToString::to_string)).join(", ");
-            write!(f, "{role}s {others} and {last} are {}", status.label())
+            format!("{role}s {others} and {last}")
         }
     }
 }

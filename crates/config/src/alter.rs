@@ -161,8 +161,6 @@ mod tests {
         let error = check_topic_config("retention", "5").unwrap_err();
         assert_eq!(error.nearest, Some("retention.ms"));
         assert!(check_topic_config("segment.bytes", "14").is_err());
-        assert!(check_topic_config("remote.storage.enable", "true").is_err());
-        assert_eq!(check_topic_config("remote.storage.enable", "false"), Ok(()));
         let lags = BTreeMap::from([
             ("min.compaction.lag.ms".to_owned(), "9".to_owned()),
             ("max.compaction.lag.ms".to_owned(), "8".to_owned()),

@@ -38,12 +38,14 @@ mod offset_reset;
 mod properties;
 mod providers;
 mod quorum;
+mod remote;
 mod roles;
 mod security;
 mod server;
 mod statics;
 mod tables;
 mod text;
+mod tiering;
 mod topic;
 mod unknown;
 mod valid;
@@ -73,6 +75,7 @@ pub use offset_reset::OffsetReset;
 pub use properties::{Property, parse_properties};
 pub use providers::client_properties;
 pub use quorum::QuorumConfig;
+pub use remote::{RemoteConfig, RestoreConfig, parse_time};
 pub use roles::Roles;
 pub use server::{
     ClusterConfig, ConnectionLimits, ConsoleConfig, GroupConfig, ListenerLimits, NetworkConfig,
@@ -83,6 +86,7 @@ pub use statics::{Origin, Setting, StaticConfig};
 pub use tables::{
     broker_key, broker_keys, dynamic_key, group_key, group_keys, topic_key, topic_keys,
 };
+pub use tiering::REMOTE_STORAGE_ENABLE;
 pub use topic::{
     CleanupPolicy, Compression, SchemaValidation, SubjectStrategy, ThrottledReplicas,
     TimestampType, TopicConfig,

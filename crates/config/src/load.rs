@@ -354,7 +354,17 @@ controller.listener.names=CONTROLLER
                 "semicolon",
             ),
             ("replica.selector.class=com.example.Selector", "by rack"),
-            ("remote.log.storage.system.enable=true", "tiering"),
+            ("remote.log.storage.system.enable=true", "needs a bucket"),
+            ("ottla.backup.interval.ms=1000", "needs a bucket"),
+            ("ottla.restore.time=2026-03-01T12:00:00Z", "other keys"),
+            (
+                "ottla.restore.url=s3://a\nottla.restore.time=noon",
+                "a time",
+            ),
+            (
+                "ottla.restore.url=s3://a\nottla.remote.storage.url=s3://b",
+                "the same",
+            ),
             ("log.cleanup.policy=purge", "purge"),
             ("log.dirs=,", "a directory"),
             (

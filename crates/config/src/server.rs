@@ -45,6 +45,8 @@ pub struct ServerConfig {
     pub storage: StorageConfig,
     pub replication: ReplicationConfig,
     pub threads: ThreadConfig,
+    /// `None` without a bucket.
+    pub remote: Option<crate::remote::RemoteConfig>,
     pub(crate) statics: StaticConfig,
 }
 

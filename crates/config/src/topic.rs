@@ -114,6 +114,16 @@ pub struct TopicConfig {
     pub min_compaction_lag_ms: u64,
     /// `preallocate`.
     pub preallocate: bool,
+    /// `remote.storage.enable`.
+    pub remote_storage_enable: bool,
+    /// `remote.log.copy.disable`.
+    pub remote_log_copy_disable: bool,
+    /// `remote.log.delete.on.disable`.
+    pub remote_log_delete_on_disable: bool,
+    /// `local.retention.bytes`, with -2 resolved; `None` is no limit.
+    pub local_retention_bytes: Option<u64>,
+    /// `local.retention.ms`, with -2 resolved; `None` is no limit.
+    pub local_retention_ms: Option<u64>,
     /// `retention.bytes`; `None` is no limit.
     pub retention_bytes: Option<u64>,
     /// `retention.ms`; `None` is no limit.
@@ -174,6 +184,11 @@ impl TopicConfig {
                 .unwrap_or_default(),
             min_compaction_lag_ms: values.long("min.compaction.lag.ms"),
             preallocate: values.flag("preallocate"),
+            remote_storage_enable: values.flag("remote.storage.enable"),
+            remote_log_copy_disable: values.flag("remote.log.copy.disable"),
+            remote_log_delete_on_disable: values.flag("remote.log.delete.on.disable"),
+            local_retention_bytes: values.local_limit("retention.bytes"),
+            local_retention_ms: values.local_limit("retention.ms"),
             retention_bytes: values.limit("retention.bytes"),
             retention_ms: values.limit("retention.ms"),
             segment_bytes: values.int("segment.bytes"),
@@ -240,6 +255,13 @@ impl Values<'_> {
     /// Parses a limit, returning `None` for -1 (unlimited).
     fn limit(&self, name: &str) -> Option<u64> {
         self.text(name).parse().ok()
+    }
+
+    fn local_limit(&self, total: &str) -> Option<u64> {
+        match self.text(&format!("local.{total}")).as_str() {
+            "-2" => self.limit(total),
+            own => own.parse().ok(),
+        }
     }
 
     fn flag(&self, name: &str) -> bool {

@@ -12,6 +12,7 @@ use crate::{
     listeners::Listeners,
     metrics::{MetricsConfig, NamePattern},
     quorum::QuorumConfig,
+    remote::RemoteConfig,
     roles::Roles,
     server::{
         ClusterConfig, ConnectionLimits, ConsoleConfig, GroupConfig, NetworkConfig,
@@ -58,6 +59,7 @@ impl ServerConfig {
             network: values.network(),
             console: values.console(),
             metrics: values.metrics()?,
+            remote: RemoteConfig::read(&statics)?,
             authorizer: access::authorizer(&statics)?,
             quotas: QuotaConfig::read(|key| values.number(key)),
             topics: TopicCreationConfig {

@@ -47,6 +47,15 @@ pub enum Credentials {
 /// Why a request has no user. Status 401 means that a login would help.
 pub type Refusal = (StatusCode, &'static str);
 
+/// What the local broker knows of its bucket.
+pub struct BucketState {
+    /// What keeps the broker from using it.
+    pub problems: Vec<String>,
+    pub has_backup: bool,
+    /// The age of the newest complete restore point, if the broker knows of one.
+    pub backup_age_ms: Option<u64>,
+}
+
 /// The metadata, users and ACLs of the local node.
 pub trait Node: Send + Sync + 'static {
     /// Returns the broker's current metadata, or the reason why it has none.
@@ -60,6 +69,9 @@ pub trait Node: Send + Sync + 'static {
 
     /// Returns the schema registry, once the broker has started.
     fn registry(&self) -> Option<Registry>;
+
+    /// Returns `None` without a bucket.
+    fn bucket(&self) -> Option<BucketState>;
 
     /// Identifies a request by its client certificate or `Authorization` header.
     fn authenticate<'a>(

@@ -1,8 +1,10 @@
 //! The controller's settings, as passed in by the server.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, fmt::Debug, path::PathBuf, sync::Arc, time::Duration};
 
-use ottla_metadata::ControllerAddress;
+use futures::future::BoxFuture;
+
+use ottla_metadata::{ControllerAddress, Restoration, Restored};
 use ottla_rpc::Connector;
 use ottla_types::{BrokerId, Levels};
 
@@ -57,6 +59,15 @@ pub struct ControllerConfig {
     pub quorum: QuorumTiming,
     pub snapshots: SnapshotPolicy,
     pub supported_levels: Levels,
+    /// Asked before a new cluster is bootstrapped; without it, the cluster starts empty.
+    pub origin: Option<Arc<dyn Origin>>,
+}
+
+/// Decides what a new cluster starts with.
+pub trait Origin: Debug + Send + Sync {
+    /// Returns the metadata to restore, or `None` for an empty cluster. `begun` is a restore that
+    /// was interrupted. The future stays pending while the cluster must not form, and may be dropped.
+    fn load(&self, begun: Option<Restored>) -> BoxFuture<'_, Option<Arc<Restoration>>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,6 +132,7 @@ impl ControllerConfig {
             quorum: QuorumTiming::default(),
             snapshots: SnapshotPolicy::default(),
             supported_levels: Levels::STABLE,
+            origin: None,
         }
     }
 

@@ -341,6 +341,7 @@ fn wire(
         cluster_id: config.cluster_id.clone(),
         initial_cluster_configs: config.initial_cluster_configs.clone(),
         file_configs: config.file_configs.clone(),
+        origin: config.origin.clone(),
         activations: activations.clone(),
         shutdown: leadership_token.clone(),
     };

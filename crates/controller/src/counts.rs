@@ -62,6 +62,9 @@ impl PartitionCounts {
             | Record::RemoveAcl(_)
             | Record::Quotas(_)
             | Record::History(_)
+            | Record::RemoteLog { .. }
+            | Record::Restored(_)
+            | Record::Bucket(_)
             | Record::ProducerIds { .. }
             | Record::Feature { .. } => {}
         }

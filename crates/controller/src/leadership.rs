@@ -19,12 +19,15 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource};
+use ottla_metadata::{
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome, RemoteCommand, Restoration,
+};
 use ottla_types::{Level, TopicId};
 use uuid::Uuid;
 
 use crate::{
     cluster::Cluster,
+    config::Origin,
     contact::{Contact, STALL_MAX},
     formation::Formation,
     raft::{ProposeError, Quorum, Role},
@@ -32,6 +35,10 @@ use crate::{
 
 /// The timeout for committing a new leader's first entries, after which activation is retried.
 const ACTIVATION_LIMIT: Duration = Duration::from_secs(10);
+/// The same if the metadata may have to be restored first.
+const RESTORE_LIMIT: Duration = Duration::from_secs(120);
+/// The records in one command of a restore. Even the largest configs then fit a command.
+const RESTORED_RECORDS_MAX: usize = 200;
 /// The interval at which a raft leader checks that a majority still responds.
 const CHECK: Duration = Duration::from_millis(50);
 
@@ -58,6 +65,7 @@ pub(crate) struct Leadership {
     pub(crate) cluster_id: Option<String>,
     pub(crate) initial_cluster_configs: BTreeMap<String, String>,
     pub(crate) file_configs: BTreeMap<String, String>,
+    pub(crate) origin: Option<Arc<dyn Origin>>,
     pub(crate) activations: Arc<AtomicU64>,
     pub(crate) shutdown: CancellationToken,
 }
@@ -110,6 +118,11 @@ impl Leadership {
     /// Applies all earlier log entries, and bootstraps the cluster if it is new. Returns whether
     /// that succeeded.
     async fn activate(&self) -> bool {
+        let is_formed = self.cluster.read(|image, _| image.cluster_id.is_some());
+        let limit = match self.origin {
+            Some(_) if !is_formed => RESTORE_LIMIT,
+            _ => ACTIVATION_LIMIT,
+        };
         let steps = async {
             self.bootstrap().await?;
             let activation = Command::Activate { id: Uuid::new_v4() };
@@ -118,7 +131,7 @@ impl Leadership {
         };
         tokio::select! {
             () = self.shutdown.cancelled() => false,
-            done = tokio::time::timeout(ACTIVATION_LIMIT, steps) => match done {
+            done = tokio::time::timeout(limit, steps) => match done {
                 Ok(Ok(())) => true,
                 Ok(Err(error)) => {
                     tracing::info!(%error, "could not become the active controller");
@@ -138,6 +151,12 @@ impl Leadership {
         }
         if is_formed() {
             return Ok(());
+        }
+        let begun = self.cluster.read(|image, _| image.restored);
+        if let Some(origin) = &self.origin
+            && let Some(restoration) = origin.load(begun).await
+        {
+            return self.restore(&restoration).await;
         }
         let level = self.formation.founding_level().await;
         let features = BTreeMap::from([
@@ -169,6 +188,36 @@ impl Leadership {
             .propose(begins, BTreeSet::new())
             .await
             .map(|_| ())
+    }
+
+    /// Forms the cluster from a restore point. Repeating an interrupted call gives the same state.
+    async fn restore(&self, restoration: &Restoration) -> Result<(), ProposeError> {
+        let Restoration {
+            restored,
+            cluster_id,
+            features,
+            records,
+        } = restoration;
+        tracing::info!(%cluster_id, time = restored.point.time.0, "restoring the cluster");
+        let levels = Command::UpdateFeatures {
+            levels: features.clone(),
+            validate_only: false,
+        };
+        self.quorum.propose(levels, BTreeSet::new()).await?;
+        for part in records.chunks(RESTORED_RECORDS_MAX) {
+            let command = Command::Remote(RemoteCommand::Restore(*restored, part.to_vec()));
+            let (_, outcome) = self.quorum.propose(command, BTreeSet::new()).await?;
+            if outcome != Some(Outcome::Done) {
+                tracing::error!(?outcome, "cannot restore the metadata");
+                std::future::pending::<()>().await;
+            }
+        }
+        let begins = Command::Bootstrap {
+            cluster_id: cluster_id.clone(),
+            features: features.clone(),
+            formation_id: Uuid::new_v4(),
+        };
+        self.quorum.propose(begins, BTreeSet::new()).await.map(drop)
     }
 
     /// Copies this controller's static configs into the metadata, which is all that commands can

@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 
 use ottla_budget::{Tenant, Usage};
 use ottla_coordinator::{CoordinatorError, StateBudget};
@@ -29,9 +32,13 @@ const PAGE_BYTES: usize = 32 << 10;
 /// Rows with their coordinator keys, in key order.
 pub type Rows<'a, T> = Box<dyn Iterator<Item = (String, T)> + 'a>;
 
+/// Asks the service to wait until the deadline, and to send what ends the wait sooner when dropped.
+pub(crate) type PauseRequest = (Instant, oneshot::Sender<oneshot::Sender<()>>);
+
 /// A cloneable handle to a coordinator service. Dropping a call's future does not cancel the call.
 pub struct Handle<S: StateMachine> {
     pub(crate) inbox: mpsc::Sender<Request<S>>,
+    pub(crate) pauses: mpsc::Sender<PauseRequest>,
     pub(crate) topic: Arc<InternalTopic>,
     pub(crate) metrics: Arc<Mutex<S::Metrics>>,
     pub(crate) budget: StateBudget,
@@ -41,6 +48,7 @@ impl<S: StateMachine> Clone for Handle<S> {
     fn clone(&self) -> Handle<S> {
         Handle {
             inbox: self.inbox.clone(),
+            pauses: self.pauses.clone(),
             topic: Arc::clone(&self.topic),
             metrics: Arc::clone(&self.metrics),
             budget: self.budget.clone(),
@@ -146,6 +154,14 @@ impl<S: StateMachine> Handle<S> {
             }
             after = end;
         }
+    }
+
+    /// Stops the coordinator from deciding anything, until the result is dropped or `until` passes.
+    /// Its earlier writes are in the broker's mailboxes by then. Returns `None` if it does not pause.
+    pub async fn pause(&self, until: Instant) -> Option<impl Send + use<S>> {
+        let (sender, paused) = oneshot::channel();
+        self.pauses.try_send((until, sender)).ok()?;
+        paused.await.ok()
     }
 
     /// Returns the memory of stored and of active state, on leaders and standbys.

@@ -19,19 +19,21 @@ use crate::{
     transactions::TransactionsHandle,
 };
 
-/// Serves an encoded statistics query, and returns the encoded report.
-pub type ServeStatistics = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
+/// Serves an encoded call of a higher layer, and returns the encoded reply.
+pub type ServeEncoded = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
 /// Returns the gRPC service that must be served on the inter-broker listener.
 pub fn peer_routes(
     groups: GroupsHandle,
     transactions: TransactionsHandle,
-    statistics: ServeStatistics,
+    statistics: ServeEncoded,
+    backup: Option<ServeEncoded>,
 ) -> Routes {
     let server = PeerServer::new(PeerService {
         groups,
         transactions,
         statistics,
+        backup,
     });
     Routes::new(server.max_decoding_message_size(CALL_BYTES_MAX))
 }
@@ -40,7 +42,8 @@ pub fn peer_routes(
 struct PeerService {
     groups: GroupsHandle,
     transactions: TransactionsHandle,
-    statistics: ServeStatistics,
+    statistics: ServeEncoded,
+    backup: Option<ServeEncoded>,
 }
 
 #[tonic::async_trait]
@@ -80,6 +83,10 @@ impl PeerService {
                 )
             }
             Some(Body::Statistics(query)) => (None, (self.statistics)(query).await),
+            Some(Body::Backup(call)) => match &self.backup {
+                Some(serve) => (None, serve(call).await),
+                None => (None, None),
+            },
             None => (None, None),
         };
         let outcomes = outcomes.into_iter().flatten().map(i32::from).collect();

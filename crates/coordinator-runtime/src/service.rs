@@ -9,9 +9,9 @@ use futures::{
 };
 use parking_lot::Mutex;
 use tokio::{
-    sync::{mpsc, watch},
+    sync::{mpsc, oneshot, watch},
     task::spawn_blocking,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout_at},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -24,7 +24,7 @@ use crate::{
     broker::BrokerAccess,
     call::Request,
     checkpoint::DiskJob,
-    handle::Handle,
+    handle::{Handle, PauseRequest},
     machine::StateMachine,
     runtime::Runtime,
     tail::{TailRead, is_large},
@@ -76,9 +76,11 @@ impl<S: StateMachine> Service<S> {
             clock.now(broker.time()),
         );
         let (inbox, requests) = mpsc::channel(INBOX_REQUESTS_MAX);
+        let (pauses, pause_requests) = mpsc::channel(1);
         let topic = InternalTopic::new(Arc::clone(&broker), runtime.topic().clone());
         let handle = Handle {
             inbox,
+            pauses,
             topic: Arc::new(topic),
             metrics: Arc::default(),
             budget: runtime.budget().clone(),
@@ -89,6 +91,7 @@ impl<S: StateMachine> Service<S> {
             broker,
             clock,
             requests,
+            pause_requests,
             send: Box::new(send),
             metrics: Arc::clone(&handle.metrics),
             in_flight: FuturesUnordered::new(),
@@ -124,6 +127,7 @@ struct Driver<S: StateMachine> {
     broker: Arc<dyn BrokerAccess>,
     clock: Clock,
     requests: mpsc::Receiver<Request<S>>,
+    pause_requests: mpsc::Receiver<PauseRequest>,
     image_changes: watch::Receiver<u64>,
     send: Sender<S::Outbound, S::Completion>,
     metrics: Arc<Mutex<S::Metrics>>,
@@ -164,6 +168,12 @@ impl<S: StateMachine> Driver<S> {
             () = stop.cancelled() => None,
             changed = self.image_changes.changed() => {
                 changed.ok().map(|()| Event::Image(self.broker.image()))
+            }
+            Some((until, reply)) = self.pause_requests.recv() => {
+                let (resume, resumed) = oneshot::channel();
+                drop(reply.send(resume));
+                drop(timeout_at(until, resumed).await);
+                Some(Event::Time)
             }
             Some(event) = self.in_flight.next() => Some(event),
             Some(event) = self.disk_writes.next() => Some(event),

@@ -24,6 +24,11 @@ pub const LEVEL_FILE: &str = "ottla-level";
 pub const FORMAT_LEVEL_MAX: Level = Level::V2;
 
 pub const BOOT: Format = Format::new(b"BOOT", Level::V1);
+pub const BUCKET_INDEX: Format = Format::new(b"BIDX", Level::V2);
+pub const BUCKET_MANIFEST: Format = Format::new(b"BMAN", Level::V2);
+pub const BUCKET_OWNER: Format = Format::new(b"BOWN", Level::V2);
+pub const BUCKET_PAGE: Format = Format::new(b"BPAG", Level::V2);
+pub const BUCKET_POINT: Format = Format::new(b"BPNT", Level::V2);
 pub const CLEANER_MARKS: Format = Format::new(b"CLNM", Level::V1);
 pub const GROUP_CHECKPOINT: Format = Format::new(b"GRPC", Level::V1);
 pub const JOURNAL_BLOCK: Format = Format::new(b"JRNL", Level::V1);

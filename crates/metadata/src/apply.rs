@@ -23,6 +23,7 @@ mod partition_limit;
 mod partitions;
 mod quorum;
 mod reassignments;
+mod remote;
 mod replica_reports;
 mod retained_topics;
 mod scram;
@@ -219,6 +220,7 @@ impl<'a> Draft<'a> {
                 partitions,
             } => self.alter_partitions(*broker_id, *broker_epoch, partitions, live),
             Command::Quorum(command) => self.change_quorum(index, command),
+            Command::Remote(command) => self.change_remote(command, live),
             Command::CreateAcls(acls) => self.create_acls(acls),
             Command::DeleteAcls(filters) => self.delete_acls(filters),
             Command::AlterQuotas(alterations) => self.alter_quotas(alterations),

@@ -20,7 +20,9 @@ impl Changed {
         let mut changed = Changed::default();
         for record in records {
             match record {
-                Record::Partition { id, .. } => changed.partitions.push(*id),
+                Record::Partition { id, .. } | Record::RemoteLog { id, .. } => {
+                    changed.partitions.push(*id)
+                }
                 Record::RemoveTopic { topic_id } => changed.removed_topics.push(*topic_id),
                 Record::RetainTopic(topic) => changed.removed_topics.push(topic.deletion.topic_id),
                 Record::Broker(_) => changed.brokers = true,
@@ -30,6 +32,8 @@ impl Changed {
                 Record::Cluster { .. }
                 | Record::Decommissioned { .. }
                 | Record::History(_)
+                | Record::Restored(_)
+                | Record::Bucket(_)
                 | Record::Quorum(_)
                 | Record::Topic { .. }
                 | Record::RetainedPartition { .. }

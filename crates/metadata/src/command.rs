@@ -5,6 +5,7 @@
 
 mod balance;
 mod imports;
+mod remote;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,7 @@ use crate::{
 };
 pub use balance::{BalanceCommand, PlannedMove};
 pub use imports::{ImportTarget, StraySource};
+pub use remote::{RemoteCommand, Restoration};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -183,6 +185,7 @@ pub enum Command {
     },
     Quorum(crate::QuorumCommand),
     Balance(BalanceCommand),
+    Remote(RemoteCommand),
     /// Creates ACLs. Each succeeds or fails independently.
     CreateAcls(Vec<Acl>),
     /// Deletes the ACLs that any of the filters selects.
@@ -225,6 +228,7 @@ impl Command {
                 | Command::Activate { .. }
                 | Command::UnregisterBroker { .. }
                 | Command::Quorum(_)
+                | Command::Remote(RemoteCommand::Commit { .. } | RemoteCommand::Trim(_))
                 | Command::CreateAcls(_)
                 | Command::DeleteAcls(_)
                 | Command::AlterQuotas(_)

@@ -383,7 +383,7 @@ pub(crate) fn elect(
     min_isr: usize,
     unclean: bool,
 ) {
-    if record.leader.is_some() {
+    if record.leader.is_some() || record.restoring.is_some() {
         return;
     }
     let electable = &*electable.for_partition(record);
@@ -442,6 +442,13 @@ pub(crate) fn lead(record: &mut PartitionRecord, leader: BrokerId) {
 }
 
 /// Elects a leader uncleanly. It becomes the only ISR member, and its log is authoritative.
+/// Elects the first replica that has downloaded a restored partition.
+pub(crate) fn lead_restored(record: &mut PartitionRecord, leader: BrokerId) {
+    lead(record, leader);
+    record.restoring = None;
+    replace_isr(record, vec![leader], 1);
+}
+
 fn lead_uncleanly(record: &mut PartitionRecord, leader: BrokerId) {
     lead(record, leader);
     record.isr = vec![leader];

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::{
     BrokerRecord, ConfigResource, History, InternalTopic, PartitionRecord, QuorumRecord, Record,
-    RetainedTopic, Tombstones,
+    Restored, RetainedTopic, Tombstones, remote::RemoteLogs,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +74,13 @@ pub struct Image {
     /// The internal topics by name, whether or not they exist (P-38).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub internal_topics: Arc<BTreeMap<String, InternalTopic>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub remote_logs: RemoteLogs,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Restored>,
+    /// The id of this cluster's claim in its bucket. A broker that sees another bucket writes nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<Uuid>,
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
     /// The log directories of decommissioned brokers, with their last registrations (P-57).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -154,6 +161,9 @@ impl Image {
                 self.remove_topic(topic_id);
                 self.retained_topics.remove(topic_id);
                 self.deleted_topics.insert(*topic_id);
+                if self.remote_logs.contains_key(topic_id) {
+                    Arc::make_mut(&mut self.remote_logs).remove(topic_id);
+                }
             }
             Record::Partition { id, state } => {
                 if let Some(topic) = self.topics.get_mut(&id.topic_id) {
@@ -161,6 +171,12 @@ impl Image {
                     insert_shared(partitions, id.partition, state);
                 }
             }
+            Record::RemoteLog { id, log } => {
+                let topic = Arc::make_mut(&mut self.remote_logs).entry(id.topic_id);
+                Arc::make_mut(topic.or_default()).insert(id.partition, *log);
+            }
+            Record::Restored(restored) => self.restored = Some(*restored),
+            Record::Bucket(claim) => self.bucket = Some(*claim),
             Record::Acl(acl) => self.acls.insert(acl.clone()),
             Record::RemoveAcl(acl) => drop(self.acls.remove(acl)),
             Record::Quotas(alteration) => {

@@ -30,6 +30,7 @@ mod queries;
 mod quorum;
 mod reassignment;
 mod record;
+mod remote;
 mod retained;
 mod scram;
 pub mod sessions;
@@ -46,7 +47,8 @@ pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{
     AlterConfigOp, AlterPartition, BalanceCommand, Command, ConfigAlteration, CreatePartitions,
     CreateTopic, CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, ImportTarget, LogReport,
-    Outcome, PlannedMove, Reassignment, Registration, StraySource, TopicRef,
+    Outcome, PlannedMove, Reassignment, Registration, RemoteCommand, Restoration, StraySource,
+    TopicRef,
 };
 pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
 pub use error::{AlterPartitionError, CommandError};
@@ -59,6 +61,7 @@ pub use record::{
     AbsentLog, BrokerFlag, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, InternalTopic,
     LogEnd, PartitionRecord, QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
 };
+pub use remote::{ObjectId, PointId, RemoteLog, RestoreSource, Restored};
 pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker};
 pub use scram::ScramChange;
 pub use tombstones::Tombstones;

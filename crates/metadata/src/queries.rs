@@ -1,5 +1,7 @@
 //! Lookups and statistics over a metadata [`Image`].
 
+mod remote;
+
 use std::collections::BTreeSet;
 
 use ottla_placement::{Site, Striping};
@@ -147,6 +149,12 @@ impl Image {
                 state: state.clone(),
             });
         }
+        records.extend(
+            self.all_remote_logs()
+                .map(|(id, log)| Record::RemoteLog { id, log }),
+        );
+        records.extend(self.restored.map(Record::Restored));
+        records.extend(self.bucket.map(Record::Bucket));
         for (resource, values) in self.all_configs() {
             for (key, value) in values {
                 let (resource, key, value) = (resource.clone(), key.clone(), Some(value.clone()));

@@ -57,6 +57,13 @@ pub enum Record {
         /// The partition's complete new state.
         state: PartitionRecord,
     },
+    RemoteLog {
+        id: PartitionId,
+        log: crate::RemoteLog,
+    },
+    Restored(crate::Restored),
+    /// The id of the claim in the bucket that the brokers use.
+    Bucket(uuid::Uuid),
     Acl(Acl),
     RemoveAcl(Acl),
     Quotas(QuotaAlteration),
@@ -165,6 +172,9 @@ pub struct PartitionRecord {
     /// The markers of transactions that ended while the partition was deleted, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed_markers: Vec<MissedMarker>,
+    /// Set until a replica has downloaded the records of a restored partition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restoring: Option<Box<crate::RestoreSource>>,
     /// The current leader; `None` if the partition is offline.
     pub leader: Option<BrokerId>,
     /// The leader epoch, which increases when the leader changes or a replica is removed.

@@ -14,6 +14,7 @@ mod missing_logs;
 mod quorum;
 mod rare_commands;
 mod reassignments;
+mod remote;
 mod replicas;
 mod restores;
 mod several_disks;

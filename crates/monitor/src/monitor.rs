@@ -21,7 +21,7 @@ use tracing::debug;
 
 use ottla_broker::BrokerHandle;
 use ottla_coordinator_runtime::{
-    PeerStreams, ServeStatistics,
+    PeerStreams, ServeEncoded,
     groups::{GroupError, GroupsHandle},
 };
 use ottla_rpc::peer::call::Body;
@@ -72,7 +72,7 @@ impl Monitor {
     }
 
     /// Returns the function that serves the queries of other brokers.
-    pub fn server(&self) -> ServeStatistics {
+    pub fn server(&self) -> ServeEncoded {
         let monitor = self.clone();
         Arc::new(move |query| {
             let task = monitor.runtime.spawn(monitor.clone().serve(query));

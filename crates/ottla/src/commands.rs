@@ -10,7 +10,7 @@ use ottla_server::{
 
 use crate::{
     arguments::{Arguments, Command, CompletionArguments, DevArguments},
-    logging,
+    backup, logging,
 };
 
 pub(crate) fn run(arguments: Arguments, matches: &ArgMatches) -> ExitCode {
@@ -66,7 +66,7 @@ fn run_client(command: ottla_cli::Command, matches: &ArgMatches) -> ExitCode {
         );
         return recovered.map_or_else(|reason| exit(&reason), |()| ExitCode::SUCCESS);
     }
-    ottla_cli::run(command, matches)
+    ottla_cli::run(command, matches, backup::read)
 }
 
 fn print_completion(arguments: &CompletionArguments) -> ExitCode {

@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
-const LOGGERS: [&str; 30] = [
+const LOGGERS: [&str; 32] = [
     "audit",
     "h2",
     "hyper",
@@ -22,6 +22,7 @@ const LOGGERS: [&str; 30] = [
     "ottla",
     "ottla_admin",
     "ottla_broker",
+    "ottla_bucket",
     "ottla_cli",
     "ottla_client",
     "ottla_config",
@@ -36,6 +37,7 @@ const LOGGERS: [&str; 30] = [
     "ottla_monitor",
     "ottla_records",
     "ottla_registry",
+    "ottla_remote",
     "ottla_replication",
     "ottla_rpc",
     "ottla_security",

@@ -2,6 +2,7 @@
 //! library crates.
 
 mod arguments;
+mod backup;
 mod commands;
 mod loggers;
 mod logging;

@@ -1,11 +1,20 @@
 //! The one HTTP client, and the `file:`, `http:` or `https:` URLs of an identity provider.
 
-use std::{error::Error, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Response, Uri, http::request};
-use hyper_util::rt::TokioIo;
+use hyper_util::{
+    client::legacy::connect::{Connected, Connection},
+    rt::TokioIo,
+};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 
@@ -25,10 +34,8 @@ pub(crate) async fn send(
     response_bytes_max: usize,
 ) -> Result<Response<Bytes>, HttpError> {
     let host = uri.host().ok_or("the URL has no host")?;
-    let (port, authority) = match uri.port_u16() {
-        Some(port) => (port, format!("{host}:{port}")),
-        None => (if tls.is_some() { 443 } else { 80 }, host.to_owned()),
-    };
+    let port = uri.port_u16().map(|port| format!(":{port}"));
+    let authority = format!("{host}{}", port.unwrap_or_default());
     let query = uri.query().map(|query| format!("?{query}"));
     let request = request
         .uri(format!("{}{}", uri.path(), query.unwrap_or_default()))
@@ -36,11 +43,7 @@ pub(crate) async fn send(
         .header("user-agent", "ottla")
         .header("connection", "close")
         .body(body)?;
-    let socket = TcpStream::connect(format!("{host}:{port}")).await?;
-    let stream = match tls {
-        Some(config) => tls::connect(config, host, socket).await?,
-        None => Stream::Plain(socket),
-    };
+    let stream = connect(uri, tls).await?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let response = async move {
@@ -54,6 +57,52 @@ pub(crate) async fn send(
         Ok(Response::from_parts(head, body.to_bytes()))
     };
     tokio::join!(response, connection).0
+}
+
+async fn connect(uri: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Stream, HttpError> {
+    let host = uri.host().ok_or("the URL has no host")?;
+    let port = uri
+        .port_u16()
+        .unwrap_or(if tls.is_some() { 443 } else { 80 });
+    let socket = TcpStream::connect(format!("{host}:{port}")).await?;
+    socket.set_nodelay(true)?;
+    Ok(match tls {
+        Some(config) => tls::connect(config, host, socket).await?,
+        None => Stream::Plain(socket),
+    })
+}
+
+/// Opens the connections of hyper's pooling client. `https:` trusts the system's authorities.
+#[derive(Clone, Debug, Default)]
+pub struct HttpConnector(Arc<OnceLock<Result<Arc<ClientConfig>, String>>>);
+
+impl tower_service::Service<Uri> for HttpConnector {
+    type Response = TokioIo<Stream>;
+    type Error = Box<dyn Error + Send + Sync>;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let load = || {
+            tls::client_config(&Properties::default())
+                .map(Arc::new)
+                .map_err(|it| it.to_string())
+        };
+        let tls = (uri.scheme_str() == Some("https")).then(|| self.0.get_or_init(load).clone());
+        Box::pin(async move {
+            let stream = tokio::time::timeout(TIMEOUT, connect(&uri, tls.transpose()?)).await??;
+            Ok(TokioIo::new(stream))
+        })
+    }
+}
+
+impl Connection for Stream {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
 }
 
 /// The location of a key set or a token.

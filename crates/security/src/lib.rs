@@ -31,6 +31,7 @@ pub use audit::{admit_audit_failure, audit_login, audit_parts};
 pub use authority::{CertificateAuthority, IssuedCertificate};
 pub use client::{ClientSecurity, HttpRequest};
 pub use error::{AuthError, SettingError};
+pub use http::HttpConnector;
 pub use listener::ListenerSecurity;
 pub use principal::{Login, Principal};
 pub use properties::Properties;

@@ -18,6 +18,7 @@ mod pages;
 mod process;
 mod recent;
 mod registry;
+mod remote;
 mod series;
 mod share;
 mod topics;
@@ -36,6 +37,7 @@ use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 pub(crate) use named::NamedMetrics;
 pub(crate) use pages::Pages;
 pub(crate) use recent::Recent;
+pub(crate) use remote::RemoteMetrics;
 
 /// A node's statistics for one scrape. Components that are not running are `None`.
 #[derive(Debug, Default)]
@@ -59,6 +61,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) transactions: Option<TransactionMetrics>,
     pub(crate) shares: Option<ShareMetrics>,
     pub(crate) registry: Option<ottla_registry::RegistryMetrics>,
+    pub(crate) remote: Option<RemoteMetrics>,
     pub(crate) gateway: Option<GatewaySnapshot>,
     pub(crate) controller: Option<ControllerMetrics>,
 }
@@ -128,6 +131,9 @@ impl Collector for NodeMetrics {
         }
         if let Some(stats) = &self.registry {
             registry::encode(encoder, stats)?;
+        }
+        if let Some(stats) = &self.remote {
+            remote::encode(encoder, stats)?;
         }
         if let Some(stats) = &self.controller {
             controller::encode(encoder, stats)?;

@@ -5,6 +5,7 @@ mod console;
 mod events;
 mod http;
 mod registry;
+mod remote;
 mod staleness;
 mod state;
 mod usage;
@@ -39,6 +40,7 @@ use crate::{
     peers::Peers,
     preflight::Preflight,
     quorum,
+    remote::NodeBucket,
     routes::NodeStatus,
     security::NodeSecurity,
     wiring,
@@ -59,11 +61,12 @@ pub(crate) struct Node {
     client: Option<ClientConfig>,
     state: Arc<NodeState>,
     controller: Option<Controller>,
+    bucket: Option<Arc<NodeBucket>>,
     broker: Option<Broker>,
     groups: Option<Groups>,
     transactions: Option<Transactions>,
     gateway: Option<Gateway>,
-    stop_registry: CancellationToken,
+    stop_services: CancellationToken,
     shutdown: CancellationToken,
     tasks: TaskTracker,
 }
@@ -84,6 +87,7 @@ impl Node {
         let state = Arc::new(NodeState::new(&config, Arc::clone(&security)));
         let mut node = Node {
             peers: Peers::new(&config, Arc::clone(&security))?,
+            bucket: NodeBucket::open(&config).await?,
             config,
             state,
             client: None,
@@ -92,7 +96,7 @@ impl Node {
             groups: None,
             transactions: None,
             gateway: None,
-            stop_registry: CancellationToken::new(),
+            stop_services: CancellationToken::new(),
             shutdown: CancellationToken::new(),
             tasks: TaskTracker::new(),
         };
@@ -162,6 +166,7 @@ impl Node {
             }
             broker_config.connectors = self.peers.connectors.clone();
             broker_config.events = self.state.events.clone();
+            broker_config.bucket = self.bucket.as_ref().map(|it| it.bucket.clone());
             Some(broker_config)
         } else {
             None
@@ -216,6 +221,7 @@ impl Node {
         let mut config = wiring::controller_config(&self.config);
         config.cluster_id.clone_from(&preflight.cluster_id);
         config.connector = self.peers.connectors.controller.clone();
+        config.origin = self.bucket.clone().map(|it| it as _);
         preflight.label_new_store().await;
         preflight.restrict_store();
         quorum::record_new(&self.config).await?;
@@ -283,9 +289,16 @@ impl Node {
             Transactions::start(broker.handle(), wiring::transactions_config(&self.config));
         self.peers.broker.attach(Role::Broker(broker.handle()));
         let monitor = self.start_monitor(broker.handle(), groups.handle(), control);
+        let remote = self.start_remote(broker.handle(), transactions.handle());
+        let backup = remote.map(crate::remote::server);
         broker.serve_peers(
             gate.accept_shared(Box::pin(followers)),
-            peer_routes(groups.handle(), transactions.handle(), monitor.server()),
+            peer_routes(
+                groups.handle(),
+                transactions.handle(),
+                monitor.server(),
+                backup,
+            ),
         );
         self.start_registry(broker.handle());
         let gateway = start_gateway(
@@ -337,7 +350,14 @@ impl Node {
                 None => std::future::pending().await,
             }
         };
+        let bucket = async {
+            match &self.bucket {
+                Some(bucket) => bucket.refusal.wait().await.clone(),
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! {
+            reason = bucket => reason,
             reason = controller => format!("the controller failed: {reason}"),
             reason = broker => reason,
         }
@@ -368,7 +388,7 @@ impl Node {
         {
             broker.controlled_shutdown().await;
         }
-        self.stop_registry.cancel();
+        self.stop_services.cancel();
         if let Some(gateway) = self.gateway.take() {
             gateway.stop().await;
         }
@@ -440,6 +460,7 @@ fn start_gateway(
     let mut config = GatewayConfig::new(Arc::clone(config));
     let mut admin = Admin::new(loggers);
     admin.events = state.events.clone();
+    admin.remote = state.remote.lock().clone();
     admin.initial_users = state.security.initial_users.clone();
     admin.own_credentials = [&state.security.controller, &state.security.inter_broker]
         .into_iter()

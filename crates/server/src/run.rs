@@ -50,10 +50,11 @@ pub fn run_dev(
     }
 }
 
-pub(crate) fn read_sources(
-    file: Option<PathBuf>,
-    overrides: Vec<String>,
-) -> Result<Sources, ExitReason> {
+/// Reads a node's config file and environment.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn read_sources(file: Option<PathBuf>, overrides: Vec<String>) -> Result<Sources, ExitReason> {
     let file = match file {
         None => None,
         Some(path) => {

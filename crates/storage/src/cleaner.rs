@@ -27,11 +27,13 @@ use crate::producers::Producers;
 use crate::reader::{LogReader, Shared};
 use crate::segment::Segment;
 
+mod compactor;
 mod filter;
 mod key_map;
 mod replacement;
 mod transactions;
 
+pub use compactor::Compactor;
 use filter::Filter;
 use key_map::KeyMap;
 pub(crate) use replacement::Replacement;
@@ -52,6 +54,8 @@ pub struct CleanPlan {
     pub(crate) dirty: Range<Offset>,
     pub(crate) expire_until: Option<WallClockMs>,
     pub(crate) new_horizon: WallClockMs,
+    /// Tombstones and markers from this offset on are kept, and do not make a later pass due.
+    pub purge_end: Offset,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -139,7 +143,8 @@ impl CleanPass {
                 dirty: plan.dirty,
                 expire_until: plan.expire_until,
                 new_horizon: plan.new_horizon,
-                epochs,
+                purge_end: plan.purge_end,
+                epochs: Some(epochs),
                 producers,
                 transactions: Transactions::new(&aborted),
                 purged: Offset::ZERO,

@@ -58,7 +58,7 @@ pub mod testing;
 mod tests;
 
 pub use aborted::AbortedTransaction;
-pub use cleaner::{CleanLimits, CleanPass, CleanPlan, CleanStats, CleanStep};
+pub use cleaner::{CleanLimits, CleanPass, CleanPlan, CleanStats, CleanStep, Compactor};
 pub use cleaner_marks::CleanerMarks;
 pub use config::{CompactionConfig, JournalConfig, LogConfig};
 pub use epoch_cache::{EpochCache, EpochEntry};

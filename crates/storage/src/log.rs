@@ -33,6 +33,7 @@ mod append;
 mod compact;
 mod damage;
 mod flush;
+mod handover;
 mod journaling;
 mod open;
 mod page_cache;

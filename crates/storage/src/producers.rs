@@ -339,6 +339,25 @@ impl Producers {
         self.unstable = scanned.unstable;
     }
 
+    /// Returns the state without the batches and markers from `offset` on, and without transactions.
+    /// Applying those batches leads to this state again.
+    pub(crate) fn below(&self, offset: Offset) -> Producers {
+        let mut below = Producers::default();
+        for (id, mut producer) in self.producers.clone() {
+            let batches = producer.batches.iter().copied();
+            producer.batches = batches.filter(|it| it.last_offset < offset.get()).collect();
+            producer.last_marker = producer
+                .last_marker()
+                .filter(|it| *it < offset.get())
+                .unwrap_or(-1);
+            producer.transaction_start = -1;
+            if producer.last_offset().is_some() {
+                below.insert(id, producer);
+            }
+        }
+        below
+    }
+
     /// Returns whether compaction must keep this batch's header so that replicas can rebuild its
     /// producer's state. That applies to the last five batches, and to the one before them in case
     /// those five are truncated. It also applies to the last marker, which fences older epochs.

@@ -31,6 +31,7 @@ mod aborted;
 mod damage;
 mod marks;
 mod scrub;
+mod sizes;
 mod timestamps;
 
 pub use damage::Damage;

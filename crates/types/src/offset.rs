@@ -16,6 +16,8 @@ pub struct Offset(i64);
 impl Offset {
     /// The first offset of an empty log.
     pub const ZERO: Offset = Offset(0);
+    /// No record has this offset.
+    pub const MAX: Offset = Offset(i64::MAX);
 
     /// Creates an offset. Returns `None` for a negative number, which is a sentinel on the wire.
     pub const fn new(value: i64) -> Option<Offset> {

@@ -23,6 +23,10 @@ tests:
         values: 0+0x60 1+0x60
       - series: ottla_broker_damaged_replicas{kafka_cluster="a"}
         values: 0+0x60 1+0x60
+      - series: ottla_remote_up{kafka_cluster="a"}
+        values: 1+0x60 0+0x60
+      - series: ottla_backup_age_seconds{kafka_cluster="a"}
+        values: 600+0x60 601+0x60
       - series: ottla_broker_clock_skew_seconds{kafka_cluster="a"}
         values: -30+0x60 -31+0x60
       - series: ottla_transactions_oldest_open_seconds{kafka_cluster="a"}
@@ -60,6 +64,8 @@ tests:
           - {labels: '{alertname="OttlaDiskFilling"}', value: 1}
           - {labels: '{alertname="OttlaBalancerBlocked"}', value: 1}
           - {labels: '{alertname="OttlaDamagedReplicas"}', value: 1}
+          - {labels: '{alertname="OttlaBucketUnusable"}', value: 1}
+          - {labels: '{alertname="OttlaBackupStale"}', value: 1}
           - {labels: '{alertname="OttlaClockSkew"}', value: 1}
           - {labels: '{alertname="OttlaSlowProduce"}', value: 1}
           - {labels: '{alertname="OttlaLongTransaction"}', value: 1}

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from faults.operations import test_internal_topics as internal
+from features.bucket import test_tiering as tiering
 from features.registry import test_validation as validation
 from features.security.access import test_replication_throttle as throttling
 from harness.ottla import OttlaProcesses
@@ -40,7 +41,7 @@ def test_every_config_with_an_effect_is_tested_and_listed() -> None:
     marks = [mark for name, test in globals().items() if name.startswith("test_") for mark in test.pytestmark]
     marks += throttling.test_a_reassignment_copies_at_the_throttled_rate.pytestmark
     marks += internal.test_destructive_changes_need_the_override.pytestmark
-    assert used - validation.KEYS <= {mark.args[0] for mark in marks if mark.name == "config"}
+    assert used - validation.KEYS - tiering.KEYS <= {mark.args[0] for mark in marks if mark.name == "config"}
     readme = Path(__file__).with_name("README.md").read_text()
     assert [key for key in used if f"| `{key}` |" not in readme] == []
 

@@ -11,6 +11,8 @@ use ottla_wire::messages::{
     describe_health_response::{BrokerFlag, ImpairedDirectory},
 };
 
+use crate::Admin;
+
 pub(crate) async fn describe(
     cx: &RequestContext,
     request: DescribeHealthRequest,
@@ -46,7 +48,10 @@ pub(crate) async fn describe(
                 .with_name(name.to_owned().into())
         })
     });
+    let remote = Admin::of(cx).remote.iter();
+    let bucket_problems = remote.flat_map(|it| it.brief_status().problems);
     Ok(response
+        .with_bucket_problems(bucket_problems.map(Into::into).collect())
         .with_flags(flags.collect())
         .with_directories(broker.log_dirs().iter().filter_map(impaired).collect())
         .with_no_space(image.broker(id).is_some_and(|own| own.no_space) || has_full_disk)

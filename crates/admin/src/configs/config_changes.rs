@@ -27,7 +27,7 @@ use ottla_wire::{
     },
 };
 
-use super::resource;
+use super::{resource, tiering};
 use crate::controller_call::{Call, execute, item_result, missing_result};
 
 pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
@@ -250,7 +250,11 @@ pub(super) async fn alter(
             &resource.resource_name,
         ))
         .map_err(denial)?;
-        plan(resource)
+        let planned = plan(resource)?;
+        if let Some(alteration) = &planned {
+            tiering::check_alteration(cx, alteration)?;
+        }
+        Ok(planned)
     }));
     for plan in &mut plans {
         if let Ok(Some(alteration)) = plan

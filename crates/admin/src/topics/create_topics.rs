@@ -22,7 +22,7 @@ use super::{
     mutation_quota,
 };
 use crate::{
-    configs::source,
+    configs::{source, tiering},
     controller_call::{self, Call, merge_results},
 };
 
@@ -120,7 +120,7 @@ fn new_topic(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic,
         partitions,
         replication_factor,
         assignments: assignments(topic)?,
-        configs: configs(topic)?,
+        configs: configs(cx, topic)?,
         seed: rand::random(),
         owner: topic_owner(cx, &topic.name),
     })
@@ -180,7 +180,10 @@ fn assignments(topic: &CreatableTopic) -> Result<BTreeMap<i32, Vec<BrokerId>>, R
     Ok(placed)
 }
 
-fn configs(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, Rejection> {
+fn configs(
+    cx: &RequestContext,
+    topic: &CreatableTopic,
+) -> Result<BTreeMap<String, String>, Rejection> {
     let mut configs = BTreeMap::new();
     for config in &topic.configs {
         let Some(value) = &config.value else {
@@ -200,6 +203,7 @@ fn configs(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, Rejection
         }
     }
     check_topic_configs(&configs).map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
+    tiering::check(cx, &topic.name, None, &configs)?;
     Ok(configs)
 }
 

@@ -94,6 +94,6 @@ impl DrivenBroker {
             isolation,
             reader: Reader::Consumer { rack: None },
         };
-        fetch_now(&self.parts.shared, &request, partition)
+        fetch_now(&self.handle(), &request, partition)
     }
 }

@@ -1,6 +1,6 @@
 //! Reads by offset range, with the batch headers, for share groups (KIP-932).
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use ottla_records::{BatchHeader, batches};
 use ottla_storage::without_waiting;
@@ -9,6 +9,7 @@ use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use super::{
     ReadPlan,
     reading::{ReadLimits, ReadMode, read_all},
+    remote,
 };
 use crate::{
     api::{FetchError, FetchedPartition, FetchedRecords, Isolation},
@@ -17,12 +18,16 @@ use crate::{
     view::{PartitionHandle, View, Waiter},
 };
 
+/// How long a read waits for the bucket. The download goes on for the next one.
+const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
+
 /// A snapshot of a log that this broker leads.
 #[derive(Clone)]
 pub struct LeaderLog {
     pub leader_epoch: LeaderEpoch,
     /// The log start offset up to the high watermark, or up to the last stable offset.
     pub readable: Range<Offset>,
+    id: PartitionId,
     isolation: Isolation,
     view: Arc<View>,
 }
@@ -67,7 +72,8 @@ impl BrokerHandle {
         };
         Ok(LeaderLog {
             leader_epoch: view.leader_epoch,
-            readable: view.log_start_offset..end,
+            readable: view.first_offset()..end,
+            id,
             isolation,
             view,
         })
@@ -75,7 +81,7 @@ impl BrokerHandle {
 
     /// Reads the batches that overlap the non-empty `offsets`, for a consumer. The read ends early at
     /// a segment boundary or at `max_bytes`, but includes the first batch. It may be empty if the
-    /// log has changed since the snapshot.
+    /// log has changed since the snapshot, or the bucket is slow.
     ///
     /// # Errors
     /// The offsets have left the log, or cannot be read.
@@ -85,6 +91,21 @@ impl BrokerHandle {
         offsets: Range<Offset>,
         max_bytes: usize,
     ) -> Result<RangeRead, FetchError> {
+        if offsets.start < log.view.log_start_offset {
+            let mut fetched = log.view.without_records();
+            let read = self.read_remote(log.id, &log.view, offsets.start);
+            let deadline = self.clock().instant() + DOWNLOAD_WAIT;
+            if let Ok(chunk) = self.clock().timeout_at(deadline, read).await {
+                let offsets = offsets.start..offsets.end.min(log.view.log_start_offset);
+                remote::fill(
+                    &mut fetched,
+                    (&chunk?, offsets),
+                    (max_bytes, true),
+                    log.isolation,
+                );
+            }
+            return with_headers(fetched);
+        }
         let is_tail = offsets.end >= log.readable.end;
         let inline =
             is_tail.then(|| without_waiting(|| log.read(&offsets, max_bytes, ReadMode::Inline)));
@@ -156,17 +177,17 @@ impl LeaderLog {
             isolation: self.isolation,
         };
         let fetched = read_all(&[plan], &limits, mode)?.results.pop()?;
-        Some(fetched.and_then(|fetched| {
-            let headers = match &fetched.records {
-                FetchedRecords::Empty => Some(Vec::new()),
-                FetchedRecords::Memory(bytes) => {
-                    batches(bytes).map(|batch| Some(batch.ok()?.0)).collect()
-                }
-                FetchedRecords::File(slice) => slice.headers(),
-            };
-            Ok((fetched, headers.ok_or(FetchError::Storage)?))
-        }))
+        Some(fetched.and_then(with_headers))
     }
+}
+
+fn with_headers(fetched: FetchedPartition) -> Result<RangeRead, FetchError> {
+    let headers = match &fetched.records {
+        FetchedRecords::Empty => Some(Vec::new()),
+        FetchedRecords::Memory(bytes) => batches(bytes).map(|batch| Some(batch.ok()?.0)).collect(),
+        FetchedRecords::File(slice) => slice.headers(),
+    };
+    Ok((fetched, headers.ok_or(FetchError::Storage)?))
 }
 
 impl LogWatch {

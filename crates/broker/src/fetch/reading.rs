@@ -11,7 +11,7 @@ use tracing::warn;
 use ottla_storage::{LogReader, ReadError, without_waiting};
 use ottla_types::Offset;
 
-use super::{ReadPlan, residency::is_cached};
+use super::{ReadPlan, remote, residency::is_cached};
 use crate::{
     api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation},
     view::View,
@@ -74,6 +74,20 @@ pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, mode: ReadMode) 
     let (mut left, mut first, mut has_more) = (limits.max_bytes, true, false);
     let mut results = Vec::with_capacity(plans.len());
     for (plan, (offset, partition_bytes)) in plans.iter().zip(&limits.partitions) {
+        if let ReadPlan::Remote {
+            response,
+            view,
+            chunk: Some(chunk),
+        } = plan
+        {
+            let (mut response, limit) = (response.clone(), left.min(*partition_bytes));
+            let wanted = (chunk, *offset..view.log_start_offset);
+            remote::fill(&mut response, wanted, (limit, first), limits.isolation);
+            (first, has_more) = (first && response.records.is_empty(), true);
+            left = left.saturating_sub(response.records.len());
+            results.push(Ok(response));
+            continue;
+        }
         let ReadPlan::Readable {
             response,
             view,
@@ -181,6 +195,8 @@ fn read_failed(
             log_end_offset,
             ..
         } if offset > log_end_offset => Ok(response),
+        // The records may have moved to the bucket. The next fetch finds out.
+        ReadError::OutOfRange { .. } if view.remote.is_some() => Ok(response),
         ReadError::OutOfRange { .. } => Err(FetchError::OffsetOutOfRange {
             log_start: view.log_start_offset,
             end: view.log_end_offset,

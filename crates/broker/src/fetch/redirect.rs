@@ -124,7 +124,7 @@ pub(super) fn plan_on_follower(
         return send_back;
     }
     match plan_range(view, request, partition) {
-        ReadPlan::Done(_) => send_back,
+        ReadPlan::Done(_) | ReadPlan::Remote { .. } => send_back,
         plan @ (ReadPlan::Empty(_) | ReadPlan::Readable { .. }) => plan,
     }
 }

@@ -69,6 +69,8 @@ pub(crate) struct FrameInput {
     pub(crate) cleaner_marks: CleanerMarks,
     /// The leader's latest leadership confirmation round.
     pub(crate) confirm: u64,
+    /// See [`ottla_storage::Log::producers_below_start`]; empty in most frames.
+    pub(crate) producers: Bytes,
     /// Returns the frame's flow-control credit when the frame is dropped.
     #[allow(dead_code, reason = "held for its drop")]
     pub(crate) credit: CreditGuard,
@@ -227,6 +229,11 @@ pub(crate) enum Input {
         leader_epoch: LeaderEpoch,
         reply: oneshot::Sender<Confirmation>,
     },
+    Download(
+        PartitionId,
+        crate::api::Download,
+        oneshot::Sender<Result<Offset, String>>,
+    ),
     DeleteRecords(DeleteRecordsInput),
     /// A write of the log start offset checkpoint succeeded or failed.
     LogStartsPersisted(Vec<LogStartPersisted>),

@@ -56,9 +56,12 @@ impl Partition {
         if log.has_unflushed_segment() {
             self.start_flush(env);
         }
-        let plan = plan
+        let mut plan = plan
             .inspect_err(|error| self.on_log_error(env, error))
             .ok()??;
+        plan.purge_end = self.current_purge_end();
+        // Tombstones that the last pass had to keep may have expired.
+        plan.is_due |= !keep_tombstones && self.purge_end < plan.purge_end.min(clean);
         if !plan.is_due {
             self.retry_cleaning_at = None;
         }
@@ -67,6 +70,7 @@ impl Partition {
 
     pub(crate) fn begin_cleaning(&mut self, env: &Env, now: Now) -> Option<CleanPass> {
         let plan = self.plan_cleaning(env, now).filter(|plan| plan.is_due)?;
+        self.purge_end = plan.purge_end;
         let settings = env.cleaner.settings();
         let limits = CleanLimits {
             key_map_bytes: settings.dedupe_buffer_bytes / settings.threads.max(1),

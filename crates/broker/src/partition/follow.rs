@@ -129,7 +129,12 @@ impl Partition {
             FrameAction::Truncate { .. } | FrameAction::RestartAt { .. }
                 if self.waits_for_disk(now) => {}
             FrameAction::Truncate { to } => self.truncate(env, now, to),
-            FrameAction::RestartAt { offset } => self.restart_at(env, now, offset),
+            FrameAction::RestartAt { offset } => {
+                self.restart_at(env, now, offset);
+                if let Some(log) = self.log.as_mut().filter(|it| it.log_end_offset() == offset) {
+                    log.adopt_producers(&input.producers);
+                }
+            }
         }
         self.perform(env, now);
     }
@@ -274,7 +279,7 @@ impl Partition {
         self.after_truncation(env, now, outcome);
     }
 
-    fn restart_at(&mut self, env: &Env, now: Now, offset: Offset) {
+    pub(super) fn restart_at(&mut self, env: &Env, now: Now, offset: Offset) {
         if let Err(error) = self.open_log(env) {
             warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "could not open log");
             return self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);

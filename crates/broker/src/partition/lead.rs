@@ -98,6 +98,7 @@ impl Partition {
                 env.metrics.replica_subscriptions_refused.inc();
                 let frame = rpc::Frame {
                     out_of_range: true,
+                    producers: self.producers_for_follower(),
                     ..self.frame(input.subscription)
                 };
                 input.lane.push_control(frame);
@@ -415,6 +416,7 @@ impl Partition {
             if let Some(session) = self.sessions.remove(&follower) {
                 let frame = rpc::Frame {
                     out_of_range: true,
+                    producers: self.producers_for_follower(),
                     ..self.frame(session.subscription)
                 };
                 session.lane.push_control(frame);

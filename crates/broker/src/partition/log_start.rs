@@ -158,7 +158,7 @@ impl Partition {
         let Some(log) = self.log.as_mut() else { return };
         let rolled = log.maybe_roll(now.wall);
         // Apply retention even if the roll failed on a full disk, because retention frees space.
-        let outcome = log.apply_retention(time.bounds, high_watermark);
+        let outcome = self.expire(time.bounds, high_watermark);
         if let Err(error) = rolled {
             self.on_log_error(env, &error);
         }
@@ -234,7 +234,7 @@ impl Partition {
             *held = current;
         } else if now.at.ms_since(held.since) > retention_ms {
             let below = std::mem::replace(held, current).below.min(current.below);
-            let outcome = log.apply_retention(time.timestamp, below);
+            let outcome = self.expire(time.timestamp.into(), below);
             self.on_segments_deleted(env, now, outcome);
         }
     }

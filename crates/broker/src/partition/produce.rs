@@ -232,7 +232,7 @@ impl Partition {
                 let produced = Produced {
                     base_offset,
                     log_append_time: None,
-                    log_start_offset: self.replica.marks().log_start_offset,
+                    log_start_offset: self.first_offset(),
                 };
                 Ok(Some((produced, base_offset.next())))
             }
@@ -267,7 +267,7 @@ impl Partition {
         condition: AppendCondition,
     ) -> Result<Option<(Produced, Offset)>, ProduceError> {
         let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
-        let rejected = &mut self.produces.rejected;
+        let (log_start_offset, rejected) = (self.first_offset(), &mut self.produces.rejected);
         match (log.check_sequence(header), BatchSequence::new(header)) {
             (SequenceVerdict::New, None) => Ok(None),
             (SequenceVerdict::New, Some(batch)) => {
@@ -292,7 +292,7 @@ impl Partition {
                 let produced = Produced {
                     base_offset,
                     log_append_time: Some(WallClockMs(timestamp)),
-                    log_start_offset: self.replica.marks().log_start_offset,
+                    log_start_offset,
                 };
                 Ok(Some((produced, last_offset.next())))
             }
@@ -380,7 +380,7 @@ impl Partition {
         );
         self.count_appended(env, &tickets, &appended);
         self.push_appended(env, &appended);
-        let log_start_offset = self.replica.marks().log_start_offset;
+        let log_start_offset = self.first_offset();
         for ((ticket, _), appended) in tickets.into_iter().zip(&appended) {
             let produced = Produced {
                 base_offset: appended.base_offset,

@@ -55,6 +55,7 @@ impl Partition {
             has_lost_records: self.damage.is_some_and(|damage| damage.is_last_copy),
             transactions: self.transactions.view.clone(),
             read_replicas: self.read_replicas.clone(),
+            remote: self.remote.clone(),
         };
         view.check();
         self.handle.view.store(Arc::new(view));

@@ -88,6 +88,11 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
             text += &format!("  {}\n", one_line(&line));
         }
     }
+    for (id, problems) in &health.bucket_problems {
+        for problem in problems {
+            text += &format!("  the bucket on broker {id}: {}\n", one_line(problem));
+        }
+    }
     if obstacles.is_empty() {
         text += &format!("  {} partitions checked\n", health.partitions.len());
     }
@@ -148,6 +153,7 @@ fn to_json(health: &Health, node: Option<BrokerId>) -> Value {
             "broker": health.brokers.get(&id).copied().map(NodeStatus::label),
             "flags": health.flags.get(&id).cloned().unwrap_or_default(),
             "impaired_dirs": health.impaired_dirs.get(&id),
+            "bucket_problems": health.bucket_problems.get(&id).cloned().unwrap_or_default(),
             "controller": health.controllers.get(&id).copied().map(NodeStatus::label),
         })
     });

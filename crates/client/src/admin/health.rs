@@ -342,6 +342,10 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
             .brokers
             .insert(*id, found.map_or(NodeStatus::Up, |it| it.1));
         health.impaired_dirs.insert(*id, impaired_dirs(&probe.own));
+        for problem in &probe.own.bucket_problems {
+            let problems = health.bucket_problems.entry(*id).or_default();
+            problems.push(problem.to_string());
+        }
         health.unchecked.extend(probe.unchecked.iter().cloned());
     }
     if probes.is_empty() {

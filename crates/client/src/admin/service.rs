@@ -1,4 +1,4 @@
-//! Ottla's admin service: stray partitions, deleted topics, scrubs and the balancer (ADR 37).
+//! Ottla's admin service: stray partitions, deleted topics, restores, scrubs and the balancer (ADR 37).
 //!
 //! Other brokers fail these calls with [`RequestError::NotOttla`](crate::RequestError::NotOttla).
 
@@ -11,8 +11,8 @@ use ottla_wire::{
         AdoptTopicsRequest, AlterBrokerFlagRequest, AlterReplicationFactorRequest,
         CheckDeletedTopicRequest, DescribeBalancerRequest, DescribeBalancerResponse,
         DescribeScrubRequest, DescribeScrubResponse, ImportStraysRequest, ListDeletedTopicsRequest,
-        ListStraysRequest, PurgeStraysRequest, PurgeTopicRequest, StartBalancerRequest,
-        StartScrubRequest, UndeleteTopicRequest,
+        ListStraysRequest, PurgeStraysRequest, PurgeTopicRequest, RestoreTopicRequest,
+        StartBalancerRequest, StartScrubRequest, UndeleteTopicRequest,
         import_strays_request::{ImportConfig, StrayImport},
         list_deleted_topics_response::DeletedTopic,
         list_strays_response::StrayPartition,
@@ -140,6 +140,22 @@ impl Admin {
             .with_topic_id(topic.topic_id)
             .with_index(topic.index);
         call!(self, any IfNotSent, request).map(drop)
+    }
+
+    /// Creates the topic `target` from `source` in the newest complete restore point up to
+    /// `time_ms`, and returns the time of that point. A partition has no leader until its records
+    /// are downloaded.
+    pub async fn restore_topic(
+        &self,
+        source: &str,
+        target: &str,
+        time_ms: Option<i64>,
+    ) -> Result<i64, AdminError> {
+        let request = RestoreTopicRequest::default()
+            .with_source(source.to_owned().into())
+            .with_target(target.to_owned().into())
+            .with_time_ms(time_ms.unwrap_or(-1));
+        Ok(call!(self, any IfNotSent, request)?.point_time_ms)
     }
 
     /// Has a broker verify the checksums of all its logs now.

@@ -90,3 +90,15 @@ fn a_reassignment_is_no_problem_until_an_old_replica_falls_behind() {
     assert_eq!(status(3), PartitionStatus::Reassigning);
     assert_eq!(status(2), PartitionStatus::UnderReplicated);
 }
+
+#[test]
+fn an_unusable_bucket_is_a_problem_but_no_reason_to_keep_a_node_running() {
+    let mut health = cluster(&[&[1, 2, 3]]);
+    let problems = [1, 3].map(|id| (BrokerId(id), vec!["down".to_owned()]));
+    health.bucket_problems.extend(problems);
+    assert_eq!(
+        text(health.problems()),
+        "brokers 1 and 3 cannot use the bucket"
+    );
+    assert_eq!(risks(&health, 1), "");
+}

@@ -19,6 +19,7 @@ use crate::{
     context::Context,
     error::{PageError, render},
     format::Figure,
+    node::BucketState,
 };
 
 const MAP_TOPICS_MAX: usize = 12;
@@ -39,6 +40,7 @@ struct Overview<'a> {
     /// Sorted by id.
     brokers: Vec<BrokerRow<'a>>,
     quorum: Option<QuorumDescription>,
+    bucket: Option<BucketState>,
     map: Vec<MapTopic<'a>>,
     topics: usize,
     partitions: usize,
@@ -89,6 +91,11 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
             free_bytes: dir.and_then(|(_, dir)| dir.usable_bytes),
         }
     });
+    let bucket = cx.console.node.bucket().filter(|_| sees_cluster);
+    let unusable = bucket.iter().filter(|it| !it.problems.is_empty());
+    let bucket_problems = unusable
+        .map(|it| (BrokerId(cx.console.node_id), it.problems.clone()))
+        .collect();
     let mut page = Overview {
         cx: &cx,
         image: &image,
@@ -98,6 +105,7 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
                 .collect(),
             lacks_quorum,
             controllers,
+            bucket_problems,
             ..Health::default()
         },
         is_complete: sees_cluster,
@@ -109,6 +117,7 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
         },
         brokers: brokers.collect(),
         quorum,
+        bucket,
         map: Vec::new(),
         topics: 0,
         partitions: 0,

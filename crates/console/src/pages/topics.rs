@@ -152,6 +152,8 @@ struct Partitions<'a> {
     topic: &'a str,
     outage: Option<String>,
     total: TopicRow<'a>,
+    /// `None` unless the topic is uploaded.
+    bucket_bytes: Option<u64>,
     rows: Vec<PartitionRow<'a>>,
     table: Sorted,
 }
@@ -219,6 +221,7 @@ pub(super) async fn show(
         topic: &name,
         outage: sources::outage(&image, &stats.unreachable),
         total: TopicRow::new(&cx, &topic, &stats.value),
+        bucket_bytes: image.remote_size_bytes(topic.topic_id),
         table: MAIN.show(&params, &mut rows, &partition_columns())?,
         rows,
     })

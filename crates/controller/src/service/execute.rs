@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use ottla_metadata::{BalanceCommand, Command, CommandError, ConfigResource, Outcome};
+use ottla_metadata::{
+    BalanceCommand, Command, CommandError, ConfigResource, Outcome, RemoteCommand,
+};
 use ottla_rpc::controller::{Applied, execute_reply};
 use ottla_types::Level;
 
@@ -122,6 +124,7 @@ fn only_for_controllers(command: &Command) -> bool {
     match command {
         Command::Bootstrap { .. } | Command::Activate { .. } => true,
         Command::Balance(BalanceCommand::Move(_) | BalanceCommand::Remove(_)) => true,
+        Command::Remote(RemoteCommand::Restore(..)) => true,
         Command::AlterConfigs { alterations, .. } => alterations
             .iter()
             .any(|alteration| alteration.resource == ConfigResource::ControllerFile),
@@ -143,6 +146,7 @@ fn is_admin_change(command: &Command) -> bool {
             | Command::PurgeTopics(_)
             | Command::CreatePartitions { .. }
             | Command::ImportStrays { .. }
+            | Command::Remote(RemoteCommand::RestoreTopic { .. })
             | Command::AlterConfigs { .. }
             | Command::ElectLeaders { .. }
             | Command::AlterPartitionReassignments { .. }

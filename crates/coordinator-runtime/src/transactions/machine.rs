@@ -143,6 +143,10 @@ impl StateMachine for TxnCoordinator {
 }
 
 impl Cluster for Context<'_> {
+    fn predates_restore(&self, producer: ProducerId) -> bool {
+        self.image.predates_restore(producer)
+    }
+
     fn topic_name(&self, id: PartitionId) -> Option<&str> {
         let topic = self.image.topics.get(&id.topic_id)?;
         topic

@@ -197,4 +197,10 @@ pub trait Cluster {
     ) -> Option<Route> {
         None
     }
+
+    /// Returns whether this cluster was restored from one that issued the producer id. That cluster
+    /// may have acknowledged records and issued epochs which this one lacks (P-64).
+    fn predates_restore(&self, _producer: ProducerId) -> bool {
+        false
+    }
 }

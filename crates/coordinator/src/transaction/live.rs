@@ -115,7 +115,10 @@ impl Live {
     /// Does all work that is possible now. Called after every input.
     pub(super) fn advance(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
-        if self.timeout_at.is_some_and(|at| at <= now) {
+        let is_orphan = |txn: &TxnMetadata| step.cluster.predates_restore(txn.producer.id);
+        if (self.timeout_at)
+            .is_some_and(|at| at <= now || self.current.as_ref().is_some_and(is_orphan))
+        {
             if let Some(abort) = self.decider(step).time_out() {
                 self.update(step, Some(abort));
             } else {

@@ -58,6 +58,9 @@ impl Decider<'_> {
         if !(1..=self.rules.timeout_ms_max).contains(&request.timeout_ms) {
             return Err(TxnError::InvalidTimeout);
         }
+        if (request.current).is_some_and(|it| self.cluster.predates_restore(it.id)) {
+            return Err(TxnError::ProducerFenced);
+        }
         if let Some(current) = self.current {
             let is_retry = request.current.is_some() && request.current == current.previous;
             if !is_retry
@@ -79,8 +82,9 @@ impl Decider<'_> {
             }
         }
         let owner = self.current.and_then(|current| current.tenant.as_ref());
+        let has_epochs = |it: Producer| !it.is_exhausted() && !self.cluster.predates_restore(it.id);
         let producer = match (self.current, self.fresh_id) {
-            (Some(current), _) if !current.producer.is_exhausted() => current.producer.bumped(),
+            (Some(current), _) if has_epochs(current.producer) => current.producer.bumped(),
             (_, Some(id)) => Producer::first(id),
             (_, None) => return Ok(Decision::AwaitProducerId),
         };
@@ -223,6 +227,7 @@ impl Decider<'_> {
     /// Returns the current state if `producer` is the current holder of the transactional id.
     fn owned_by(&self, producer: Producer) -> Result<&TxnMetadata, TxnError> {
         match self.current {
+            _ if self.cluster.predates_restore(producer.id) => Err(TxnError::ProducerFenced),
             Some(current) if current.owner() == producer => Ok(current),
             Some(current)
                 if current.owner().id == producer.id || current.previous == Some(producer) =>

@@ -67,8 +67,7 @@ pub(super) async fn handle(
                 (Err(code), _) | (_, Err(code)) => {
                     rows.push(error_row(cx.version(), requested, code))
                 }
-                (Ok(_), Ok(None)) => rows.push(empty_row(requested)),
-                (Ok(id), Ok(Some(query))) => {
+                (Ok(id), Ok(query)) => {
                     if is_debugger && let Some(row) = local_replica_offset(cx, id, query, requested)
                     {
                         rows.push(row);
@@ -125,8 +124,8 @@ impl Lookups<'_> {
         // The broker serves lookups in the log in order of arrival, so tenants take turns here.
         let slot = (self.cx.shared.budgets.offset_lookups).acquire(&self.cx.peer.tenant, 1);
         let _slot = match query {
-            OffsetQuery::Earliest | OffsetQuery::Latest => None,
             OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp => Some(slot.await),
+            _ => None,
         };
         let found = broker
             .list_offset(id, epoch, query, self.isolation, self.deadline)
@@ -160,8 +159,8 @@ fn local_replica_offset(
     let replica = cx.broker().replica_status(id)?;
     let offset = match query {
         OffsetQuery::Latest => replica.log_end_offset,
-        OffsetQuery::Earliest => replica.log_start_offset,
-        OffsetQuery::MaxTimestamp | OffsetQuery::Timestamp(_) => return None,
+        OffsetQuery::Earliest | OffsetQuery::EarliestLocal => replica.log_start_offset,
+        _ => return None,
     };
     let row = empty_row(requested).with_offset(offset.get());
     Some(if cx.version() >= 4 {
@@ -178,20 +177,17 @@ fn empty_row(requested: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
         .with_timestamp(-1)
 }
 
-/// Converts a request timestamp to an offset query. Returns `None` for the latest tiered offset and
-/// the earliest offset pending upload, because there is no tiered storage.
-fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode> {
+fn query(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
     match timestamp {
-        -1 => Ok(Some(OffsetQuery::Latest)),
-        -2 => Ok(Some(OffsetQuery::Earliest)),
-        -3 if version >= 7 => Ok(Some(OffsetQuery::MaxTimestamp)),
-        // Without tiered storage, the earliest local offset is the earliest offset.
-        -4 if version >= 8 => Ok(Some(OffsetQuery::Earliest)),
-        -5 if version >= 9 => Ok(None),
-        -6 if version >= 11 => Ok(None),
+        -1 => Ok(OffsetQuery::Latest),
+        -2 => Ok(OffsetQuery::Earliest),
+        -3 if version >= 7 => Ok(OffsetQuery::MaxTimestamp),
+        -4 if version >= 8 => Ok(OffsetQuery::EarliestLocal),
+        -5 if version >= 9 => Ok(OffsetQuery::LatestTiered),
+        -6 if version >= 11 => Ok(OffsetQuery::EarliestPendingUpload),
         // With a timestamp, version 0 asks for the segments that were last modified before it.
         time if time < 0 || version == 0 => Err(ErrorCode::UnsupportedVersion),
-        time => Ok(Some(OffsetQuery::Timestamp(time))),
+        time => Ok(OffsetQuery::Timestamp(time)),
     }
 }
 
@@ -214,12 +210,12 @@ mod tests {
 
     #[test]
     fn special_timestamps_depend_on_the_version() {
-        assert_eq!(query(-1, 1), Ok(Some(OffsetQuery::Latest)));
+        assert_eq!(query(-1, 1), Ok(OffsetQuery::Latest));
         assert_eq!(query(-3, 6), Err(ErrorCode::UnsupportedVersion));
-        assert_eq!(query(-3, 7), Ok(Some(OffsetQuery::MaxTimestamp)));
-        assert_eq!(query(-4, 8), Ok(Some(OffsetQuery::Earliest)));
-        assert_eq!(query(-5, 9), Ok(None));
+        assert_eq!(query(-3, 7), Ok(OffsetQuery::MaxTimestamp));
+        assert_eq!(query(-4, 8), Ok(OffsetQuery::EarliestLocal));
+        assert_eq!(query(-5, 9), Ok(OffsetQuery::LatestTiered));
         assert_eq!(query(-6, 10), Err(ErrorCode::UnsupportedVersion));
-        assert_eq!(query(0, 1), Ok(Some(OffsetQuery::Timestamp(0))));
+        assert_eq!(query(0, 1), Ok(OffsetQuery::Timestamp(0)));
     }
 }

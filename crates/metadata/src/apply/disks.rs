@@ -152,6 +152,7 @@ impl crate::Image {
             })
         };
         record.leader.is_none()
+            && record.restoring.is_none()
             && record.isr.is_empty()
             && record.elr.is_empty()
             && record.candidates().contains(&broker_id)

@@ -179,7 +179,7 @@ impl Site {
     }
 }
 
-fn finalize(world: &mut World) {
+pub(super) fn finalize(world: &mut World) {
     let outcome = world.apply(Command::UpdateFeatures {
         levels: [(Level::FEATURE.to_owned(), 2)].into(),
         validate_only: false,

@@ -63,6 +63,13 @@ fn page(api: &'static str) -> String {
         shares: Some(Default::default()),
         gateway: Some(gateway),
         registry: Some(Default::default()),
+        remote: Some(RemoteMetrics {
+            status: ottla_remote::Status {
+                backup: Some(Default::default()),
+                ..Default::default()
+            },
+            ..Default::default()
+        }),
         controller: Some(Default::default()),
     };
     pages::render(metrics).unwrap()
@@ -129,6 +136,11 @@ fn histogram_buckets_are_cumulative() {
     ] {
         assert_eq!(value(&page, &format!("{name}_{series}")), expected);
     }
+}
+
+#[test]
+fn a_backup_without_a_point_is_infinitely_old() {
+    assert!(value(&page("Fetch"), "ottla_backup_age_seconds").is_infinite());
 }
 
 #[test]

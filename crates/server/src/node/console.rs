@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use axum::{Router, http::HeaderMap};
 use futures::future::BoxFuture;
 use ottla_access::{Operation, Resource, Subject};
-use ottla_console::{ConsoleConfig, Credentials, HttpClient, Refusal};
+use ottla_console::{BucketState, ConsoleConfig, Credentials, HttpClient, Refusal};
 use ottla_metadata::Image;
 use ottla_registry::Registry;
 use ottla_security::Principal;
@@ -81,6 +81,16 @@ impl ottla_console::Node for ConsoleNode {
 
     fn registry(&self) -> Option<Registry> {
         self.state.registry.lock().clone()
+    }
+
+    fn bucket(&self) -> Option<BucketState> {
+        let remote = self.state.remote.lock().clone()?;
+        let (status, age) = (remote.brief_status(), remote.backup_age());
+        Some(BucketState {
+            problems: status.problems,
+            has_backup: status.backup.is_some(),
+            backup_age_ms: age.and_then(|it| it.as_millis().try_into().ok()),
+        })
     }
 
     fn authenticate<'a>(

@@ -31,7 +31,7 @@ impl Node {
         };
         let (registry, task) = Registry::new(topic, client, Arc::new(host));
         self.tasks
-            .spawn(self.stop_registry.clone().run_until_cancelled_owned(task));
+            .spawn(self.stop_services.clone().run_until_cancelled_owned(task));
         self.state.registry.lock().replace(registry);
     }
 
@@ -70,7 +70,7 @@ impl Node {
             registry::router(registry, auth, allowed_hosts),
             Arc::clone(&connections),
             self.tasks.clone(),
-            self.stop_registry.clone(),
+            self.stop_services.clone(),
         ));
         self.state.report(move || vec![connections.lock().usage()]);
         Ok(())

@@ -20,11 +20,12 @@ use ottla_gateway::GatewayMetrics;
 use ottla_metadata::{CatchUp, Image};
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
+use ottla_remote::Remote;
 use ottla_types::{Level, PartitionId};
 
 use super::{backlog, staleness::QuorumContact};
 use crate::{
-    metrics::{NamedMetrics, NodeMetrics, Recent},
+    metrics::{NamedMetrics, NodeMetrics, Recent, RemoteMetrics},
     routes::NodeStatus,
     security::{NodeSecurity, hides_names},
 };
@@ -53,6 +54,7 @@ pub(super) struct NodeState {
     pub(super) transactions: Mutex<Option<TransactionsHandle>>,
     pub(super) shares: Mutex<Option<ShareHandle>>,
     pub(super) registry: Mutex<Option<Registry>>,
+    pub(super) remote: Mutex<Option<Remote>>,
     pub(super) gateway: Mutex<Option<Arc<GatewayMetrics>>>,
 }
 
@@ -88,6 +90,7 @@ impl NodeState {
             transactions: Mutex::new(None),
             shares: Mutex::new(None),
             registry: Mutex::new(None),
+            remote: Mutex::new(None),
             gateway: Mutex::new(None),
         }
     }
@@ -224,6 +227,8 @@ impl NodeStatus for NodeState {
         budgets.extend(self.events.usage());
         budgets.extend(self.gateway.lock().iter().flat_map(|it| it.budgets()));
         budgets.extend(self.registry.lock().iter().flat_map(Registry::budgets));
+        let remote = self.remote.lock().clone();
+        budgets.extend(remote.iter().flat_map(Remote::usage));
         let finalized = |image: &Image| image.features.get(Level::FEATURE).copied();
         let on_controller = self
             .controller
@@ -255,6 +260,7 @@ impl NodeStatus for NodeState {
             started_at_seconds: self.started_at_seconds,
             certificate_expiries: self.security.certificate_expiries(),
             registry: self.registry.lock().as_ref().map(Registry::metrics),
+            remote: remote.as_ref().map(RemoteMetrics::of),
             broker: broker.as_ref().map(BrokerHandle::metrics_snapshot),
             groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
             shares: self.shares.lock().as_ref().map(ShareHandle::metrics),

@@ -31,7 +31,10 @@ pub(super) struct Filter {
     pub(super) expire_until: Option<WallClockMs>,
     /// The delete horizon (KIP-534) for tombstones that have none yet.
     pub(super) new_horizon: WallClockMs,
-    pub(super) epochs: EpochCache,
+    /// Tombstones and markers from this offset on are kept, whatever their horizon.
+    pub(super) purge_end: Offset,
+    /// `None` if no replica derives leader epochs from the result.
+    pub(super) epochs: Option<EpochCache>,
     pub(super) producers: Producers,
     pub(super) transactions: Transactions,
     /// The offset after the last tombstone or marker removed.
@@ -89,7 +92,8 @@ impl Filter {
 
     /// Returns whether a replica needs this batch to derive offsets, epochs or producer state.
     fn needs_header(&self, header: &BatchHeader, ends_segment: bool) -> bool {
-        let ends_epoch = self.epochs.epoch_at(header.next_offset()) != header.leader_epoch();
+        let ends_epoch = (self.epochs.as_ref())
+            .is_some_and(|it| it.epoch_at(header.next_offset()) != header.leader_epoch());
         ends_segment || ends_epoch || self.producers.depends_on(header)
     }
 
@@ -101,7 +105,7 @@ impl Filter {
         ends_segment: bool,
     ) -> Result<Option<Cow<'a, [u8]>>, BatchError> {
         let has_records = self.transactions.on_marker(header);
-        if has_records || header.next_offset() > self.dirty.start {
+        if has_records || header.next_offset() > self.dirty.start.min(self.purge_end) {
             return Ok(Some(Cow::Borrowed(batch)));
         }
         let old_horizon = delete_horizon(header);
@@ -148,7 +152,7 @@ impl Filter {
         }
 
         let expired = is_clean && old_horizon.is_some() && old_horizon <= self.expire_until;
-        let expired = expired || active(Mutant::TombstoneRemovedEarly);
+        let expired = (expired && next <= self.purge_end) || active(Mutant::TombstoneRemovedEarly);
         let open = OpenBatch::new(header, batch)?;
         let (mut retained, mut has_tombstone) = (Vec::new(), false);
         for record in open.records() {
@@ -172,7 +176,7 @@ impl Filter {
         let horizon = old_horizon
             .or(is_complete.then_some(self.new_horizon))
             .filter(|_| has_tombstone);
-        if is_complete {
+        if is_complete && next <= self.purge_end {
             self.next_horizon = self.next_horizon.into_iter().chain(horizon).min();
         }
         Ok(if !retained.contains(&true) {

@@ -102,6 +102,7 @@ impl Log {
             overdue_ms,
             dirty: start..if is_dirty { end } else { start },
             expire_until,
+            purge_end: Offset::MAX,
             new_horizon: WallClockMs(now.0.saturating_add_unsigned(config.delete_retention_ms)),
         }))
     }

@@ -132,14 +132,25 @@ impl Log {
         now: impl Into<TimeBounds>,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        let TimeBounds { earliest, latest } = now.into();
+        let limits = match self.config.cleanup_delete {
+            true => (self.config.retention_ms, self.config.retention_bytes),
+            false => (None, None),
+        };
+        let start = self.expired_offset(now.into(), high_watermark, limits)?;
+        self.set_log_start_offset(start)
+    }
+
+    /// Returns the log start offset that a retention of `(milliseconds, bytes)` asks for, without
+    /// deleting anything. Rolls the active segment if that has expired too.
+    pub fn expired_offset(
+        &mut self,
+        TimeBounds { earliest, latest }: TimeBounds,
+        high_watermark: Offset,
+        (retention_ms, retention_bytes): (Option<u64>, Option<u64>),
+    ) -> Result<Offset, LogError> {
         self.ensure_writable()?;
-        self.record_log_start(self.log_start_offset)?;
-        if !self.config.cleanup_delete {
-            return self.delete_below_start();
-        }
         let mut expired = 0;
-        if let Some(retention_ms) = self.config.retention_ms {
+        if let Some(retention_ms) = retention_ms {
             let limit = i64::try_from(retention_ms).unwrap_or(i64::MAX);
             while self.may_delete(expired, high_watermark)
                 && earliest.0.saturating_sub(self.newest_timestamp(expired)?) > limit
@@ -147,7 +158,7 @@ impl Log {
                 expired += 1;
             }
         }
-        if let Some(retention_bytes) = self.config.retention_bytes {
+        if let Some(retention_bytes) = retention_bytes {
             let mut size = self.size_bytes() - self.sizes().take(expired).sum::<u64>();
             for oldest in self.sizes().skip(expired) {
                 if !self.may_delete(expired, high_watermark)
@@ -168,7 +179,7 @@ impl Log {
             }
         }
         let Some(last) = expired.checked_sub(1).and_then(|at| self.sealed.get(at)) else {
-            return self.delete_below_start();
+            return Ok(self.log_start_offset);
         };
         assert!(
             last.end().offset <= high_watermark,
@@ -176,8 +187,7 @@ impl Log {
             self.dir.display(),
             last.end().offset
         );
-        let start = last.end().offset.max(self.log_start_offset);
-        self.set_log_start_offset(start)
+        Ok(last.end().offset.max(self.log_start_offset))
     }
 
     fn sizes(&self) -> impl Iterator<Item = u64> {

@@ -13,20 +13,23 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use crate::{GUIDE, advice, check_text, directory, root, unreleased};
 
 /// The crates whose serde types are stored or sent to other nodes.
-const SERDE_CRATES: [&str; 9] = [
+const SERDE_CRATES: [&str; 11] = [
     "access",
+    "bucket",
     "controller",
     "coordinator",
     "coordinator-runtime",
     "metadata",
     "monitor",
     "placement",
+    "remote",
     "stats",
     "types",
 ];
 /// The paths in which constants of a type define formats: kinds of files, their names, the store's
 /// keys, and the types and versions of coordinator records.
-const CONSTANTS: [(&str, &str); 11] = [
+const CONSTANTS: [(&str, &str); 12] = [
+    ("bucket/src/names.rs", "&str"),
     ("format/", "Format"),
     ("format/", "&str"),
     ("server/src/members.rs", "&str"),

@@ -120,7 +120,7 @@ def test_topic_permissions_grant_neither_replication_nor_stray_partitions(node: 
     node.set_acls(acl("alice", Op.ALL, Kind.TOPIC, "*"))
     alice = node.connect("alice")
     assert errors(alice.call("Fetch", 12, **requests.fetch("present") | dict(ReplicaId=1))) == CLUSTER_DENIED
-    for api in ("ListStrays", "PurgeStrays", "ImportStrays", "StartScrub", "DescribeScrub"):
+    for api in ("ListStrays", "PurgeStrays", "ImportStrays", "StartScrub", "DescribeScrub", "RestoreTopic"):
         assert errors(alice.call(api, 0)) == CLUSTER_DENIED, api
     for api in ("DescribeBalancer", "StartBalancer", "AlterBrokerFlag", "AlterReplicationFactor", "AdoptTopics"):
         assert errors(alice.call(api, 0)) == CLUSTER_DENIED, api

@@ -50,6 +50,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-config", &["types", "security", "access", "records"]),
     ("ottla-events", &["budget", "types", "metadata"]),
     (
+        "ottla-bucket",
+        &[
+            "budget", "types", "format", "records", "metadata", "security",
+        ],
+    ),
+    (
         "ottla-link",
         &["events", "types", "replication", "metadata", "rpc"],
     ),
@@ -68,6 +74,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "storage",
             "rpc",
             "config",
+            "bucket",
         ],
     ),
     (
@@ -84,6 +91,21 @@ const EDGES: &[(&str, &[&str])] = &[
             "storage",
             "rpc",
             "broker",
+        ],
+    ),
+    (
+        "ottla-remote",
+        &[
+            "budget",
+            "types",
+            "records",
+            "metadata",
+            "coordinator",
+            "storage",
+            "config",
+            "bucket",
+            "broker",
+            "coordinator-runtime",
         ],
     ),
     (
@@ -156,6 +178,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "coordinator-runtime",
             "invariants",
             "verifier",
+            "bucket",
+            "remote",
         ],
     ),
     ("ottla-quota", &["access", "config"]),
@@ -208,6 +232,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "translate",
             "types",
             "wire",
+            "bucket",
+            "remote",
         ],
     ),
     (
@@ -235,6 +261,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "rpc",
             "client",
             "console",
+            "bucket",
+            "remote",
         ],
     ),
     (
@@ -255,7 +283,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
-    ("ottla", &["config", "server", "cli"]),
+    ("ottla", &["config", "bucket", "remote", "server", "cli"]),
     ("xtask", &["config"]),
 ];
 
@@ -269,6 +297,8 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-security",
             "ottla-sim",
             "ottla-link",
+            "ottla-bucket",
+            "ottla-remote",
             "ottla-broker",
             "ottla-coordinator-runtime",
             "ottla-monitor",
@@ -297,6 +327,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-controller",
         ],
     ),
+    ("object_store", &["ottla-bucket"]),
     ("openraft", &["ottla-controller"]),
     ("rocksdb", &["ottla-controller"]),
     ("hyper", &["ottla-cli", "ottla-security", "ottla-server"]),

@@ -1,0 +1,69 @@
+//! Checks the configs of tiered storage when a topic is created or altered.
+//!
+//! A stale image can let a change through. That loses no records, because a broker deletes those in
+//! the bucket only if `remote.log.delete.on.disable` is set.
+
+use std::collections::BTreeMap;
+
+use ottla_config::{REMOTE_STORAGE_ENABLE, ServerConfig, TopicConfig};
+use ottla_gateway::RequestContext;
+use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
+use ottla_translate::{Rejection, config_layers::DynamicLayers};
+use ottla_types::Level;
+use ottla_wire::ErrorCode;
+
+type Configs = BTreeMap<String, String>;
+
+pub(super) fn check_alteration(
+    cx: &RequestContext,
+    ConfigAlteration { resource, ops }: &ConfigAlteration,
+) -> Result<(), Rejection> {
+    let ConfigResource::Topic(topic) = resource else {
+        return Ok(());
+    };
+    let image = cx.image();
+    let before = image.configs_of(resource);
+    let mut after = before.cloned().unwrap_or_default();
+    for (name, op) in ops {
+        match op {
+            AlterConfigOp::Set(value) => after.insert(name.clone(), value.clone()),
+            AlterConfigOp::Delete => after.remove(name),
+            // No rule is about a list.
+            AlterConfigOp::Append { .. } | AlterConfigOp::Subtract { .. } => None,
+        };
+    }
+    check(cx, topic, before, &after)
+}
+
+pub(crate) fn check(
+    cx: &RequestContext,
+    topic: &str,
+    before: Option<&Configs>,
+    after: &Configs,
+) -> Result<(), Rejection> {
+    let before = before.filter(|it| it.contains_key(REMOTE_STORAGE_ENABLE));
+    if before.is_none() && !after.contains_key(REMOTE_STORAGE_ENABLE) {
+        return Ok(());
+    }
+    let (image, server) = (cx.image(), &*cx.config().server);
+    let DynamicLayers { broker, cluster } = DynamicLayers::new(&image, cx.broker().broker_id());
+    let was_tiered = TopicConfig::resolve(before, broker, cluster, server).remote_storage_enable;
+    TopicConfig::resolve(after, broker, cluster, server)
+        .check_tiering(was_tiered, obstacle(&image, server, topic))
+        .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))
+}
+
+/// Returns why a topic cannot become tiered.
+fn obstacle(image: &Image, server: &ServerConfig, topic: &str) -> Option<&'static str> {
+    if image.restored.is_some_and(|it| it.era.is_none()) {
+        Some("this cluster is a restore drill, which only reads the bucket")
+    } else if !server.remote.as_ref().is_some_and(|it| it.is_writable) {
+        Some("needs a bucket: set ottla.remote.storage.url on every node")
+    } else if image.level() < Level::V2 {
+        Some("needs level 2 of ottla.version: see `ottla cluster upgrade`")
+    } else if image.internal_topics.contains_key(topic) {
+        Some("an internal topic cannot be tiered, because the brokers load it from their disks")
+    } else {
+        None
+    }
+}

@@ -1,0 +1,70 @@
+//! RestoreTopic: creates a topic from a restore point (ADR 49).
+
+use ottla_events::Subject;
+use ottla_gateway::RequestContext;
+use ottla_metadata::{CommandError, Image, PointId};
+use ottla_remote::RemoteError;
+use ottla_translate::{Rejection, reject, topic_names};
+use ottla_types::{Level, WallClockMs};
+use ottla_wire::{
+    ErrorCode,
+    messages::{RestoreTopicRequest, RestoreTopicResponse},
+};
+
+use crate::{Admin, audit::audit, controller_call::item_result};
+
+pub(crate) async fn restore(
+    cx: &RequestContext,
+    request: RestoreTopicRequest,
+) -> Result<RestoreTopicResponse, Rejection> {
+    let (source, target) = (request.source.to_string(), request.target.to_string());
+    for name in [&source, &target] {
+        if let Err(reason) = ottla_types::validate_topic_name(name) {
+            return reject(ErrorCode::InvalidTopicException, reason);
+        }
+    }
+    let time = (request.time_ms >= 0).then_some(WallClockMs(request.time_ms));
+    let limit = time.map_or_else(String::new, |it| format!(" as of {}", it.0));
+    let change = format!("restore topic {target} from the backup, source {source}{limit}");
+    let entry = audit(cx, change).about(Subject::Topic(target.clone()));
+    let result = begin(cx, source, target.clone(), time).await;
+    entry.finish(result.as_ref().err().map(|(code, _)| *code));
+    let point = result?;
+    let has_topic = |image: &Image| image.topic(&target).is_some();
+    let deadline = cx.default_deadline();
+    cx.broker().image_until(has_topic, deadline).await;
+    Ok(RestoreTopicResponse::default().with_point_time_ms(point.time.0))
+}
+
+async fn begin(
+    cx: &RequestContext,
+    source: String,
+    target: String,
+    time: Option<WallClockMs>,
+) -> Result<PointId, Rejection> {
+    let Some(remote) = Admin::of(cx).remote.clone() else {
+        let reason = "the broker has no bucket: set ottla.remote.storage.url";
+        return reject(ErrorCode::InvalidRequest, reason);
+    };
+    let image = cx.image();
+    item_result(image.require_level(Level::V2))?;
+    if image.topic(&target).is_some() {
+        return item_result(Err(CommandError::TopicAlreadyExists(target)));
+    }
+    if target == topic_names::METADATA_TOPIC || image.internal_topics.contains_key(&target) {
+        return reject(ErrorCode::InvalidRequest, "the topic name is reserved");
+    }
+    // Decoding a point takes too long for a network thread.
+    let restoring = async move { remote.restore_topic(&source, &target, time).await };
+    let Ok(result) = ottla_bucket::runtime().spawn(restoring).await else {
+        return reject(ErrorCode::UnknownServerError, "the restore was interrupted");
+    };
+    result.map_err(|error| {
+        let code = match error {
+            RemoteError::Refused(_) => ErrorCode::InvalidRequest,
+            RemoteError::Interrupted(_) => ErrorCode::RequestTimedOut,
+            RemoteError::Bucket(_) | RemoteError::Local(_) => ErrorCode::KafkaStorageError,
+        };
+        (code, error.to_string())
+    })
+}

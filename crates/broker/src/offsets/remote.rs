@@ -1,0 +1,101 @@
+//! Searches by time among the records that are only in the bucket.
+
+use ottla_bucket::RemoteChunk;
+use ottla_records::{BatchHeader, batches, first_record_since};
+use ottla_types::{Offset, PartitionId};
+
+use crate::{
+    api::{FoundOffset, ListOffsetsError, OffsetQuery},
+    handle::BrokerHandle,
+    view::View,
+};
+
+/// The decompression limit per batch, as in a local search.
+const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+
+impl BrokerHandle {
+    /// Returns a record below the local log that comes before `local`, the result there.
+    pub(super) async fn find_in_bucket(
+        &self,
+        id: PartitionId,
+        view: &View,
+        query: OffsetQuery,
+        local: Option<FoundOffset>,
+    ) -> Result<Option<FoundOffset>, ListOffsetsError> {
+        let (bucket, log, tenant) = self
+            .remote_source(id, view)
+            .ok_or(ListOffsetsError::Storage)?;
+        let (source, failed) = ((id, &log), |_| ListOffsetsError::Storage);
+        let timestamp = if let OffsetQuery::Timestamp(timestamp) = query {
+            timestamp
+        } else {
+            let (mut largest, cut_end) = bucket
+                .max_timestamp(source, &tenant)
+                .await
+                .map_err(failed)?;
+            // Deleted records of the first segment do not count.
+            let mut offset = log.start;
+            while offset < cut_end {
+                let chunk = bucket.read(source, offset, &tenant).await.map_err(failed)?;
+                largest = batches_from(&chunk, offset)
+                    .fold(largest, |a, (it, _)| a.max(it.max_timestamp));
+                offset = chunk.end;
+            }
+            largest.max(local.and_then(|it| it.timestamp).unwrap_or(0))
+        };
+        let mut offset = log.start;
+        while offset < view.log_start_offset
+            && let Some(chunk) = bucket
+                .read_since(source, offset, timestamp, &tenant)
+                .await
+                .map_err(failed)?
+        {
+            let from = std::mem::replace(&mut offset, chunk.end);
+            let search = move || first_since(&chunk, from, timestamp);
+            if let Some(found) = self
+                .on_io_pool(search)
+                .await
+                .ok_or(ListOffsetsError::Storage)?
+            {
+                return Ok(Some(found).filter(|it| it.offset < view.log_start_offset));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the largest timestamp of the first batch from `offset` on, which is in the bucket.
+    pub(crate) async fn timestamp_in_bucket(
+        &self,
+        id: PartitionId,
+        view: &View,
+        offset: Offset,
+    ) -> Option<i64> {
+        let (bucket, log, tenant) = self.remote_source(id, view)?;
+        let chunk = bucket
+            .read_since((id, &log), offset, i64::MIN, &tenant)
+            .await
+            .ok()??;
+        Some(batches_from(&chunk, offset).next()?.0.max_timestamp)
+    }
+}
+
+fn batches_from(chunk: &RemoteChunk, from: Offset) -> impl Iterator<Item = (BatchHeader, &[u8])> {
+    let all = batches(&chunk.batches).map_while(Result::ok);
+    all.filter(move |(header, _)| (from.next()..=chunk.end).contains(&header.next_offset()))
+}
+
+fn first_since(chunk: &RemoteChunk, from: Offset, timestamp: i64) -> Option<FoundOffset> {
+    let mut candidates = batches_from(chunk, from).filter(|(it, _)| it.max_timestamp >= timestamp);
+    candidates.find_map(|(header, batch)| {
+        let bytes_max = DECOMPRESSED_BYTES_MAX.max(batch.len());
+        let found = first_record_since(batch, timestamp, from.get(), bytes_max);
+        // The first offset of a batch that cannot be decoded skips no record.
+        let whole = (header.first_offset().max(from).get(), header.max_timestamp);
+        let (offset, timestamp) = found.unwrap_or(Some(whole))?;
+        Some(FoundOffset {
+            offset: Offset::saturating(offset),
+            timestamp: Some(timestamp),
+            leader_epoch: header.leader_epoch(),
+        })
+    })
+}

@@ -1,0 +1,143 @@
+//! A replica's part in keeping records in the bucket (ADR 48).
+//!
+//! # Invariant (P-62)
+//! The log of an uploaded partition loses only records that the metadata shows to be in the bucket,
+//! or below the log start offset. The leader decides that, and followers follow its local start.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tracing::warn;
+
+use ottla_metadata::{Image, PartitionRecord};
+use ottla_storage::{DeletedSegment, LogError};
+use ottla_types::{Offset, TimeBounds};
+
+use super::{Now, Partition};
+use crate::{env::Env, view::RemoteState};
+
+impl Partition {
+    /// Returns the log start offset that clients see.
+    pub(super) fn first_offset(&self) -> Offset {
+        let local = self.replica.marks().log_start_offset;
+        self.remote
+            .as_ref()
+            .map_or(local, |it| it.first_offset(local))
+    }
+
+    /// Takes over the remote log of a new image, before the replica takes the role in `record`.
+    pub(super) fn on_remote_log(
+        &mut self,
+        env: &Env,
+        now: Now,
+        image: &Image,
+        record: &PartitionRecord,
+    ) {
+        self.metadata.is_restoring = record.restoring.is_some();
+        let log = image.remote_log(self.id).unwrap_or_default();
+        let marks = self.replica.marks();
+        let is_needed = self.settings.is_uploaded
+            || log.manifest.is_some()
+            || log.start > marks.log_start_offset;
+        let leads = record.leader == Some(env.config.broker_id);
+        let continues = leads && self.replica.leader().is_some();
+        let state = is_needed.then(|| RemoteState {
+            log,
+            is_verified: log.is_verified(record),
+            expired: (self.remote.as_ref().filter(|_| continues))
+                .map_or(Offset::ZERO, |it| it.expired),
+        });
+        if state != self.remote.as_deref().copied() {
+            if self.remote.is_none() {
+                // An earlier process may have kept tombstones.
+                self.purge_end = Offset::ZERO;
+            }
+            self.remote = state.map(Arc::new);
+            self.changes.readable = true;
+        }
+        // The bucket is then the longest log. Coordinators cannot read it, and go on with their own.
+        let topic = &self.settings.config;
+        if leads
+            && (topic.remote_storage_enable || !topic.remote_log_delete_on_disable)
+            && !continues
+            && marks.log_end_offset < log.end
+            && !self.metadata.is_internal
+            && !self.is_offline()
+        {
+            warn!(topic = %self.handle.topic, partition = %self.id.partition, end = %log.end,
+                "the new leader has less than the bucket, and continues at the bucket's end");
+            if !self.disk.space.stalled() {
+                self.restart_at(env, now, log.end);
+                self.perform(env, now);
+            }
+            if self.replica.marks().log_end_offset != log.end {
+                self.fail(
+                    env,
+                    &std::io::Error::other("cannot continue at the end of the bucket"),
+                );
+            }
+        }
+    }
+
+    /// As leader, deletes the local records below the log start offset in the metadata.
+    pub(super) fn follow_remote_start(&mut self, env: &Env, now: Now) {
+        if let Some(remote) = self
+            .remote
+            .as_ref()
+            .filter(|_| self.replica.leader().is_some())
+        {
+            self.move_log_start(env, now, remote.log.start);
+        }
+    }
+
+    /// Applies retention as of `time` to the records below `below`. For an uploaded log, it only asks
+    /// for a new log start offset, and applies the local retention to what is in the bucket.
+    pub(super) fn expire(
+        &mut self,
+        time: TimeBounds,
+        below: Offset,
+    ) -> Result<Vec<DeletedSegment>, LogError> {
+        let Some(log) = self.log.as_mut() else {
+            return Ok(Vec::new());
+        };
+        let Some(remote) = &mut self.remote else {
+            return log.apply_retention(time, below);
+        };
+        let mut start = log.log_start_offset();
+        if self.replica.leader().is_some() {
+            let (total, topic) = (&self.settings.log, &self.settings.config);
+            if total.cleanup_delete {
+                // Older records in the bucket may have later timestamps.
+                let is_whole = remote.first_offset(start) >= start;
+                let limits = (
+                    total.retention_ms.filter(|_| is_whole),
+                    total.retention_bytes,
+                );
+                let expired = log.expired_offset(time, below, limits)?;
+                if is_whole || expired > start {
+                    Arc::make_mut(remote).expired = expired;
+                }
+            }
+            if self.settings.is_tiered && remote.is_verified {
+                let limits = (topic.local_retention_ms, topic.local_retention_bytes);
+                start = start.max(log.expired_offset(time, below, limits)?.min(remote.log.end));
+            }
+        }
+        log.set_log_start_offset(start)
+    }
+
+    /// Returns the offset from which tombstones must stay, because the bucket may have older values.
+    pub(super) fn current_purge_end(&self) -> Offset {
+        self.remote.as_ref().map_or(Offset::MAX, |it| it.log.clean)
+    }
+
+    /// Returns the producer state for a follower that must restart at the local log start.
+    pub(super) fn producers_for_follower(&self) -> Bytes {
+        let log = self
+            .log
+            .as_ref()
+            .filter(|log| self.first_offset() < log.log_start_offset());
+        log.map(|log| log.producers_below_start().into())
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,153 @@
+//! What the uploads, backups and restores of `ottla-remote` need from the broker.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use tokio::{sync::oneshot, time::Instant};
+
+use ottla_metadata::{Command, Outcome, RemoteCommand};
+use ottla_storage::{AbortedTransaction, LogReader, ReadError};
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
+
+use crate::{
+    api::{DeleteRecordsError, Download, NotServed, ReplicaRole},
+    handle::BrokerHandle,
+    mailbox::Input,
+    view::{PartitionHandle, RemoteState},
+};
+
+/// A snapshot of a partition that this broker leads.
+#[derive(Clone, Debug)]
+pub struct LedLog {
+    pub id: PartitionId,
+    pub topic: Arc<str>,
+    pub leader_epoch: LeaderEpoch,
+    /// `None` if nothing is in the bucket or is to go there.
+    pub remote: Option<RemoteState>,
+    pub local_start: Offset,
+    pub last_stable_offset: Offset,
+    pub high_watermark: Offset,
+    /// Whether the high watermark is at least that of every earlier leader (P-42).
+    pub is_settled: bool,
+    pub log_end_offset: Offset,
+    pub reader: LogReader,
+    aborted_version: u64,
+}
+
+impl LedLog {
+    fn of(handle: &PartitionHandle) -> Option<LedLog> {
+        let view = handle.view.load();
+        (view.role == ReplicaRole::Leader && !view.failed).then_some(())?;
+        Some(LedLog {
+            id: handle.id,
+            topic: Arc::clone(&handle.topic),
+            leader_epoch: view.leader_epoch,
+            remote: view.remote.as_deref().copied(),
+            local_start: view.log_start_offset,
+            last_stable_offset: view.last_stable_offset(),
+            high_watermark: view.high_watermark,
+            is_settled: Some(view.high_watermark) >= view.epoch_start_offset,
+            log_end_offset: view.log_end_offset,
+            reader: view.reader.clone()?,
+            aborted_version: view.transactions.aborted_version,
+        })
+    }
+
+    /// Returns the aborted transactions that overlap `offsets`, which were read after this snapshot.
+    ///
+    /// # Errors
+    /// The log was truncated or compacted since.
+    pub fn aborted(&self, offsets: Range<Offset>) -> Result<Vec<AbortedTransaction>, ReadError> {
+        self.reader
+            .aborted_transactions(self.aborted_version, offsets)
+    }
+}
+
+impl BrokerHandle {
+    pub fn led_log(&self, id: PartitionId) -> Option<LedLog> {
+        LedLog::of(&*self.shared.registry.get(id)?)
+    }
+
+    /// Returns the partitions that this broker leads, of the topics that `selects`, in id order.
+    pub fn led_logs(&self, selects: impl Fn(&str) -> bool) -> Vec<LedLog> {
+        let all = self.shared.registry.all();
+        let selected = all.values().filter(|it| selects(&it.topic));
+        let mut logs = Vec::from_iter(selected.filter_map(|it| LedLog::of(it)));
+        logs.sort_unstable_by_key(|it| it.id);
+        logs
+    }
+
+    /// Takes a step in filling a partition that is being restored, and returns its flushed offset.
+    ///
+    /// # Errors
+    /// Why the download must begin again.
+    pub async fn download(&self, id: PartitionId, step: Download) -> Result<Offset, String> {
+        let (reply, response) = oneshot::channel();
+        (self.shared.router.of(id)).post(Input::Download(id, step, reply));
+        response.await.map_err(|_| "the replica is not open yet")?
+    }
+
+    /// Commits a change of remote logs, and waits until the views of the partitions show it.
+    ///
+    /// # Errors
+    /// Why the change was refused, or may or may not have been made.
+    pub async fn change_remote(
+        &self,
+        command: RemoteCommand,
+        deadline: Instant,
+    ) -> Result<(), String> {
+        let executed = self.execute(Command::Remote(command), deadline).await;
+        let (index, outcome) = executed.map_err(|error| error.to_string())?;
+        if let Outcome::Refused(error) = outcome {
+            return Err(error.to_string());
+        }
+        while self.shared.settings.load().image.index < index {
+            if self.clock().instant() >= deadline {
+                return Err("the metadata is stale".to_owned());
+            }
+            self.clock().sleep(Duration::from_millis(1)).await;
+        }
+        self.wait_for_views().await;
+        Ok(())
+    }
+
+    /// Waits until the views show everything that the shards were sent before this call.
+    pub async fn wait_for_views(&self) {
+        // A shard publishes at the end of the round in which it responds.
+        for _ in 0..2 {
+            self.shared.wait_for_shards().await;
+        }
+    }
+
+    /// Commits the log start offset of a DeleteRecords request, if the metadata has to keep it.
+    /// Returns that offset.
+    pub(crate) async fn trim_remote(
+        &self,
+        id: PartitionId,
+        before: Option<Offset>,
+        deadline: Instant,
+    ) -> Result<Option<Offset>, DeleteRecordsError> {
+        let Some(log) = self.led_log(id) else {
+            let leader = self.shared.registry.get(id).map(|it| it.view.load());
+            // The shard must not accept what this has skipped.
+            let leader = leader.filter(|it| it.remote.is_some()).map(|it| it.leader);
+            return leader.map_or(Ok(None), |it| Err(NotServed::NotLeader(it).into()));
+        };
+        let Some(remote) = log.remote else {
+            return Ok(None);
+        };
+        let (start, high_watermark) = (remote.first_offset(log.local_start), log.high_watermark);
+        let before = before.unwrap_or(high_watermark);
+        if before > high_watermark {
+            return Err(DeleteRecordsError::OffsetOutOfRange { high_watermark });
+        }
+        if before > start {
+            let trim = RemoteCommand::Trim(vec![(id, log.leader_epoch, before)]);
+            let trimmed = self.change_remote(trim, deadline).await;
+            trimmed.map_err(|_| match self.clock().instant() < deadline {
+                true => NotServed::NotLeader(None).into(),
+                false => DeleteRecordsError::TimedOut,
+            })?;
+        }
+        Ok(Some(before.max(start)))
+    }
+}

@@ -1,0 +1,198 @@
+//! A store whose requests are counted, whose writes are confirmed, and whose reads are checked.
+
+use std::{
+    io::Read as _,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use serde::{Serialize, de::DeserializeOwned};
+
+use ottla_format::Format;
+use ottla_metadata::{ObjectId, codec};
+use ottla_types::TopicId;
+
+use crate::{
+    cache::Cache,
+    names,
+    store::{BucketError, Store},
+};
+
+/// The most that a manifest, index or point may expand to.
+const DECODED_BYTES_MAX: u64 = 1 << 30;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Put,
+    Get,
+    List,
+    Delete,
+}
+
+impl Operation {
+    pub const ALL: [(Operation, &str); 4] = [
+        (Operation::Put, "put"),
+        (Operation::Get, "get"),
+        (Operation::List, "list"),
+        (Operation::Delete, "delete"),
+    ];
+}
+
+/// Totals since the process started. The arrays are indexed by [`Operation`].
+#[derive(Debug, Default)]
+pub struct Traffic {
+    pub requests: [AtomicU64; 4],
+    pub errors: [AtomicU64; 4],
+    pub written_bytes: AtomicU64,
+    pub read_bytes: AtomicU64,
+}
+
+/// A cheap handle. All its methods fail with a [`BucketError`] that names the object.
+#[derive(Clone, Debug)]
+pub struct Bucket {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) cache: Arc<Cache>,
+    traffic: Arc<Traffic>,
+}
+
+impl Bucket {
+    /// `cache_bytes` bounds the cached objects together with the downloads for clients.
+    pub fn new(store: Arc<dyn Store>, cache_bytes: usize) -> Bucket {
+        let cache = Arc::new(Cache::new(Arc::clone(&store), cache_bytes));
+        Bucket {
+            store,
+            cache,
+            traffic: Arc::default(),
+        }
+    }
+
+    pub fn traffic(&self) -> &Traffic {
+        &self.traffic
+    }
+
+    pub fn cached_bytes(&self) -> usize {
+        self.cache.bytes()
+    }
+
+    /// Returns the use of the memory for downloads, which tenants share.
+    pub fn usage(&self) -> ottla_budget::Usage {
+        self.cache.downloads.usage()
+    }
+
+    pub fn new_object(&self, version: u64) -> ObjectId {
+        ObjectId {
+            version,
+            unique: self.store.new_id(),
+        }
+    }
+
+    /// Returns the sorted names below `directory`.
+    pub async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+        let mut names = self.count(Operation::List, self.store.list(directory).await)?;
+        // SeaweedFS 4.18 can list foreign keys, and in another order.
+        names.retain(|name| {
+            name.strip_prefix(directory)
+                .is_some_and(|it| it.starts_with('/'))
+        });
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Returns the topics that have objects, or had some on SeaweedFS.
+    pub async fn topics(&self) -> Result<Vec<TopicId>, BucketError> {
+        let names = self.count(
+            Operation::List,
+            self.store.list_directories(names::LOGS).await,
+        )?;
+        let id = |name: &String| TopicId::new(name.rsplit('/').next()?.parse().ok()?);
+        Ok(names.iter().filter_map(id).collect())
+    }
+
+    pub async fn delete(&self, names: &[String]) -> Result<(), BucketError> {
+        for part in names.chunks(1_000) {
+            self.count(Operation::Delete, self.store.delete(part).await)?;
+        }
+        Ok(())
+    }
+
+    /// Stores `parts`, and reads the last of them back, which a store that lies cannot fake.
+    pub(crate) async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
+        let size = parts.iter().map(|it| it.len() as u64).sum::<u64>();
+        let last = parts.last().cloned().unwrap_or_default();
+        let end = last.slice(last.len().saturating_sub(4_096)..);
+        self.put_unconfirmed(name, parts, false).await?;
+        self.traffic.written_bytes.fetch_add(size, Relaxed);
+        match self.get(name, Some(size - end.len() as u64..size)).await {
+            Ok(found) if found == end => Ok(()),
+            Ok(_) | Err(BucketError::Missing(_)) => Err(BucketError::unavailable(
+                name,
+                "the store accepted it, but does not return it",
+            )),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) async fn put_unconfirmed(
+        &self,
+        name: &str,
+        parts: Vec<Bytes>,
+        must_be_new: bool,
+    ) -> Result<(), BucketError> {
+        self.count(
+            Operation::Put,
+            self.store.put(name, parts, must_be_new).await,
+        )
+    }
+
+    pub(crate) async fn get(
+        &self,
+        name: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<Bytes, BucketError> {
+        let bytes = self.count(Operation::Get, self.store.get(name, range).await)?;
+        self.traffic
+            .read_bytes
+            .fetch_add(bytes.len() as u64, Relaxed);
+        Ok(bytes)
+    }
+
+    pub(crate) async fn get_value<T: DeserializeOwned>(
+        &self,
+        format: Format,
+        name: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<T, BucketError> {
+        let bytes = self.get(name, range).await?;
+        decode(format, &bytes).map_err(|reason| BucketError::corrupt(name, reason))
+    }
+
+    fn count<T>(
+        &self,
+        operation: Operation,
+        result: Result<T, BucketError>,
+    ) -> Result<T, BucketError> {
+        let has_failed = matches!(result, Err(BucketError::Unavailable { .. }));
+        self.traffic.requests[operation as usize].fetch_add(1, Relaxed);
+        self.traffic.errors[operation as usize].fetch_add(has_failed.into(), Relaxed);
+        result
+    }
+}
+
+pub(crate) fn encode<T: Serialize>(format: Format, value: &T) -> Bytes {
+    let body = zstd::bulk::compress(&codec::encode(value), 1).expect("memory can be compressed");
+    format.seal(&body).into()
+}
+
+fn decode<T: DeserializeOwned>(
+    format: Format,
+    bytes: &[u8],
+) -> Result<T, Box<dyn std::error::Error>> {
+    let mut body = Vec::new();
+    let decoder = zstd::Decoder::with_buffer(format.open(bytes)?)?;
+    decoder.take(DECODED_BYTES_MAX).read_to_end(&mut body)?;
+    Ok(codec::decode(&body)?)
+}

@@ -1,0 +1,220 @@
+//! The objects and chunks that clients read, in memory.
+//!
+//! # Invariants
+//! * Half of the capacity is for downloads in flight, which tenants share, and half for what
+//!   they brought. At most half of that is read ahead, so that it is not evicted before its use.
+//! * A download runs to its end, so a client makes progress even if each of its fetches times out.
+
+use std::{any::Any, fmt, sync::Arc};
+
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Shared, ready},
+};
+use lru::LruCache;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use ottla_budget::{Budget, Lease, Tenant};
+use ottla_metadata::ObjectId;
+
+use crate::store::{BucketError, Store};
+
+/// An object, and the position in it.
+pub(crate) type Key = (ObjectId, u64);
+/// A value with the bytes of memory that it takes.
+pub(crate) type Loaded<T> = Result<(T, usize), BucketError>;
+type Value = Arc<dyn Any + Send + Sync>;
+type Download = Shared<BoxFuture<'static, Result<Value, BucketError>>>;
+
+/// The least that an entry is charged, which also bounds the number of requests in flight.
+const ENTRY_BYTES: usize = 64 << 10;
+
+struct Entry {
+    download: Download,
+    /// Zero while it is in flight.
+    bytes: usize,
+    /// Its expected size if it was read ahead and nobody has asked for it yet, otherwise zero.
+    ahead_bytes: usize,
+}
+
+struct State {
+    entries: LruCache<Key, Entry>,
+    bytes: usize,
+    ahead_bytes: usize,
+    /// The last error that was logged, since clients retry at once.
+    logged: Option<BucketError>,
+}
+
+pub(crate) struct Cache {
+    store: Arc<dyn Store>,
+    capacity: usize,
+    pub(crate) downloads: Budget,
+    state: Mutex<State>,
+}
+
+impl Cache {
+    pub(crate) fn new(store: Arc<dyn Store>, bytes: usize) -> Cache {
+        let state = State {
+            entries: LruCache::unbounded(),
+            bytes: 0,
+            ahead_bytes: 0,
+            logged: None,
+        };
+        Cache {
+            store,
+            capacity: bytes / 2,
+            downloads: Budget::new("remote_downloads", bytes / 2),
+            state: Mutex::new(state),
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.state.lock().bytes
+    }
+
+    /// Returns a cached value, or downloads it once `tenant` has room for `bytes`.
+    pub(crate) async fn get<T: Any + Send + Sync>(
+        self: &Arc<Self>,
+        key: Key,
+        (tenant, bytes): (&Tenant, usize),
+        load: impl FnOnce() -> BoxFuture<'static, Loaded<T>>,
+    ) -> Result<Arc<T>, BucketError> {
+        let known = self.state.lock().take(key);
+        let download = match known {
+            Some(download) => download,
+            None => {
+                let amount = bytes.max(ENTRY_BYTES).min(self.downloads.share_max());
+                let lease = self.downloads.acquire(tenant, amount).await;
+                self.begin(key, lease, 0, load())
+            }
+        };
+        let value = download
+            .await
+            .inspect_err(|_| self.state.lock().remove(key))?;
+        value
+            .downcast()
+            .map_err(|_| BucketError::corrupt("a manifest", "it names an object twice"))
+    }
+
+    /// Begins a download that nobody waits for yet, if there is room. Returns false if there is none.
+    pub(crate) fn read_ahead<T: Any + Send + Sync>(
+        self: &Arc<Self>,
+        key: Key,
+        (tenant, bytes): (&Tenant, usize),
+        load: impl FnOnce() -> BoxFuture<'static, Loaded<T>>,
+    ) -> bool {
+        let state = self.state.lock();
+        if state.entries.contains(&key) {
+            return true;
+        }
+        let has_room = state.ahead_bytes + bytes <= self.capacity / 2;
+        drop(state);
+        let lease = has_room.then(|| self.downloads.try_acquire(tenant, bytes.max(ENTRY_BYTES)));
+        let Some(Ok(lease)) = lease else { return false };
+        drop(self.begin(key, lease, bytes, load()));
+        true
+    }
+
+    /// Adds what this process has just written.
+    pub(crate) fn insert<T: Any + Send + Sync>(&self, key: Key, value: T, bytes: usize) {
+        let download = ready(Ok(Arc::new(value) as Value)).boxed().shared();
+        let mut state = self.state.lock();
+        state.remove(key);
+        state.entries.put(
+            key,
+            Entry {
+                download,
+                bytes: 0,
+                ahead_bytes: 0,
+            },
+        );
+        state.charge(key, bytes, self.capacity);
+    }
+
+    fn begin<T: Any + Send + Sync>(
+        self: &Arc<Self>,
+        key: Key,
+        lease: Lease,
+        ahead_bytes: usize,
+        load: BoxFuture<'static, Loaded<T>>,
+    ) -> Download {
+        let mut state = self.state.lock();
+        if let Some(entry) = state.entries.peek(&key) {
+            return entry.download.clone();
+        }
+        let (sender, receiver) = oneshot::channel();
+        let stopped = |_| {
+            Err(BucketError::unavailable(
+                "an object",
+                "the broker is stopping",
+            ))
+        };
+        let download = receiver
+            .map(move |it| it.unwrap_or_else(stopped))
+            .boxed()
+            .shared();
+        state.ahead_bytes += ahead_bytes;
+        state.entries.put(
+            key,
+            Entry {
+                download: download.clone(),
+                bytes: 0,
+                ahead_bytes,
+            },
+        );
+        drop(state);
+        let cache = Arc::clone(self);
+        self.store.spawn(Box::pin(async move {
+            let loaded = load.await;
+            let mut state = cache.state.lock();
+            state.charge(key, loaded.as_ref().map_or(0, |it| it.1), cache.capacity);
+            if let Err(error) = &loaded
+                && state.logged.replace(error.clone()).as_ref() != Some(error)
+            {
+                tracing::warn!(%error, "read from the bucket failed");
+            }
+            drop((state, lease));
+            drop(sender.send(loaded.map(|(value, _)| Arc::new(value) as Value)));
+        }));
+        download
+    }
+}
+
+impl State {
+    /// Returns an entry for a reader, and marks it as used.
+    fn take(&mut self, key: Key) -> Option<Download> {
+        let entry = self.entries.get_mut(&key)?;
+        self.ahead_bytes -= std::mem::take(&mut entry.ahead_bytes);
+        Some(entry.download.clone())
+    }
+
+    fn remove(&mut self, key: Key) {
+        if let Some(entry) = self.entries.pop(&key) {
+            self.bytes -= entry.bytes;
+            self.ahead_bytes -= entry.ahead_bytes;
+        }
+    }
+
+    /// Sets the size of a completed entry, and evicts others to make room.
+    fn charge(&mut self, key: Key, bytes: usize, capacity: usize) {
+        if let Some(entry) = self.entries.get_mut(&key) {
+            let bytes = bytes + 256;
+            self.bytes = self.bytes + bytes - std::mem::replace(&mut entry.bytes, bytes);
+        }
+        while self.bytes > capacity {
+            let mut oldest = self.entries.iter().rev();
+            let evicted = oldest.find(|(other, entry)| entry.bytes > 0 && **other != key);
+            let Some(evicted) = evicted.map(|(key, _)| *key) else {
+                return;
+            };
+            self.remove(evicted);
+        }
+    }
+}
+
+impl fmt::Debug for Cache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Cache")
+    }
+}

@@ -1,0 +1,264 @@
+//! The list of a remote log's segments. Old ones are in pages, so that a change rewrites little, and
+//! a reader needs little memory.
+//!
+//! # Invariant
+//! Segments are in offset order and do not overlap. A gap between two of them is lost data.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use serde::{Deserialize, Serialize};
+
+use ottla_format::{BUCKET_MANIFEST, BUCKET_PAGE};
+use ottla_metadata::{ObjectId, RemoteLog};
+use ottla_types::{Offset, PartitionId, WallClockMs};
+
+use crate::{
+    bucket::{Bucket, encode},
+    data::{Aborted, DataRef, DataWriter},
+    names,
+    store::BucketError,
+};
+
+pub(crate) const PAGE_SEGMENTS: usize = 512;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Manifest {
+    /// The pointer that was to be committed for this manifest.
+    pub log: RemoteLog,
+    /// The earliest time at which a tombstone or marker below `log.clean` expires.
+    pub next_horizon: Option<WallClockMs>,
+    pub(crate) pages: Vec<Page>,
+    /// The segments after those of the pages.
+    pub(crate) segments: Vec<Segment>,
+}
+
+/// All batches in the offsets `start..end`. The object may hold later ones, which are void.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Segment {
+    pub data: DataRef,
+    pub start: Offset,
+    pub end: Offset,
+    pub first_timestamp: i64,
+    pub max_timestamp: i64,
+    /// When its newest records were first uploaded.
+    pub uploaded: WallClockMs,
+}
+
+/// An object that lists segments, with their sums.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Page {
+    pub(crate) id: ObjectId,
+    pub(crate) start: Offset,
+    pub(crate) end: Offset,
+    pub(crate) max_timestamp: i64,
+    pub(crate) segments: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Manifest {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        size_of_val(&*self.pages) + size_of_val(&*self.segments)
+    }
+}
+
+impl Segment {
+    /// Returns the time by which its records expire: the largest timestamp, if they have any.
+    pub fn newest_time(&self) -> i64 {
+        if self.max_timestamp < 0 {
+            self.uploaded.0
+        } else {
+            self.max_timestamp
+        }
+    }
+}
+
+impl Bucket {
+    /// Uploads the batches of `writer`, which must have some, as a segment.
+    pub async fn put_segment(
+        &self,
+        (id, version): (PartitionId, u64),
+        writer: DataWriter,
+        mut aborted: Vec<Aborted>,
+        uploaded: WallClockMs,
+    ) -> Result<Segment, BucketError> {
+        let chunks = writer.chunks();
+        let start = chunks.first().map_or(Offset::ZERO, |it| it.start);
+        let end = chunks.last().map_or(start, |it| it.end);
+        let max_timestamp = chunks.iter().map(|it| it.max_timestamp).max().unwrap_or(-1);
+        let first_timestamp = writer.first_timestamp.unwrap_or(-1);
+        aborted.retain(|it| it.first_offset < end && it.last_offset >= start);
+        let object = self.new_object(version);
+        let data = self
+            .put_data((&names::segment(id, object), object), writer, aborted)
+            .await?;
+        Ok(Segment {
+            data,
+            start,
+            end,
+            first_timestamp,
+            max_timestamp,
+            uploaded,
+        })
+    }
+
+    /// Returns the manifest of `log`, which is empty if it has none.
+    pub async fn get_manifest(
+        &self,
+        id: PartitionId,
+        log: &RemoteLog,
+    ) -> Result<Manifest, BucketError> {
+        let Some(object) = log.manifest else {
+            return Ok(Manifest::default());
+        };
+        let name = names::manifest(id, object);
+        let manifest: Manifest = self.get_value(BUCKET_MANIFEST, &name, None).await?;
+        if manifest.log.manifest != log.manifest {
+            return Err(BucketError::corrupt(
+                &name,
+                "it has the content of another object",
+            ));
+        }
+        Ok(manifest)
+    }
+
+    /// Completes `manifest.log` from the segments, uploads the manifest, and returns that pointer.
+    pub async fn put_manifest(
+        &self,
+        id: PartitionId,
+        mut manifest: Manifest,
+    ) -> Result<RemoteLog, BucketError> {
+        let Manifest {
+            log,
+            pages,
+            segments,
+            ..
+        } = &mut manifest;
+        let end = segments
+            .last()
+            .map(|it| it.end)
+            .or(pages.last().map(|it| it.end));
+        log.end = end.unwrap_or_default().max(log.start);
+        log.segments = pages.iter().map(|it| it.segments).sum::<u64>() + segments.len() as u64;
+        let sizes = segments.iter().map(|it| it.data.batch_bytes);
+        log.size_bytes = pages.iter().map(|it| it.bytes).chain(sizes).sum();
+        log.manifest = end.map(|_| self.new_object(log.version));
+        let log = *log;
+        if let Some(object) = log.manifest {
+            self.put(
+                &names::manifest(id, object),
+                vec![encode(BUCKET_MANIFEST, &manifest)],
+            )
+            .await?;
+            let bytes = manifest.memory_bytes();
+            self.cache.insert((object, 0), manifest, bytes);
+        }
+        Ok(log)
+    }
+
+    pub(crate) async fn get_page(
+        &self,
+        id: PartitionId,
+        page: Page,
+    ) -> Result<Vec<Segment>, BucketError> {
+        let name = names::page(id, page.id);
+        let (own, segments): (ObjectId, _) = self.get_value(BUCKET_PAGE, &name, None).await?;
+        if own != page.id {
+            return Err(BucketError::corrupt(
+                &name,
+                "it has the content of another object",
+            ));
+        }
+        Ok(segments)
+    }
+
+    /// Returns all segments of a manifest, oldest first.
+    pub async fn get_segments(
+        &self,
+        id: PartitionId,
+        manifest: &Manifest,
+    ) -> Result<Vec<Segment>, BucketError> {
+        let mut all = Vec::new();
+        for page in &manifest.pages {
+            all.extend(self.get_page(id, *page).await?);
+        }
+        all.extend(&manifest.segments);
+        Ok(all)
+    }
+
+    /// Returns the ids of all objects that belong to `log`.
+    pub async fn objects_of(
+        &self,
+        id: PartitionId,
+        log: &RemoteLog,
+    ) -> Result<BTreeSet<ObjectId>, BucketError> {
+        let manifest = self.get_manifest(id, log).await?;
+        let segments = self.get_segments(id, &manifest).await?;
+        let pages = manifest.pages.iter().map(|it| it.id);
+        Ok(segments
+            .iter()
+            .map(|it| it.data.id)
+            .chain(pages)
+            .chain(log.manifest)
+            .collect())
+    }
+
+    /// Replaces the segments within `removed` by `added`, and uploads the pages that this changes
+    /// under `manifest.log.version`. A segment that begins before `removed` is cut off at its start.
+    pub async fn splice(
+        &self,
+        id: PartitionId,
+        manifest: &mut Manifest,
+        removed: Range<Offset>,
+        added: Vec<Segment>,
+    ) -> Result<(), BucketError> {
+        let Manifest {
+            log,
+            pages,
+            segments,
+            ..
+        } = manifest;
+        let first = pages.partition_point(|it| it.end <= removed.start);
+        let last = pages
+            .partition_point(|it| it.start < removed.end)
+            .max(first);
+        let mut list = Vec::new();
+        for page in &pages[first..last] {
+            // A page that goes as a whole need not be readable.
+            if page.start < removed.start || page.end > removed.end {
+                list.extend(self.get_page(id, *page).await?);
+            }
+        }
+        let reaches_end = last == pages.len();
+        if reaches_end {
+            list.append(segments);
+        }
+        list.retain(|it| it.start < removed.start || it.end > removed.end);
+        for segment in list.iter_mut().filter(|it| it.start < removed.start) {
+            segment.end = segment.end.min(removed.start);
+        }
+        list.extend(added);
+        list.sort_by_key(|it| it.start);
+        if reaches_end {
+            *segments = list.split_off(list.len() - list.len() % PAGE_SEGMENTS);
+        }
+        let mut written = Vec::new();
+        for part in list.chunks(PAGE_SEGMENTS) {
+            let page = Page {
+                id: self.new_object(log.version),
+                start: part[0].start,
+                end: part[part.len() - 1].end,
+                max_timestamp: part.iter().map(|it| it.max_timestamp).max().unwrap_or(-1),
+                segments: part.len() as u64,
+                bytes: part.iter().map(|it| it.data.batch_bytes).sum(),
+            };
+            let body = encode(BUCKET_PAGE, &(page.id, part));
+            self.put(&names::page(id, page.id), vec![body]).await?;
+            written.push(page);
+        }
+        pages.splice(first..last, written);
+        Ok(())
+    }
+}

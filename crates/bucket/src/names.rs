@@ -1,0 +1,90 @@
+//! The names of objects, and the numbers in them.
+
+use ottla_metadata::{ObjectId, PointId};
+use ottla_types::{PartitionId, TopicId, WallClockMs};
+
+pub const LOGS: &str = "logs";
+pub const OWNERS: &str = "owners";
+pub const POINTS: &str = "points";
+pub const TAILS: &str = "tails";
+const TIME_BITS: u32 = 44;
+
+/// Returns the number below all versions and points of `era`.
+pub fn era_start(era: u64) -> u64 {
+    era.saturating_mul(1 << TIME_BITS)
+}
+
+/// Returns a version or point number above `last`. The time also keeps it above those that restored
+/// controllers have forgotten.
+pub fn next_number(last: u64, era: u64, now: WallClockMs) -> u64 {
+    // Leave room to count on, whatever the clock says.
+    let time = now.0.clamp(1, 1 << (TIME_BITS - 1)).unsigned_abs();
+    era_start(era)
+        .saturating_add(time)
+        .max(last.saturating_add(1))
+}
+
+pub fn owner(era: u64) -> String {
+    format!("{OWNERS}/{era:020}")
+}
+
+pub fn point(id: PointId) -> String {
+    let state = if id.is_complete {
+        "complete"
+    } else {
+        "incomplete"
+    };
+    format!("{POINTS}/{:020}-{}-{state}", id.number, id.time.0.max(0))
+}
+
+pub fn parse_point(name: &str) -> Option<PointId> {
+    let mut fields = name.rsplit('/').next()?.split('-');
+    let id = PointId {
+        number: fields.next()?.parse().ok()?,
+        time: WallClockMs(fields.next()?.parse().ok()?),
+        is_complete: fields.next()? == "complete",
+    };
+    (point(id) == name).then_some(id)
+}
+
+pub fn topic(topic_id: TopicId) -> String {
+    format!("{LOGS}/{}", topic_id.uuid().simple())
+}
+
+pub fn log(id: PartitionId) -> String {
+    format!("{}/{}", topic(id.topic_id), id.partition)
+}
+
+pub fn tail(object: ObjectId) -> String {
+    named(TAILS, object, "")
+}
+
+pub fn segment(id: PartitionId, object: ObjectId) -> String {
+    named(&log(id), object, ".segment")
+}
+
+pub fn manifest(id: PartitionId, object: ObjectId) -> String {
+    named(&log(id), object, ".manifest")
+}
+
+pub fn page(id: PartitionId, object: ObjectId) -> String {
+    named(&log(id), object, ".page")
+}
+
+fn named(directory: &str, object: ObjectId, suffix: &str) -> String {
+    format!(
+        "{directory}/{:020}-{}{suffix}",
+        object.version,
+        object.unique.simple()
+    )
+}
+
+/// Returns the id in the name of a tail, segment, manifest or page.
+pub fn parse_object(name: &str) -> Option<ObjectId> {
+    let stem = name.rsplit('/').next()?.split('.').next()?;
+    let (version, unique) = stem.split_once('-')?;
+    Some(ObjectId {
+        version: version.parse().ok()?,
+        unique: unique.parse().ok()?,
+    })
+}

@@ -1,0 +1,264 @@
+//! The stores of the `object_store` crate, chosen by a URL.
+
+use std::{
+    error::Error,
+    fmt,
+    ops::Range,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
+use object_store::{
+    GetOptions, ObjectStore, PutMode, PutPayload, RetryConfig, aws::AmazonS3Builder,
+    azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder, local::LocalFileSystem,
+    path::Path, prefix::PrefixStore,
+};
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use crate::{
+    http::Http,
+    store::{BucketError, Store},
+};
+
+/// A request gets this long, and a second more for each `SLOWEST_BYTES_PER_SECOND`.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const SLOWEST_BYTES_PER_SECOND: u64 = 256 << 10;
+/// The time for a listing, for many deletions, and for a download of unknown size.
+const BULK_TIMEOUT: Duration = Duration::from_secs(300);
+/// The largest download. A batch can be this large.
+const DOWNLOAD_BYTES_MAX: u64 = 1 << 31;
+
+/// Returns the threads that use the bucket, so that its checksums and signatures delay no client.
+pub fn runtime() -> &'static Handle {
+    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+        let mut builder = Builder::new_multi_thread();
+        builder
+            .worker_threads(2)
+            .max_blocking_threads(16)
+            .thread_name("bucket");
+        builder
+            .enable_all()
+            .build()
+            .expect("threads can be started")
+    });
+    RUNTIME.handle()
+}
+
+struct Objects {
+    store: Box<dyn ObjectStore>,
+    /// Removed from error messages, because a server may repeat them.
+    secrets: Vec<String>,
+}
+
+/// Creates the client of a bucket, without any I/O. `options` has the form `key=value,…`.
+///
+/// # Errors
+/// The URL or an option is invalid. The message holds no secret.
+pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, String> {
+    let pairs = options
+        .split(',')
+        .map(str::trim)
+        .filter(|it| !it.is_empty());
+    let pairs: Option<Vec<(&str, &str)>> = pairs.map(|it| it.split_once('=')).collect();
+    let pairs = pairs.ok_or("the options must have the form key=value,key=value")?;
+    let given = pairs
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    let variables = std::env::vars_os()
+        .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
+        .filter(|(key, _)| {
+            ["AWS_", "AZURE_", "GOOGLE_"]
+                .iter()
+                .any(|it| key.starts_with(it))
+        });
+    let is_secret = |(key, value): &(String, String)| {
+        let key = key.to_ascii_lowercase();
+        value.len() >= 8 && ["key", "secret", "token"].iter().any(|it| key.contains(it))
+    };
+    let secrets = Vec::from_iter(given.chain(variables).filter(is_secret).map(|it| it.1));
+    match build(url, &pairs) {
+        Ok(store) => Ok(Arc::new(Objects { store, secrets })),
+        Err(error) => Err(describe(&*error, &secrets)),
+    }
+}
+
+fn build(url: &str, options: &[(&str, &str)]) -> Result<Box<dyn ObjectStore>, Box<dyn Error>> {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
+    if rest.contains(['@', '?']) {
+        return Err("the URL must not hold credentials or a query: use the options".into());
+    }
+    // Callers retry for as long as it takes.
+    let retry = RetryConfig {
+        max_retries: 2,
+        retry_timeout: TIMEOUT,
+        ..RetryConfig::default()
+    };
+    macro_rules! cloud {
+        ($builder:expr) => {{
+            let mut builder = $builder.with_http_connector(Http::new()).with_retry(retry);
+            for (key, value) in options {
+                builder = builder.with_config(key.parse()?, *value);
+            }
+            Box::new(PrefixStore::new(builder.build()?, Path::parse(path)?))
+        }};
+    }
+    Ok(match (scheme, bucket.is_empty()) {
+        ("s3", false) => cloud!(AmazonS3Builder::from_env().with_bucket_name(bucket)),
+        ("gs", false) => cloud!(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket)),
+        ("az", false) => cloud!(MicrosoftAzureBuilder::from_env().with_container_name(bucket)),
+        ("file", true) if !path.is_empty() => {
+            let files = LocalFileSystem::new().with_fsync(true);
+            Box::new(PrefixStore::new(files, Path::parse(path)?))
+        }
+        _ => return Err("the URL must be s3://BUCKET/PATH, gs://…, az://… or file:///PATH".into()),
+    })
+}
+
+/// Returns the message of an error and of its innermost cause, in one line.
+fn describe(error: &dyn Error, secrets: &[String]) -> String {
+    let mut text = error.to_string();
+    let cause = std::iter::successors(error.source(), |it| (*it).source()).last();
+    if let Some(cause) = cause
+        .map(ToString::to_string)
+        .filter(|it| !text.contains(it))
+    {
+        text = format!("{text}: {cause}");
+    }
+    let text = secrets
+        .iter()
+        .fold(text, |text, secret| text.replace(secret, "[hidden]"));
+    text.replace('\n', " ").chars().take(1_000).collect()
+}
+
+impl Objects {
+    async fn run<T>(
+        &self,
+        name: &str,
+        limit: Duration,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, BucketError> {
+        let result = tokio::time::timeout(limit, request).await;
+        let result = result.map_err(|_| BucketError::unavailable(name, "timed out"))?;
+        result.map_err(|error| match error {
+            object_store::Error::NotFound { .. } => BucketError::Missing(name.to_owned()),
+            object_store::Error::AlreadyExists { .. }
+            | object_store::Error::Precondition { .. } => BucketError::Exists(name.to_owned()),
+            error => BucketError::unavailable(name, describe(&error, &self.secrets)),
+        })
+    }
+}
+
+fn timeout_for(bytes: u64) -> Duration {
+    TIMEOUT + Duration::from_secs(bytes / SLOWEST_BYTES_PER_SECOND)
+}
+
+#[async_trait::async_trait]
+impl Store for Objects {
+    async fn put(
+        &self,
+        name: &str,
+        parts: Vec<Bytes>,
+        must_be_new: bool,
+    ) -> Result<(), BucketError> {
+        let (path, payload) = (Path::from(name), PutPayload::from_iter(parts));
+        let limit = timeout_for(payload.content_length() as u64);
+        let mode = if must_be_new {
+            PutMode::Create
+        } else {
+            PutMode::Overwrite
+        };
+        let put = self.store.put_opts(&path, payload, mode.into());
+        match self.run(name, limit, put).await {
+            Err(BucketError::Missing(_)) => Err(BucketError::unavailable(name, "no such bucket")),
+            result => result.map(drop),
+        }
+    }
+
+    async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
+        let limit = (range.as_ref()).map_or(BULK_TIMEOUT, |it| timeout_for(it.end - it.start));
+        let options = GetOptions {
+            range: range.map(Into::into),
+            ..GetOptions::default()
+        };
+        let get = async {
+            let found = self.store.get_opts(&Path::from(name), options).await?;
+            match found.range.end.saturating_sub(found.range.start) {
+                ..=DOWNLOAD_BYTES_MAX => found.bytes().await.map(Some),
+                _ => Ok(None),
+            }
+        };
+        let bytes = self.run(name, limit, get).await?;
+        bytes.ok_or_else(|| BucketError::corrupt(name, "it is too large"))
+    }
+
+    async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+        let names = self.store.list(Some(&Path::from(directory)));
+        let names = names.map_ok(|it| it.location.to_string()).try_collect();
+        self.run(directory, BULK_TIMEOUT, names).await
+    }
+
+    async fn list_directories(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+        let path = Path::from(directory);
+        let listed = self.run(
+            directory,
+            BULK_TIMEOUT,
+            self.store.list_with_delimiter(Some(&path)),
+        );
+        Ok(listed
+            .await?
+            .common_prefixes
+            .iter()
+            .map(Path::to_string)
+            .collect())
+    }
+
+    async fn delete(&self, names: &[String]) -> Result<(), BucketError> {
+        let paths = Vec::from_iter(names.iter().map(|name| Ok(Path::from(name.as_str()))));
+        let mut results = self.store.delete_stream(stream::iter(paths).boxed());
+        let all = async {
+            while let Some(result) = results.next().await {
+                if !matches!(result, Err(object_store::Error::NotFound { .. })) {
+                    result?;
+                }
+            }
+            Ok(())
+        };
+        self.run(names.first().map_or("", String::as_str), BULK_TIMEOUT, all)
+            .await
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        runtime().spawn(task);
+    }
+}
+
+impl fmt::Debug for Objects {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Objects")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_settings_are_refused_without_showing_a_secret() {
+        for (url, options) in [
+            ("s3://user:very-secret@bucket", ""),
+            ("s3://bucket?key=very-secret", ""),
+            ("ftp://bucket", ""),
+            ("file://relative/path", ""),
+            ("s3://bucket", "very-secret"),
+            ("s3://bucket", "secret_acess_key=very-secret"),
+        ] {
+            let error = open(url, options).unwrap_err();
+            assert!(!error.contains("very-secret"), "{error}");
+        }
+        let options = "endpoint=http://127.0.0.1:1, access_key_id=a,secret_access_key=b=";
+        assert!(open("s3://bucket/a/b", options).is_ok() && open("file:///a", "").is_ok());
+    }
+}

@@ -1,0 +1,67 @@
+//! Which cluster may write to the bucket.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use ottla_format::BUCKET_OWNER;
+
+use crate::{
+    bucket::{Bucket, encode},
+    names,
+    store::BucketError,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Owner {
+    /// Zero for the first owner, and one more with each takeover.
+    pub era: u64,
+    pub cluster_id: String,
+    /// Tells a restored cluster from its original, which has the same cluster id.
+    pub formation_id: Uuid,
+    /// Tells two buckets apart that one cluster has claimed.
+    pub claim_id: Uuid,
+}
+
+impl Bucket {
+    /// Returns the owner of the latest era, or `None` if the bucket is unused.
+    pub async fn owner(&self) -> Result<Option<Owner>, BucketError> {
+        let era = |name: &String| name.rsplit('/').next()?.parse().ok();
+        match self.list(names::OWNERS).await?.iter().filter_map(era).max() {
+            Some(era) => self
+                .get_value(BUCKET_OWNER, &names::owner(era), None)
+                .await
+                .map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Claims an era unless it is taken, and returns the owner afterwards.
+    pub async fn claim(&self, owner: &Owner) -> Result<Option<Owner>, BucketError> {
+        let body = vec![encode(BUCKET_OWNER, owner)];
+        match self
+            .put_unconfirmed(&names::owner(owner.era), body, true)
+            .await
+        {
+            // object_store 0.14 reports this also if it has repeated our own successful put.
+            Ok(()) | Err(BucketError::Exists(_)) => self.owner().await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Tests whether the store refuses to create an object that exists. A claim depends on that.
+    pub async fn honors_conditions(&self) -> Result<bool, BucketError> {
+        let name = format!("probes/{}", self.store.new_id().simple());
+        self.put(&name, vec![Bytes::from_static(b"first")]).await?;
+        let second = self
+            .put_unconfirmed(&name, vec![Bytes::from_static(b"second")], true)
+            .await;
+        self.delete(&[name]).await?;
+        match second {
+            Ok(()) => Ok(false),
+            Err(BucketError::Exists(_)) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+}

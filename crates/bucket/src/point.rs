@@ -1,0 +1,96 @@
+//! Restore points (ADR 49).
+
+use serde::{Deserialize, Serialize};
+
+use ottla_format::BUCKET_POINT;
+use ottla_metadata::{Image, PointId, RemoteLog};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, WallClockMs};
+
+use crate::{
+    bucket::{Bucket, encode},
+    data::DataRef,
+    names,
+    store::BucketError,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Point {
+    pub id: PointId,
+    /// The metadata, without its remote logs.
+    pub image: Image,
+    /// A partition that is in none of them is empty.
+    pub parts: Vec<Part>,
+    /// The partitions that are as of an earlier point.
+    pub missing: Vec<PartitionId>,
+    /// The topics that must erase records sooner than points expire.
+    pub erasure_conflicts: Vec<String>,
+}
+
+/// The partitions that one broker led.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Part {
+    /// Oldest first.
+    pub tails: Vec<DataRef>,
+    pub partitions: Vec<PartitionPoint>,
+}
+
+/// A partition's records: those of `remote`, and then those of the tails up to `end`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PartitionPoint {
+    pub id: PartitionId,
+    pub leader_epoch: LeaderEpoch,
+    pub remote: RemoteLog,
+    pub end: Offset,
+    /// Compaction may have removed records below this offset.
+    pub touched: Offset,
+    /// The position in [`Part::tails`] from which the chunks of this partition count.
+    pub first_tail: usize,
+}
+
+impl Point {
+    pub fn partitions(&self) -> impl Iterator<Item = (&Part, &PartitionPoint)> {
+        (self.parts.iter()).flat_map(|part| part.partitions.iter().map(move |it| (part, it)))
+    }
+}
+
+impl Bucket {
+    /// Lists all restore points, oldest first.
+    pub async fn points(&self) -> Result<Vec<PointId>, BucketError> {
+        let names = self.list(names::POINTS).await?;
+        Ok(names
+            .iter()
+            .filter_map(|name| names::parse_point(name))
+            .collect())
+    }
+
+    /// Returns the newest point that is not after `time`, and is complete unless `any` is set.
+    pub async fn find_point(
+        &self,
+        time: Option<WallClockMs>,
+        any: bool,
+    ) -> Result<Option<PointId>, BucketError> {
+        let fits =
+            |it: &PointId| (it.is_complete || any) && time.is_none_or(|time| it.time <= time);
+        Ok(self.points().await?.into_iter().rfind(fits))
+    }
+
+    pub async fn get_point(&self, id: PointId) -> Result<Point, BucketError> {
+        let name = names::point(id);
+        let point: Point = self.get_value(BUCKET_POINT, &name, None).await?;
+        if point.id != id {
+            return Err(BucketError::corrupt(
+                &name,
+                "it has the content of another object",
+            ));
+        }
+        Ok(point)
+    }
+
+    pub async fn put_point(&self, point: &Point) -> Result<(), BucketError> {
+        self.put(&names::point(point.id), vec![encode(BUCKET_POINT, point)])
+            .await
+    }
+}

@@ -1,0 +1,267 @@
+//! Reads a remote log for clients, through the cache.
+//!
+//! A future of this module may be dropped at any time. Its downloads go on, and a later call finds them.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use futures::{FutureExt as _, future::BoxFuture};
+
+use ottla_budget::Tenant;
+use ottla_metadata::RemoteLog;
+use ottla_types::{Offset, PartitionId};
+
+use crate::{
+    bucket::Bucket,
+    cache::Loaded,
+    data::{Aborted, CHUNK_BYTES, Chunk, Index},
+    manifest::{Manifest, Segment},
+    names,
+    store::BucketError,
+};
+
+/// How many chunks are downloaded ahead of a client that reads in sequence.
+const AHEAD_CHUNKS: usize = 8;
+
+/// Batches from the bucket. Those that end after `end` are void.
+#[derive(Clone, Debug)]
+pub struct RemoteChunk {
+    pub batches: Bytes,
+    pub start: Offset,
+    pub end: Offset,
+    index: Arc<Index>,
+}
+
+impl RemoteChunk {
+    /// Returns the aborted transactions that overlap `offsets`, in the order of their markers.
+    pub fn aborted(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Aborted> {
+        let all = &self.index.aborted;
+        let later = &all[all.partition_point(|it| it.last_offset < offsets.start)..];
+        later.iter().filter(move |it| it.first_offset < offsets.end)
+    }
+}
+
+impl Bucket {
+    /// Returns the chunk that has the first batch at or after `offset`, which must be in `log`.
+    pub async fn read(
+        &self,
+        (id, log): (PartitionId, &RemoteLog),
+        offset: Offset,
+        tenant: &Tenant,
+    ) -> Result<RemoteChunk, BucketError> {
+        let segment = self
+            .find_segment((id, log), offset, i64::MIN, tenant)
+            .await?;
+        let lost = || BucketError::Missing(format!("offset {offset} of {}", names::log(id)));
+        let segment = segment.filter(|it| it.start <= offset).ok_or_else(lost)?;
+        let index = self.index(id, segment, tenant).await?;
+        let at = index.chunks.partition_point(|it| it.end <= offset);
+        let chunk = *index.chunks.get(at).ok_or_else(lost)?;
+        let wanted = self.chunk(segment, Arc::clone(&index), chunk, tenant);
+        let ahead = async {
+            if offset == chunk.start {
+                self.read_ahead((id, log), segment, &index.chunks[at + 1..], tenant);
+            }
+        };
+        futures::join!(wanted, ahead).0
+    }
+
+    /// Returns the first chunk that ends after `offset` and has a timestamp of at least `timestamp`.
+    pub async fn read_since(
+        &self,
+        (id, log): (PartitionId, &RemoteLog),
+        mut offset: Offset,
+        timestamp: i64,
+        tenant: &Tenant,
+    ) -> Result<Option<RemoteChunk>, BucketError> {
+        while let Some(segment) = self
+            .find_segment((id, log), offset, timestamp, tenant)
+            .await?
+        {
+            let index = self.index(id, segment, tenant).await?;
+            let mut chunks = index.chunks.iter().take_while(|it| it.start < segment.end);
+            if let Some(&chunk) = chunks.find(|it| it.end > offset && it.max_timestamp >= timestamp)
+            {
+                return self.chunk(segment, index, chunk, tenant).await.map(Some);
+            }
+            offset = segment.end;
+        }
+        Ok(None)
+    }
+
+    /// Returns the largest timestamp of the segments that lie wholly in `log`, and the end of the one
+    /// that its start cuts, or else its start.
+    pub async fn max_timestamp(
+        &self,
+        (id, log): (PartitionId, &RemoteLog),
+        tenant: &Tenant,
+    ) -> Result<(i64, Offset), BucketError> {
+        let manifest = self.manifest((id, log), tenant).await?;
+        let (mut largest, mut from) = (-1, log.start);
+        let mut segments = manifest.segments.clone();
+        for &page in manifest.pages.iter().filter(|it| it.end > log.start) {
+            match page.start < log.start {
+                true => segments.extend(&*self.page(id, page, tenant).await?),
+                false => largest = largest.max(page.max_timestamp),
+            }
+        }
+        for segment in segments {
+            match segment.start < log.start {
+                true => from = from.max(segment.end),
+                false => largest = largest.max(segment.max_timestamp),
+            }
+        }
+        Ok((largest, from))
+    }
+
+    /// Returns the first segment that ends after `offset` and has a timestamp of at least `timestamp`.
+    pub async fn find_segment(
+        &self,
+        (id, log): (PartitionId, &RemoteLog),
+        offset: Offset,
+        timestamp: i64,
+        tenant: &Tenant,
+    ) -> Result<Option<Segment>, BucketError> {
+        let find = |segments: &[Segment]| {
+            let later = &segments[segments.partition_point(|it| it.end <= offset)..];
+            later
+                .iter()
+                .find(|it| it.max_timestamp >= timestamp)
+                .copied()
+        };
+        let manifest = self.manifest((id, log), tenant).await?;
+        for &page in &manifest.pages {
+            if page.end > offset
+                && page.max_timestamp >= timestamp
+                && let Some(found) = find(&self.page(id, page, tenant).await?)
+            {
+                return Ok(Some(found));
+            }
+        }
+        Ok(find(&manifest.segments))
+    }
+
+    fn read_ahead(
+        &self,
+        (id, log): (PartitionId, &RemoteLog),
+        segment: Segment,
+        rest: &[Chunk],
+        tenant: &Tenant,
+    ) {
+        let begin = |segment: Segment, chunks: &[Chunk], count: usize| {
+            chunks.iter().take(count).all(|&chunk| {
+                let load = || self.load_chunk(segment, chunk);
+                self.cache.read_ahead(
+                    (segment.data.id, chunk.position),
+                    (tenant, chunk.bytes),
+                    load,
+                )
+            })
+        };
+        if !begin(segment, rest, AHEAD_CHUNKS) || rest.len() >= AHEAD_CHUNKS {
+            return;
+        }
+        let next = async {
+            let next = self
+                .find_segment((id, log), segment.end, i64::MIN, tenant)
+                .await
+                .ok()??;
+            Some((next, self.index(id, next, tenant).await.ok()?))
+        };
+        if let Some((next, index)) = next.now_or_never().flatten() {
+            begin(next, &index.chunks, AHEAD_CHUNKS - rest.len());
+        }
+    }
+
+    /// Like [`Bucket::get_manifest`], through the cache.
+    pub async fn manifest(
+        &self,
+        (id, log): (PartitionId, &RemoteLog),
+        tenant: &Tenant,
+    ) -> Result<Arc<Manifest>, BucketError> {
+        let Some(object) = log.manifest else {
+            return Ok(Arc::default());
+        };
+        let load = || {
+            let (bucket, log) = (self.clone(), *log);
+            async move {
+                let manifest = bucket.get_manifest(id, &log).await?;
+                let bytes = manifest.memory_bytes();
+                Ok((manifest, bytes))
+            }
+            .boxed()
+        };
+        self.cache.get((object, 0), (tenant, 0), load).await
+    }
+
+    async fn page(
+        &self,
+        id: PartitionId,
+        page: crate::manifest::Page,
+        tenant: &Tenant,
+    ) -> Result<Arc<Vec<Segment>>, BucketError> {
+        let load = || {
+            let bucket = self.clone();
+            async move {
+                let segments = bucket.get_page(id, page).await?;
+                let bytes = size_of_val(&*segments);
+                Ok((segments, bytes))
+            }
+            .boxed()
+        };
+        self.cache.get((page.id, 0), (tenant, 0), load).await
+    }
+
+    async fn index(
+        &self,
+        id: PartitionId,
+        segment: Segment,
+        tenant: &Tenant,
+    ) -> Result<Arc<Index>, BucketError> {
+        let data = segment.data;
+        let load = || {
+            let bucket = self.clone();
+            async move {
+                let index = bucket.get_index(&names::segment(id, data.id), data).await?;
+                let bytes = size_of_val(&*index.chunks) + size_of_val(&*index.aborted);
+                Ok((index, bytes))
+            }
+            .boxed()
+        };
+        self.cache
+            .get((data.id, data.batch_bytes), (tenant, CHUNK_BYTES / 4), load)
+            .await
+    }
+
+    async fn chunk(
+        &self,
+        segment: Segment,
+        index: Arc<Index>,
+        chunk: Chunk,
+        tenant: &Tenant,
+    ) -> Result<RemoteChunk, BucketError> {
+        let (key, load) = ((segment.data.id, chunk.position), || {
+            self.load_chunk(segment, chunk)
+        });
+        let batches = self.cache.get(key, (tenant, chunk.bytes), load).await?;
+        Ok(RemoteChunk {
+            batches: Bytes::clone(&batches),
+            start: chunk.start,
+            end: chunk.end.min(segment.end),
+            index,
+        })
+    }
+
+    fn load_chunk(&self, segment: Segment, chunk: Chunk) -> BoxFuture<'static, Loaded<Bytes>> {
+        let bucket = self.clone();
+        Box::pin(async move {
+            let name = names::segment(chunk.partition, segment.data.id);
+            let mut bytes = bucket.get_chunks(&name, &[chunk]).await?.remove(0);
+            // A small body is a slice of its connection's much larger buffer.
+            if bytes.len() < CHUNK_BYTES / 4 {
+                bytes = Bytes::copy_from_slice(&bytes);
+            }
+            Ok((bytes, chunk.bytes))
+        })
+    }
+}

@@ -1,0 +1,226 @@
+//! `ottla backup`: lists and verifies restore points, and restores a topic.
+//!
+//! The binary supplies the function that reads a bucket, because that needs the server's crates.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use ottla_client::{AdminError, ErrorCode};
+use serde_json::{Value, json};
+
+use crate::{
+    arguments::{Common, EXIT_CODES, Format},
+    failure::{Failure, Outcome},
+    output::{Columns, Report, print, print_json},
+    session::Session,
+    text::{one_line, show_bytes},
+    time::{parse_timestamp_or_age, show_timestamp},
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ottla backup list --url s3://my-bucket/production
+  ottla backup verify --config server.properties
+  ottla backup restore-topic orders --as orders-restored --time 2h --wait
+
+list and verify need no cluster. With --url, they take the bucket's options from
+OTTLA_REMOTE_STORAGE_OPTIONS. Without it, they read the configuration as `ottla server` does.";
+
+const RESTORE_EXAMPLES: &str = "\
+Examples:
+  ottla backup restore-topic orders --as orders-restored --wait
+  ottla backup restore-topic orders --as orders-at-noon --time 2026-03-01T12:00:00Z";
+
+/// Arguments of `ottla backup`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+pub struct BackupArguments {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupCommand {
+    /// List the restore points in a bucket
+    #[command(after_help = EXAMPLES)]
+    List(BucketArguments),
+    /// Download and check all that the newest complete restore point needs
+    #[command(after_help = EXAMPLES)]
+    Verify(BucketArguments),
+    /// Create a topic from the newest complete restore point
+    #[command(after_help = RESTORE_EXAMPLES)]
+    RestoreTopic(RestoreArguments),
+}
+
+/// Selects a bucket, and the restore points in it.
+#[derive(Debug, Args)]
+pub struct BucketArguments {
+    /// URL of the bucket, as in ottla.remote.storage.url
+    #[arg(long, value_name = "URL", conflicts_with = "config")]
+    pub url: Option<String>,
+    /// Properties file of a node, with the bucket's URL and options
+    #[arg(long, short, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Ignore later points: a timestamp, or an age such as 2h
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp_or_age)]
+    pub time: Option<i64>,
+}
+
+#[derive(Debug, Args)]
+struct RestoreArguments {
+    /// Name of the topic in the backup
+    #[arg(value_name = "TOPIC")]
+    source: String,
+    /// Name of the new topic
+    #[arg(long = "as", value_name = "NEW")]
+    target: String,
+    /// Ignore later points: a timestamp, or an age such as 2h
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp_or_age)]
+    time: Option<i64>,
+    /// Wait until the records are downloaded, and every partition has a leader
+    #[arg(long)]
+    wait: bool,
+}
+
+/// Reads a bucket, and blocks meanwhile. An error must hold no credentials.
+pub type ReadBucket = fn(&BucketArguments, Reading) -> Result<BucketReport, String>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reading {
+    /// Reports all points.
+    List,
+    /// Reports the newest complete point, and checks its records.
+    Verify,
+}
+
+#[derive(Debug, Default)]
+pub struct BucketReport {
+    /// Oldest first.
+    pub points: Vec<RestorePoint>,
+    /// The topics of the last point that must erase records sooner than points expire.
+    pub erasure_conflicts: Vec<String>,
+    pub verified_bytes: u64,
+    /// Each names an object that cannot be read.
+    pub errors: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct RestorePoint {
+    pub time_ms: i64,
+    pub is_complete: bool,
+}
+
+pub(crate) async fn run(arguments: BackupArguments, read: ReadBucket) -> Outcome {
+    let (bucket, reading) = match arguments.command {
+        BackupCommand::List(bucket) => (bucket, Reading::List),
+        BackupCommand::Verify(bucket) => (bucket, Reading::Verify),
+        BackupCommand::RestoreTopic(restore) => {
+            let session = Session::open(&arguments.common).await?;
+            return restore_topic(&session, &restore).await;
+        }
+    };
+    let report = tokio::task::spawn_blocking(move || read(&bucket, reading))
+        .await
+        .map_err(|error| Failure::failed(error.to_string()))?
+        .map_err(Failure::failed)?;
+    let shown = match reading {
+        Reading::List => show_list(&report, arguments.common.output),
+        Reading::Verify => show_verified(&report, arguments.common.output),
+    };
+    // A closed pipe counts as success, and must not replace a negative verdict.
+    if report.errors.is_empty() {
+        return shown;
+    }
+    for error in &report.errors {
+        eprintln!("ottla: {}", one_line(error));
+    }
+    Err(Failure::failed(
+        "the restore point cannot be read completely",
+    ))
+}
+
+fn show_list(report: &BucketReport, format: Format) -> Outcome {
+    if format == Format::Json {
+        return print_json(&json!({
+            "points": Vec::from_iter(report.points.iter().map(to_json)),
+            "erasure_conflicts": report.erasure_conflicts,
+        }));
+    }
+    let mut columns = Columns::new(&["TIME", "STATE"]);
+    for point in &report.points {
+        let state = if point.is_complete {
+            "complete"
+        } else {
+            "incomplete"
+        };
+        columns.row([show_timestamp(point.time_ms), state.to_owned()]);
+    }
+    columns.print()?;
+    if !report.erasure_conflicts.is_empty() {
+        eprintln!(
+            "ottla: warning: the backup keeps records beyond the deadlines of these topics: {}",
+            one_line(&report.erasure_conflicts.join(", "))
+        );
+    }
+    Ok(())
+}
+
+fn show_verified(report: &BucketReport, format: Format) -> Outcome {
+    let Some(point) = report.points.last() else {
+        let failure = Failure::not_found("the bucket has no complete restore point that fits");
+        return Err(failure.hint("`ottla backup list` shows the points"));
+    };
+    match format {
+        Format::Json => print_json(&json!({
+            "point": to_json(point),
+            "intact": report.errors.is_empty(),
+            "verified_bytes": report.verified_bytes,
+            "errors": report.errors,
+        })),
+        Format::Table => print(&format!(
+            "the restore point of {} is {}intact: {} of records checked\n",
+            show_timestamp(point.time_ms),
+            if report.errors.is_empty() { "" } else { "NOT " },
+            show_bytes(report.verified_bytes)
+        )),
+    }
+}
+
+fn to_json(point: &RestorePoint) -> Value {
+    json!({
+        "time": show_timestamp(point.time_ms),
+        "time_ms": point.time_ms,
+        "complete": point.is_complete,
+    })
+}
+
+async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outcome {
+    let (source, target) = (&arguments.source, &arguments.target);
+    let begun = session.admin.restore_topic(source, target, arguments.time);
+    let time = show_timestamp(begun.await?);
+    let state = if arguments.wait {
+        wait_for_download(session, target).await?;
+        "restored"
+    } else {
+        "is being restored"
+    };
+    let mut report = Report::new(session.format);
+    let done = format!("{state} from the point of {time}");
+    report.add(target.as_str(), done, Ok::<(), Failure>(()));
+    report.end()
+}
+
+async fn wait_for_download(session: &Session, topic: &str) -> Outcome {
+    let no_leader = ErrorCode::LeaderNotAvailable.to_string();
+    loop {
+        match session.admin.wait_for_leaders(topic).await {
+            Ok(_) => return Ok(()),
+            Err(AdminError::TimedOut(Some(last))) if last == no_leader => {
+                eprintln!("waiting: the brokers are downloading {topic}");
+            }
+            Err(error) => return Err(Failure::from(error).context("wait for the download")),
+        }
+    }
+}

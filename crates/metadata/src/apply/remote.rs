@@ -1,0 +1,174 @@
+//! Changes to remote logs, and restores.
+//!
+//! # Invariants
+//! * Only a partition's current leader changes its remote log, and only from the current version.
+//! * A partition that is being restored has no leader until a replica has all its records (P-63).
+
+use std::{collections::BTreeSet, slice};
+
+use uuid::Uuid;
+
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
+
+use super::Draft;
+use crate::elections::{bump_epochs, lead_restored};
+use crate::{
+    CommandError, CreateTopic, Outcome, Record, RemoteCommand, RemoteLog, RestoreSource, Restored,
+};
+
+impl Draft<'_> {
+    pub(super) fn change_remote(
+        &mut self,
+        command: &RemoteCommand,
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
+        let applied = match command {
+            RemoteCommand::UseBucket(claim) => self.use_bucket(*claim),
+            RemoteCommand::Commit { id, replaces, log } => self.commit_remote(*id, *replaces, *log),
+            RemoteCommand::Trim(starts) => self.trim_remote(starts),
+            RemoteCommand::Restore(restored, records) => self.restore(*restored, records),
+            RemoteCommand::RestoreTopic {
+                topic,
+                source,
+                last_epoch,
+            } => {
+                return self.restore_topic(topic, *source, *last_epoch, live);
+            }
+            RemoteCommand::Downloaded {
+                broker_id,
+                broker_epoch,
+                partitions,
+            } => self.on_downloaded(*broker_id, *broker_epoch, partitions),
+        };
+        applied.map_or_else(Outcome::Refused, |()| Outcome::Done)
+    }
+
+    fn use_bucket(&mut self, claim: Uuid) -> Result<(), CommandError> {
+        if self.image.bucket.is_some_and(|it| it != claim) && self.image.has_uploads() {
+            return Err(invalid("the cluster has segments in another bucket"));
+        }
+        self.emit(Record::Bucket(claim));
+        Ok(())
+    }
+
+    /// Returns the remote log of a partition that has a leader in `epoch`.
+    fn led_remote(&self, id: PartitionId, epoch: LeaderEpoch) -> Result<RemoteLog, CommandError> {
+        let record = (self.image.partition(id)).ok_or(CommandError::UnknownTopicOrPartition)?;
+        if record.leader.is_none() || record.leader_epoch != epoch {
+            return Err(invalid("the leader epoch has ended"));
+        }
+        Ok(self.image.remote_log(id).unwrap_or_default())
+    }
+
+    fn commit_remote(
+        &mut self,
+        id: PartitionId,
+        replaces: u64,
+        log: RemoteLog,
+    ) -> Result<(), CommandError> {
+        let current = self.led_remote(id, log.leader_epoch)?;
+        if log.manifest.is_some()
+            && (current.version, current.manifest) == (log.version, log.manifest)
+        {
+            return Ok(()); // A retry.
+        }
+        if current.version != replaces || log.version <= replaces {
+            return Err(invalid("the remote log has changed"));
+        }
+        let log = starting_at(log, current.start);
+        self.emit(Record::RemoteLog { id, log });
+        Ok(())
+    }
+
+    fn trim_remote(
+        &mut self,
+        starts: &[(PartitionId, LeaderEpoch, Offset)],
+    ) -> Result<(), CommandError> {
+        for &(id, epoch, _) in starts {
+            self.led_remote(id, epoch)?;
+        }
+        for &(id, epoch, start) in starts {
+            let current = self.led_remote(id, epoch)?;
+            if start > current.start {
+                let log = starting_at(current, start);
+                self.emit(Record::RemoteLog { id, log });
+            }
+        }
+        Ok(())
+    }
+
+    fn restore(&mut self, restored: Restored, records: &[Record]) -> Result<(), CommandError> {
+        if self.image.cluster_id.is_some() || self.image.restored.is_some_and(|it| it != restored) {
+            return Err(invalid(
+                "the cluster has formed, or another restore has begun",
+            ));
+        }
+        if records.iter().any(|it| it.since() > self.image.level()) {
+            return Err(invalid("the restore point has a higher ottla.version"));
+        }
+        self.emit(Record::Restored(restored));
+        records.iter().for_each(|record| self.emit(record.clone()));
+        Ok(())
+    }
+
+    fn restore_topic(
+        &mut self,
+        topic: &CreateTopic,
+        source: RestoreSource,
+        last_epoch: LeaderEpoch,
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
+        let mut scratch = self.image.clone();
+        let mut plain = Draft::new(&mut scratch);
+        let outcome = plain.create_topics(slice::from_ref(topic), live);
+        for mut record in plain.records {
+            if let Record::Partition { state, .. } = &mut record {
+                (state.leader, state.isr) = (None, Vec::new());
+                state.leader_epoch = last_epoch.next();
+                // The producers of the source may go on, and write to this topic too (C-19).
+                state.imported_epoch = Some(last_epoch);
+                state.restoring = Some(Box::new(source));
+            }
+            self.emit(record);
+        }
+        outcome
+    }
+
+    fn on_downloaded(
+        &mut self,
+        broker_id: BrokerId,
+        broker_epoch: BrokerEpoch,
+        partitions: &[PartitionId],
+    ) -> Result<(), CommandError> {
+        let broker = self.image.broker(broker_id);
+        if !broker.is_some_and(|it| it.epoch == broker_epoch && it.in_service()) {
+            return Err(CommandError::StaleBrokerEpoch);
+        }
+        for &id in partitions {
+            if let Some(before) = self.image.partition(id)
+                && before.restoring.is_some()
+                && before.replicas.contains(&broker_id)
+                && !before.is_offline_on(broker_id)
+            {
+                let mut after = before.clone();
+                lead_restored(&mut after, broker_id);
+                let changed = bump_epochs(before, after).map(|state| (id, state));
+                self.emit_partitions(Vec::from_iter(changed));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn starting_at(log: RemoteLog, start: Offset) -> RemoteLog {
+    let start = log.start.max(start);
+    RemoteLog {
+        start,
+        end: log.end.max(start),
+        ..log
+    }
+}
+
+fn invalid(reason: &str) -> CommandError {
+    CommandError::InvalidRequest(reason.to_owned())
+}

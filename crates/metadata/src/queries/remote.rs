@@ -1,0 +1,54 @@
+//! Questions about remote logs and restores.
+
+use ottla_types::{PartitionId, ProducerId, TopicId};
+
+use crate::{Image, PartitionRecord, RemoteLog};
+
+impl RemoteLog {
+    /// Returns whether the records are known to be those of the partition's current leader. An
+    /// unclean election ends that until the new leader has committed a version.
+    pub fn is_verified(&self, partition: &PartitionRecord) -> bool {
+        self.manifest.is_none() || Some(self.leader_epoch) >= partition.last_unclean_epoch
+    }
+}
+
+impl Image {
+    /// Returns the remote log of a partition, also if its topic can still be undeleted.
+    pub fn remote_log(&self, id: PartitionId) -> Option<RemoteLog> {
+        self.remote_logs
+            .get(&id.topic_id)?
+            .get(&id.partition)
+            .copied()
+    }
+
+    /// Returns the size of a topic's remote logs, or `None` if it has none.
+    pub fn remote_size_bytes(&self, topic_id: TopicId) -> Option<u64> {
+        let logs = self.remote_logs.get(&topic_id)?;
+        Some(logs.values().map(|log| log.size_bytes).sum())
+    }
+
+    pub fn all_remote_logs(&self) -> impl Iterator<Item = (PartitionId, RemoteLog)> {
+        self.remote_logs.iter().flat_map(|(&topic_id, logs)| {
+            logs.iter().map(move |(&partition, log)| {
+                (
+                    PartitionId {
+                        topic_id,
+                        partition,
+                    },
+                    *log,
+                )
+            })
+        })
+    }
+
+    /// Returns whether any partition has a segment in the bucket.
+    pub fn has_uploads(&self) -> bool {
+        self.all_remote_logs()
+            .any(|(_, log)| log.manifest.is_some())
+    }
+
+    /// Returns whether the cluster that this one was restored from issued the producer id.
+    pub fn predates_restore(&self, producer_id: ProducerId) -> bool {
+        (self.restored).is_some_and(|it| producer_id < it.first_producer_id)
+    }
+}

@@ -1,0 +1,104 @@
+//! Remote logs and restored partitions.
+
+use uuid::Uuid;
+
+use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId, WallClockMs};
+
+use super::balancer::finalize;
+use super::world::{World, new_topic, part, topic_id};
+use crate::{Command, Image, ObjectId, Outcome, PointId, RemoteCommand, RemoteLog, RestoreSource};
+
+fn accepts(world: &mut World, command: RemoteCommand) -> bool {
+    !matches!(world.apply(Command::Remote(command)), Outcome::Refused(_))
+}
+
+/// Commits the offsets `0..end` as `version`, in place of the version before it.
+fn commit(id: PartitionId, leader_epoch: LeaderEpoch, version: u64, end: i64) -> RemoteCommand {
+    let unique = Uuid::from_u128(end.unsigned_abs().into());
+    let log = RemoteLog {
+        end: Offset::saturating(end),
+        version,
+        leader_epoch,
+        manifest: Some(ObjectId { version, unique }),
+        ..RemoteLog::default()
+    };
+    let replaces = version - 1;
+    RemoteCommand::Commit { id, replaces, log }
+}
+
+#[test]
+fn p62_only_the_leader_commits_and_only_the_next_version() {
+    let mut world = World::with_brokers(2);
+    finalize(&mut world);
+    let id = world.create_on(1, &[1, 2]);
+    let old = world.record(id).leader_epoch;
+    assert!(accepts(&mut world, commit(id, old, 1, 10)));
+    assert!(accepts(&mut world, commit(id, old, 1, 10)), "a retry");
+    assert!(!accepts(&mut world, commit(id, old, 1, 11)));
+    world.fence(1);
+    assert!(!accepts(&mut world, commit(id, old, 2, 20)));
+    let trim = |epoch| RemoteCommand::Trim(vec![(id, epoch, Offset::saturating(5))]);
+    assert!(!accepts(&mut world, trim(old)));
+    let new = world.record(id).leader_epoch;
+    assert!(accepts(&mut world, trim(new)));
+    assert!(accepts(&mut world, commit(id, new, 2, 30)));
+    let log = world.folded.remote_log(id).unwrap();
+    assert_eq!((log.start.get(), log.end.get()), (5, 30));
+}
+
+#[test]
+fn the_bucket_changes_only_while_it_has_no_segments() {
+    let mut world = World::with_brokers(1);
+    finalize(&mut world);
+    let id = world.create_on(1, &[1]);
+    let bucket = |number| RemoteCommand::UseBucket(Uuid::from_u128(number));
+    assert!(accepts(&mut world, bucket(1)) && accepts(&mut world, bucket(2)));
+    assert!(accepts(&mut world, commit(id, LeaderEpoch::ZERO, 1, 10)));
+    assert!(!accepts(&mut world, bucket(1)) && accepts(&mut world, bucket(2)));
+    let mut rebuilt = Image::default();
+    rebuilt.fold(world.folded.index, &world.state.to_records());
+    assert_eq!(rebuilt, world.folded);
+}
+
+#[test]
+fn p63_a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
+    let mut world = World::with_brokers(3);
+    finalize(&mut world);
+    let point = PointId {
+        number: 1,
+        time: WallClockMs(1),
+        is_complete: true,
+    };
+    let restore = RemoteCommand::RestoreTopic {
+        topic: crate::CreateTopic {
+            partitions: Some(1),
+            replication_factor: Some(3),
+            ..new_topic(2)
+        },
+        source: RestoreSource {
+            point,
+            topic_id: topic_id(1),
+        },
+        last_epoch: LeaderEpoch::saturating(7),
+    };
+    assert!(accepts(&mut world, restore));
+    let (id, stale) = (part(2, 0), world.epoch(2));
+    world.restart_unclean(2);
+    assert_eq!(world.record(id).leader, None);
+    let downloaded = |broker, broker_epoch| RemoteCommand::Downloaded {
+        broker_id: BrokerId(broker),
+        broker_epoch,
+        partitions: vec![id],
+    };
+    assert!(!accepts(&mut world, downloaded(2, stale)));
+    for broker in [3, 1] {
+        let report = downloaded(broker, world.epoch(broker));
+        assert!(accepts(&mut world, report));
+    }
+    let record = world.record(id);
+    assert_eq!(
+        (record.leader, record.isr),
+        (Some(BrokerId(3)), vec![BrokerId(3)])
+    );
+    assert!(record.restoring.is_none() && record.leader_epoch.get() > 7);
+}

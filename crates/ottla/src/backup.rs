@@ -1,0 +1,71 @@
+//! Reads a bucket for `ottla backup list` and `ottla backup verify`.
+
+use std::collections::BTreeSet;
+
+use ottla_bucket::{Bucket, BucketError};
+use ottla_cli::{BucketArguments, BucketReport, Reading, RestorePoint};
+use ottla_config::ServerConfig;
+
+/// The options are secret, so they have no argument, which other users of the machine could see.
+const OPTIONS_VARIABLE: &str = "OTTLA_REMOTE_STORAGE_OPTIONS";
+const CACHE_BYTES: usize = 64 << 20;
+
+pub(crate) fn read(arguments: &BucketArguments, reading: Reading) -> Result<BucketReport, String> {
+    let (url, options) = locate(arguments)?;
+    let store = ottla_bucket::open(url.trim_end_matches('/'), &options)?;
+    let bucket = Bucket::new(store, CACHE_BYTES);
+    let report = ottla_bucket::runtime().block_on(inspect(&bucket, arguments.time, reading));
+    report.map_err(|error| error.to_string())
+}
+
+/// Returns the URL and the options of the bucket.
+fn locate(arguments: &BucketArguments) -> Result<(String, String), String> {
+    if let Some(url) = &arguments.url {
+        let options = std::env::var(OPTIONS_VARIABLE).unwrap_or_default();
+        return Ok((url.clone(), options));
+    }
+    let sources = ottla_server::read_sources(arguments.config.clone(), Vec::new())
+        .map_err(|reason| reason.to_string())?;
+    let loaded = ServerConfig::load(&sources)
+        .map_err(|errors| format!("invalid configuration:\n{errors}"))?;
+    let remote = loaded.config.remote;
+    remote.map(|it| (it.url, it.options)).ok_or_else(|| {
+        "no bucket is named: use --url, or --config with ottla.remote.storage.url".to_owned()
+    })
+}
+
+async fn inspect(
+    bucket: &Bucket,
+    time_ms: Option<i64>,
+    reading: Reading,
+) -> Result<BucketReport, BucketError> {
+    let mut ids = bucket.points().await?;
+    ids.retain(|id| time_ms.is_none_or(|limit| id.time.0 <= limit));
+    if reading == Reading::Verify {
+        ids = Vec::from_iter(ids.into_iter().rfind(|id| id.is_complete));
+    }
+    let points = ids.iter().map(|id| RestorePoint {
+        time_ms: id.time.0,
+        is_complete: id.is_complete,
+    });
+    let mut report = BucketReport {
+        points: points.collect(),
+        ..BucketReport::default()
+    };
+    let Some(&last) = ids.last() else {
+        return Ok(report);
+    };
+    match bucket.get_point(last).await {
+        Ok(point) => {
+            if reading == Reading::Verify {
+                let (bytes, errors) = ottla_remote::verify(bucket, &point).await;
+                let distinct = BTreeSet::from_iter(errors.iter().map(ToString::to_string));
+                report.verified_bytes = bytes;
+                report.errors.extend(distinct);
+            }
+            report.erasure_conflicts = point.erasure_conflicts;
+        }
+        Err(error) => report.errors.push(error.to_string()),
+    }
+    Ok(report)
+}

@@ -1,0 +1,292 @@
+//! The rounds of the continuous backup, which the first broker runs (ADR 49).
+
+pub(crate) mod member;
+mod protocol;
+mod tails;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use tracing::warn;
+
+use ottla_bucket::{Part, Point, names};
+use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
+use ottla_metadata::{Image, PartitionRecord, PointId, Record, codec};
+use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
+
+use crate::{
+    context::{BackupStatus, Context, RemoteError},
+    ownership,
+};
+use member::Member;
+use protocol::{Call, Report, Step};
+
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(900);
+/// A leader change spoils a cut, and the next one usually works.
+const ATTEMPTS: usize = 3;
+
+/// What the broker that runs the rounds remembers between them.
+struct Rounds<'a> {
+    cx: &'a Context,
+    member: &'a Member,
+    last_number: u64,
+    previous: Option<Point>,
+    status: BackupStatus,
+}
+
+pub(crate) async fn run(cx: &Context, member: &Member) {
+    let Some(interval_ms) = cx.config.backup_interval_ms else {
+        return;
+    };
+    let mut rounds = None;
+    loop {
+        let began = cx.broker.clock().now();
+        let image = cx.broker.image();
+        if cx.era().is_none() || !cx.is_first_broker(&image) || is_being_restored(&image) {
+            rounds = None;
+            cx.conclude("backup", Ok(()));
+            cx.sleep_ms(interval_ms.min(200)).await;
+            continue;
+        }
+        let round = async {
+            let era = ownership::check(cx).await?;
+            let rounds = match &mut rounds {
+                Some(rounds) => rounds,
+                None => rounds.insert(Rounds::resume(cx, member).await?),
+            };
+            rounds.publish(era).await
+        };
+        cx.conclude("backup", round.await);
+        cx.sleep_ms(interval_ms.saturating_sub(cx.broker.clock().now().ms_since(began)))
+            .await;
+    }
+}
+
+fn is_being_restored(image: &Image) -> bool {
+    let is_in_place = |(id, record): (PartitionId, &PartitionRecord)| {
+        record
+            .restoring
+            .as_ref()
+            .is_some_and(|it| it.topic_id == id.topic_id)
+    };
+    image.restored.is_some() && image.partitions().any(is_in_place)
+}
+
+impl<'a> Rounds<'a> {
+    async fn resume(cx: &'a Context, member: &'a Member) -> Result<Rounds<'a>, RemoteError> {
+        let points = cx.bucket.points().await?;
+        // The points of earlier eras may be from a future that this cluster has not had.
+        let floor = names::era_start(cx.era().unwrap_or(0));
+        let own = Vec::from_iter(points.iter().copied().filter(|it| it.number > floor));
+        let last = own
+            .last()
+            .copied()
+            .or(cx.broker.image().restored.map(|it| it.point));
+        let mut previous = None;
+        if let Some(last) = last {
+            previous = cx
+                .bucket
+                .get_point(last)
+                .await
+                .inspect_err(|error| warn!(%error, "ignoring the last restore point"))
+                .ok();
+        }
+        let newest = own.iter().rfind(|it| it.is_complete).map(|it| it.time);
+        let status = BackupStatus {
+            newest,
+            ..BackupStatus::default()
+        };
+        Ok(Rounds {
+            cx,
+            member,
+            last_number: points.last().map_or(0, |it| it.number),
+            previous,
+            status,
+        })
+    }
+
+    async fn publish(&mut self, era: u64) -> Result<(), RemoteError> {
+        let mut attempt = self.take_point(era).await;
+        for _ in 1..ATTEMPTS {
+            let was_missing = self.previous.as_ref().map(|it| &it.missing);
+            match &attempt {
+                Ok(point) if point.missing.is_empty() || Some(&point.missing) == was_missing => {
+                    break;
+                }
+                _ => attempt = self.take_point(era).await,
+            }
+        }
+        let point = attempt?;
+        if let Err(error) = self.cx.bucket.put_point(&point).await {
+            // It may be stored all the same, and then lets the collector delete what is older.
+            self.previous = Some(point);
+            return Err(error.into());
+        }
+        if !point.erasure_conflicts.is_empty()
+            && self
+                .previous
+                .as_ref()
+                .is_none_or(|it| it.erasure_conflicts != point.erasure_conflicts)
+        {
+            let topics = &point.erasure_conflicts[..point.erasure_conflicts.len().min(20)];
+            warn!(
+                ?topics,
+                "restore points keep records longer than these topics may: see ottla.backup.retention.ms"
+            );
+        }
+        self.status = BackupStatus {
+            newest: point
+                .id
+                .is_complete
+                .then_some(point.id.time)
+                .or(self.status.newest),
+            incomplete_partitions: point.missing.len(),
+            erasure_conflicts: point.erasure_conflicts.len(),
+        };
+        let brokers = Vec::from_iter(point.image.live_brokers().map(|it| it.broker_id));
+        self.previous = Some(point);
+        // A broker that misses this shows an older point until the next round.
+        drop(
+            self.call_all(&brokers, Call::Published(self.status), STEP_TIMEOUT)
+                .await,
+        );
+        Ok(())
+    }
+
+    /// Takes a cut, and has the brokers upload it.
+    async fn take_point(&mut self, era: u64) -> Result<Point, RemoteError> {
+        let (cx, time) = (self.cx, self.cx.broker.time().timestamp);
+        let number = names::next_number(self.last_number, era, time);
+        self.last_number = number;
+        let brokers = Vec::from_iter(cx.broker.image().live_brokers().map(|it| it.broker_id));
+        for step in Step::ALL {
+            self.call_all(&brokers, Call::Cut { number, step }, STEP_TIMEOUT)
+                .await?;
+        }
+        let barrier = cx.broker.barrier(cx.after(STEP_TIMEOUT)).await;
+        barrier.map_err(|error| RemoteError::Interrupted(error.to_string()))?;
+        let mut image = Image::clone(&cx.broker.image());
+        if !cx.is_first_broker(&image) {
+            return Err(RemoteError::Interrupted(
+                "another broker runs the rounds".to_owned(),
+            ));
+        }
+        // A topic that is still being restored by itself would make every point incomplete.
+        let copies = image.partitions().filter(|(_, it)| it.restoring.is_some());
+        for topic_id in BTreeSet::from_iter(copies.map(|(id, _)| id.topic_id)) {
+            image.apply(&Record::RemoveTopic { topic_id });
+        }
+        let reports = self
+            .call_all(&brokers, Call::Upload { number }, UPLOAD_TIMEOUT)
+            .await?;
+        let (mut parts, missing) = check(&image, brokers.into_iter().zip(reports).collect());
+        let is_missing = BTreeSet::from_iter(missing.iter().copied());
+        let earlier = self
+            .previous
+            .iter()
+            .flat_map(|it| &it.parts)
+            .map(|part| Part {
+                tails: part.tails.clone(),
+                partitions: Vec::from_iter(
+                    part.partitions
+                        .iter()
+                        .copied()
+                        .filter(|it| is_missing.contains(&it.id)),
+                ),
+            });
+        parts.extend(earlier.filter(|it| !it.partitions.is_empty()));
+        image.remote_logs = Arc::default();
+        Ok(Point {
+            id: PointId {
+                number,
+                time,
+                is_complete: missing.is_empty(),
+            },
+            erasure_conflicts: erasure_conflicts(cx, &image),
+            image,
+            parts,
+            missing,
+        })
+    }
+
+    async fn call_all(
+        &self,
+        brokers: &[BrokerId],
+        call: Call,
+        limit: Duration,
+    ) -> Result<Vec<Report>, RemoteError> {
+        let (cx, deadline) = (self.cx, self.cx.after(limit));
+        let call_one = |&broker: &BrokerId| async move {
+            let reply = async {
+                if broker == cx.broker.broker_id() {
+                    return Some(self.member.serve(cx, call).await);
+                }
+                codec::decode(&cx.peers.call(broker, codec::encode(&call).into()).await?).ok()
+            };
+            let reply = cx
+                .broker
+                .clock()
+                .timeout_at(deadline, reply)
+                .await
+                .ok()
+                .flatten();
+            let reply =
+                reply.unwrap_or_else(|| Err("it does not respond, or has no bucket".to_owned()));
+            reply.map_err(|reason| RemoteError::Refused(format!("broker {broker}: {reason}")))
+        };
+        join_all(Vec::from_iter(brokers.iter().map(call_one)))
+            .await
+            .into_iter()
+            .collect()
+    }
+}
+
+/// Keeps what the leaders in `image`, which is newer than the cut, have reported. Also returns the
+/// partitions whose state at the cut is unknown.
+fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<PartitionId>) {
+    let (mut parts, mut known, mut failed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let asked = BTreeSet::from_iter(reports.iter().map(|(broker, _)| *broker));
+    for (broker, Report { mut part, unknown }) in reports {
+        part.partitions.retain(|it| {
+            let record = image.partition(it.id);
+            record.is_some_and(|record| {
+                (record.leader, record.leader_epoch) == (Some(broker), it.leader_epoch)
+            })
+        });
+        known.extend(part.partitions.iter().map(|it| it.id));
+        failed.extend(unknown);
+        part.partitions
+            .retain(|it| it.end > Offset::ZERO || it.remote.version > 0);
+        parts.push(part);
+    }
+    // The first leader of a partition has no records before it has opened the log.
+    let is_new = |id: &PartitionId, record: &PartitionRecord| {
+        record.leader_epoch == LeaderEpoch::ZERO
+            && record.leader.is_some_and(|leader| asked.contains(&leader))
+            && !failed.contains(id)
+            && image.topic_name(id.topic_id) != Some(TRANSACTIONS_TOPIC)
+    };
+    let missing = image
+        .partitions()
+        .filter(|(id, record)| !known.contains(id) && !is_new(id, record));
+    (parts, missing.map(|(id, _)| id).collect())
+}
+
+fn erasure_conflicts(cx: &Context, image: &Image) -> Vec<String> {
+    let current = cx.broker.image();
+    let has_conflict = |name: &&String| {
+        let log = &cx.broker.topic_settings(&current, name).log;
+        let retention_ms = log.retention_ms.filter(|_| log.cleanup_delete);
+        let mut deadlines = retention_ms
+            .into_iter()
+            .chain(log.compaction.and_then(|it| it.max_lag_ms));
+        deadlines.any(|ms| ms < cx.config.backup_retention_ms)
+    };
+    image
+        .topic_ids
+        .keys()
+        .filter(has_conflict)
+        .cloned()
+        .collect()
+}

@@ -1,0 +1,134 @@
+//! Every broker's part in a backup round: it reads the ends of the logs that it leads, and uploads them.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use ottla_broker::{LedLog, ReplicaRole};
+use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
+use ottla_metadata::Image;
+use ottla_types::PartitionId;
+
+use super::{
+    protocol::{Call, Report, Step},
+    tails::Tails,
+};
+use crate::{context::Context, ownership};
+
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// How long the decisions that were made before the pause get to commit.
+const COMMIT_WAIT: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(crate) struct Member {
+    cut: Mutex<Cut>,
+    tails: tokio::sync::Mutex<Tails>,
+}
+
+#[derive(Default)]
+struct Cut {
+    number: u64,
+    pause: Option<Box<dyn Send>>,
+    /// Each with its log generation.
+    logs: Vec<(LedLog, u64)>,
+    unknown: Vec<PartitionId>,
+}
+
+impl Member {
+    pub(crate) async fn serve(&self, cx: &Context, call: Call) -> Result<Report, String> {
+        if cx.config.backup_interval_ms.is_none() {
+            return Err("ottla.backup.interval.ms is not set".to_owned());
+        }
+        match call {
+            Call::Cut { number, step } => self.take_step(cx, number, step).await?,
+            Call::Upload { number } => {
+                let mut tails = self.tails.lock().await;
+                let cut = std::mem::take(&mut *self.current(number)?);
+                if cx.era().is_none() {
+                    ownership::check(cx)
+                        .await
+                        .map_err(|error| error.to_string())?;
+                }
+                let mut report = tails
+                    .upload(cx, number, cut.logs)
+                    .await
+                    .map_err(|error| error.to_string())?;
+                report.unknown.extend(cut.unknown);
+                return Ok(report);
+            }
+            Call::Published(status) => cx.state.lock().backup = status,
+        }
+        Ok(Report::default())
+    }
+
+    fn current(&self, number: u64) -> Result<parking_lot::MutexGuard<'_, Cut>, String> {
+        Some(self.cut.lock())
+            .filter(|it| it.number == number)
+            .ok_or_else(|| "another round has begun".to_owned())
+    }
+
+    async fn take_step(&self, cx: &Context, number: u64, step: Step) -> Result<(), String> {
+        let image = cx.broker.image();
+        let read = |step| cx.broker.led_logs(|topic| step_of(&image, topic) == step);
+        if step == Step::Transactions {
+            *self.cut.lock() = Cut {
+                number,
+                ..Cut::default()
+            };
+            if !read(step).is_empty() {
+                let pause = cx.peers.pause_transactions(cx.after(PAUSE_MAX)).await;
+                let committed = async {
+                    cx.broker.wait_for_views().await;
+                    while read(step)
+                        .iter()
+                        .any(|it| it.high_watermark < it.log_end_offset)
+                    {
+                        cx.sleep_ms(1).await;
+                    }
+                };
+                let _ = cx
+                    .broker
+                    .clock()
+                    .timeout_at(cx.after(COMMIT_WAIT), committed)
+                    .await;
+                self.current(number)?.pause = Some(pause);
+            }
+        }
+        let (logs, mut cut) = (read(step), self.current(number)?);
+        cut.logs.extend(logs.into_iter().map(|log| {
+            let generation = log.reader.generation();
+            (log, generation)
+        }));
+        if step == Step::Schemas {
+            // All brokers have read the other logs by now. A decision since may have markers in them.
+            let has_changed = |(log, _): &mut (LedLog, u64)| {
+                let position = |it: &LedLog| (it.leader_epoch, it.high_watermark);
+                &*log.topic == TRANSACTIONS_TOPIC
+                    && cx
+                        .broker
+                        .led_log(log.id)
+                        .is_none_or(|now| position(&now) != position(log))
+            };
+            cut.unknown =
+                Vec::from_iter(cut.logs.extract_if(.., has_changed).map(|(log, _)| log.id));
+            cut.pause = None;
+            let has_failed = |id: &PartitionId| {
+                cx.broker
+                    .replica_status(*id)
+                    .is_some_and(|it| it.role == ReplicaRole::Offline)
+            };
+            cut.unknown
+                .extend(cx.broker.local_partitions().into_iter().filter(has_failed));
+        }
+        Ok(())
+    }
+}
+
+fn step_of(image: &Image, topic: &str) -> Step {
+    match topic {
+        TRANSACTIONS_TOPIC => Step::Transactions,
+        OFFSETS_TOPIC => Step::Offsets,
+        _ if image.internal_topics.contains_key(topic) => Step::Schemas,
+        _ => Step::Records,
+    }
+}

@@ -1,0 +1,178 @@
+//! Uploads the records between each remote log and a cut, in objects that all partitions share.
+//!
+//! # Invariant
+//! The objects from a chain's `first` to its `last` hold every batch of its partition from `base` to `end`.
+
+use std::collections::BTreeMap;
+
+use ottla_broker::LedLog;
+use ottla_bucket::{DataRef, DataWriter, Part, PartitionPoint, names};
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
+
+use super::protocol::Report;
+use crate::{
+    context::{Context, RemoteError},
+    source::{bytes_in, has_changed, may_miss_tombstones, read_into, remote_log},
+};
+
+/// The most that a round uploads of one partition. Segments catch up with the rest.
+const ROUND_BYTES_MAX: u64 = 256 << 20;
+/// After this many rounds, a chain of up to `SHORT_BYTES` is uploaded again, in one piece.
+const CHAIN_ROUNDS_MAX: u64 = 600;
+const SHORT_BYTES: usize = 8 << 20;
+
+#[derive(Clone, Default)]
+pub(super) struct Tails {
+    rounds: u64,
+    /// The highest point number so far. The collector relies on the order of the objects' names.
+    number: u64,
+    uploaded: usize,
+    /// Those that a chain needs, by their position among all that were uploaded.
+    objects: BTreeMap<usize, DataRef>,
+    chains: BTreeMap<PartitionId, Chain>,
+}
+
+#[derive(Clone, Copy)]
+struct Chain {
+    leader_epoch: LeaderEpoch,
+    base: Offset,
+    end: Offset,
+    touched: Offset,
+    /// The positions of its first and last object, and the round of the first.
+    first: usize,
+    last: usize,
+    round: u64,
+    bytes: usize,
+}
+
+impl Tails {
+    /// Changes nothing if it fails.
+    pub(super) async fn upload(
+        &mut self,
+        cx: &Context,
+        number: u64,
+        logs: Vec<(LedLog, u64)>,
+    ) -> Result<Report, RemoteError> {
+        let mut next = Tails {
+            rounds: self.rounds + 1,
+            number: self.number.max(number),
+            ..self.clone()
+        };
+        next.chains.retain(|id, _| cx.broker.leads(*id));
+        let (mut writer, mut included, mut unknown) =
+            (DataWriter::default(), Vec::new(), Vec::new());
+        for (log, generation) in logs {
+            match next.extend(cx, &log, generation, &mut writer).await {
+                Ok(chain) => included.push((log, chain)),
+                Err(RemoteError::Bucket(error)) => return Err(error.into()),
+                Err(error) => {
+                    tracing::debug!(topic = %log.topic, partition = %log.id.partition, %error, "left out of the restore point");
+                    unknown.push(log.id);
+                }
+            }
+        }
+        next.flush(cx, &mut writer).await?;
+        next.chains
+            .extend(included.iter().map(|(log, chain)| (log.id, *chain)));
+        next.drop_unneeded();
+        let positions = Vec::from_iter(next.objects.keys().copied());
+        let partitions = included.into_iter().map(|(log, chain)| PartitionPoint {
+            id: log.id,
+            leader_epoch: log.leader_epoch,
+            remote: remote_log(&log),
+            end: chain.end,
+            touched: chain.touched,
+            first_tail: positions.partition_point(|it| *it < chain.first),
+        });
+        let part = Part {
+            partitions: partitions.collect(),
+            tails: next.objects.values().copied().collect(),
+        };
+        *self = next;
+        Ok(Report { part, unknown })
+    }
+
+    /// Adds a partition's new records to `writer`, and returns its chain as of the cut.
+    async fn extend(
+        &mut self,
+        cx: &Context,
+        log: &LedLog,
+        generation: u64,
+        writer: &mut DataWriter,
+    ) -> Result<Chain, RemoteError> {
+        let (remote, end) = (remote_log(log), log.high_watermark);
+        let is_usable = |it: &Chain| {
+            (it.leader_epoch, it.base) == (log.leader_epoch, remote.end)
+                && it.base < it.end
+                && (self.rounds - it.round < CHAIN_ROUNDS_MAX || it.bytes > SHORT_BYTES)
+        };
+        let mut chain = self
+            .chains
+            .get(&log.id)
+            .copied()
+            .filter(is_usable)
+            .unwrap_or(Chain {
+                leader_epoch: log.leader_epoch,
+                base: remote.end,
+                end: remote.end,
+                touched: Offset::ZERO,
+                first: self.uploaded,
+                last: self.uploaded,
+                round: self.rounds,
+                bytes: 0,
+            });
+        let is_verified = log.remote.is_some_and(|it| it.is_verified);
+        if !log.is_settled || !is_verified || chain.end > end || may_miss_tombstones(log) {
+            return Err(RemoteError::Interrupted("the leader is new".to_owned()));
+        }
+        let may_be_behind = chain.end < end && log.reader.size_bytes() > ROUND_BYTES_MAX;
+        if may_be_behind && bytes_in(cx, log, chain.end..end).await? > ROUND_BYTES_MAX {
+            return Err(RemoteError::Interrupted(
+                "its uploads are behind".to_owned(),
+            ));
+        }
+        while chain.end < end {
+            let before = writer.bytes();
+            chain.end = read_into(cx, log, chain.end..end, writer).await?;
+            chain.bytes += writer.bytes() - before;
+            chain.last = self.uploaded;
+            chain.touched = chain.touched.max(log.reader.cleaner_marks().touched);
+            if writer.is_full() {
+                self.flush(cx, writer).await?;
+            }
+        }
+        chain.touched = chain.touched.max(remote.touched);
+        // Compaction must not have removed a value in favor of a record beyond the cut.
+        if chain.touched > end || log.reader.generation() != generation {
+            return Err(has_changed());
+        }
+        Ok(chain)
+    }
+
+    /// An idle partition must not keep later objects, which may hold records that are to be erased.
+    fn drop_unneeded(&mut self) {
+        let mut lasts = BTreeMap::<usize, usize>::new();
+        for chain in self.chains.values().filter(|it| it.base < it.end) {
+            let last = lasts.entry(chain.first).or_default();
+            *last = chain.last.max(*last);
+        }
+        let mut needed_until = None;
+        self.objects.retain(|position, _| {
+            needed_until = needed_until.max(lasts.get(position).copied());
+            Some(*position) <= needed_until
+        });
+    }
+
+    async fn flush(&mut self, cx: &Context, writer: &mut DataWriter) -> Result<(), RemoteError> {
+        if writer.bytes() > 0 {
+            let id = cx.bucket.new_object(self.number);
+            let data = cx
+                .bucket
+                .put_data((&names::tail(id), id), std::mem::take(writer), Vec::new())
+                .await?;
+            self.objects.insert(self.uploaded, data);
+            self.uploaded += 1;
+        }
+        Ok(())
+    }
+}

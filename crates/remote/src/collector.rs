@@ -1,0 +1,149 @@
+//! Deletes the objects that no restore point and no reader needs (ADR 48).
+//!
+//! # Invariants
+//! * It judges by a *basis*: the oldest point that is kept or, without backups, the metadata of its
+//!   previous run. An object that is older than the basis and not part of it is part of nothing later.
+//! * The objects of a topic that the basis does not know stay, unless it shows the topic's deletion (S-20).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ottla_bucket::names;
+use ottla_metadata::{Image, ObjectId, PointId, RemoteLog};
+use ottla_types::PartitionId;
+
+use crate::{
+    context::{Context, RemoteError},
+    ownership,
+};
+
+#[derive(Default)]
+struct Collector {
+    previous_image: Option<Arc<Image>>,
+    /// The version of each remote log as of which its objects were last deleted.
+    swept: BTreeMap<PartitionId, u64>,
+}
+
+pub(crate) async fn run(cx: &Context) {
+    let mut collector = Collector::default();
+    loop {
+        cx.sleep_ms(cx.server.storage.log_retention_check_interval_ms.max(100))
+            .await;
+        let image = cx.broker.image();
+        let is_restoring = || {
+            image
+                .partitions()
+                .any(|(_, record)| record.restoring.is_some())
+        };
+        if cx.era().is_none() || !cx.is_first_broker(&image) || is_restoring() {
+            collector = Collector::default();
+            cx.conclude("deletion", Ok(()));
+            continue;
+        }
+        cx.conclude("deletion", collector.collect(cx, image).await);
+    }
+}
+
+impl Collector {
+    async fn collect(&mut self, cx: &Context, image: Arc<Image>) -> Result<(), RemoteError> {
+        let previous = self.previous_image.replace(image);
+        let points = cx.bucket.points().await?;
+        let era = ownership::check(cx).await?;
+        if points.is_empty() && cx.config.backup_interval_ms.is_none() {
+            let Some(basis) = previous else { return Ok(()) };
+            return self
+                .sweep_logs(cx, era, &basis, basis.all_remote_logs().collect())
+                .await;
+        }
+        let Some(oldest) = oldest_to_keep(cx, &points, era) else {
+            return Ok(());
+        };
+        let basis = cx.bucket.get_point(oldest).await?;
+        let expired = points.iter().filter(|it| it.number < oldest.number);
+        cx.bucket
+            .delete(&Vec::from_iter(expired.map(|it| names::point(*it))))
+            .await?;
+        let tails = basis
+            .parts
+            .iter()
+            .flat_map(|part| &part.tails)
+            .map(|it| it.id);
+        sweep(cx, names::TAILS, oldest.number - 1, &tails.collect()).await?;
+        let logs = Vec::from_iter(basis.partitions().map(|(_, it)| (it.id, it.remote)));
+        self.sweep_logs(cx, era, &basis.image, logs).await
+    }
+
+    /// Goes on after an error in one partition, and returns the last.
+    async fn sweep_logs(
+        &mut self,
+        cx: &Context,
+        era: u64,
+        basis: &Image,
+        logs: Vec<(PartitionId, RemoteLog)>,
+    ) -> Result<(), RemoteError> {
+        let current = cx.broker.image();
+        self.swept.retain(|id, _| current.remote_log(*id).is_some());
+        for topic_id in cx.bucket.topics().await? {
+            if basis.deleted_topics.contains(&topic_id)
+                && current.deleted_topics.contains(&topic_id)
+            {
+                sweep(cx, &names::topic(topic_id), u64::MAX, &BTreeSet::new()).await?;
+            }
+        }
+        let mut result = Ok(());
+        for (id, log) in logs {
+            if log.version == 0 || self.swept.get(&id) == Some(&log.version) {
+                continue;
+            }
+            let attempt = async {
+                let mut needed = cx.bucket.objects_of(id, &log).await?;
+                // Restored controllers may have gone back to a version before the basis.
+                if let Some(own) = current
+                    .remote_log(id)
+                    .filter(|it| it.version != log.version)
+                {
+                    needed.extend(cx.bucket.objects_of(id, &own).await?);
+                }
+                sweep(
+                    cx,
+                    &names::log(id),
+                    log.version.max(names::era_start(era)),
+                    &needed,
+                )
+                .await
+            };
+            match attempt.await {
+                Ok(()) => drop(self.swept.insert(id, log.version)),
+                failed => result = failed,
+            }
+        }
+        result
+    }
+}
+
+/// Returns the newest complete point that has reached the retention. One of an earlier era does not
+/// qualify, because the cluster may descend from an older one.
+fn oldest_to_keep(cx: &Context, points: &[PointId], era: u64) -> Option<PointId> {
+    let cutoff =
+        (cx.broker.time().bounds.earliest.0).saturating_sub_unsigned(cx.config.backup_retention_ms);
+    let own = points.iter().filter(|it| it.number > names::era_start(era));
+    own.rev()
+        .find(|it| it.is_complete && it.time.0 <= cutoff)
+        .copied()
+}
+
+/// Deletes the objects in `directory` up to `version` that are not `needed`.
+async fn sweep(
+    cx: &Context,
+    directory: &str,
+    version: u64,
+    needed: &BTreeSet<ObjectId>,
+) -> Result<(), RemoteError> {
+    let mut listed = cx.bucket.list(directory).await?;
+    listed.retain(|name| {
+        names::parse_object(name).is_some_and(|it| it.version <= version && !needed.contains(&it))
+    });
+    Ok(cx.bucket.delete(&listed).await?)
+}

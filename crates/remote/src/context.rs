@@ -1,0 +1,173 @@
+//! What the tasks of one broker share.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_bucket::{Bucket, BucketError, Owner};
+use ottla_budget::Tenant;
+use ottla_config::{RemoteConfig, ServerConfig};
+use ottla_metadata::{Image, RemoteCommand};
+use ottla_storage::ReadError;
+use ottla_types::{BrokerId, MonotonicMs, TopicId, WallClockMs};
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a lasting problem is logged.
+const LOG_INTERVAL_MS: u64 = 30_000;
+const INTERRUPTIONS_MAX: u32 = 5;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RemoteError {
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error("cannot read the local log: {0}")]
+    Local(#[from] ReadError),
+    /// A leadership or the metadata changed meanwhile. It is no fault, and the next attempt may work.
+    #[error("{0}")]
+    Interrupted(String),
+    /// It needs an operator.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// The other brokers, and this one's transaction coordinator.
+pub trait Peers: Send + Sync + 'static {
+    /// Delivers a call to [`crate::Remote::serve`] on another broker. `None` if that fails.
+    fn call(&self, broker: BrokerId, call: Bytes) -> BoxFuture<'static, Option<Bytes>>;
+
+    /// Pauses the transaction coordinator until the result is dropped, or until the deadline.
+    fn pause_transactions(&self, deadline: Instant) -> BoxFuture<'_, Box<dyn Send>>;
+}
+
+/// What the last backup round has found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// The time of the newest complete restore point, if this broker knows of one.
+    pub newest: Option<WallClockMs>,
+    pub incomplete_partitions: usize,
+    pub erasure_conflicts: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    /// This cluster's claim, if the last check has found it in the bucket.
+    pub(crate) owner: Option<Owner>,
+    pub(crate) has_owned: bool,
+    pub(crate) backup: BackupStatus,
+    pub(crate) tasks: BTreeMap<&'static str, Attempts>,
+    /// When the problem of each task was last logged.
+    logged: BTreeMap<&'static str, MonotonicMs>,
+}
+
+/// How the attempts at one kind of work have ended lately.
+#[derive(Clone, Default)]
+pub(crate) struct Attempts {
+    pub(crate) problem: Option<String>,
+    interruptions: u32,
+}
+
+impl Attempts {
+    /// Returns whether the last attempt worked.
+    pub(crate) fn is_clean(&self) -> bool {
+        self.problem.is_none() && self.interruptions == 0
+    }
+
+    /// An interruption is a problem only if it keeps happening.
+    pub(crate) fn record(&mut self, result: Result<(), RemoteError>) {
+        match result {
+            Ok(()) => *self = Attempts::default(),
+            Err(RemoteError::Interrupted(reason)) if self.interruptions < INTERRUPTIONS_MAX => {
+                tracing::debug!(reason, "interrupted");
+                self.interruptions += 1;
+            }
+            Err(error) => self.problem = Some(error.to_string()),
+        }
+    }
+}
+
+pub(crate) struct Context {
+    pub(crate) broker: BrokerHandle,
+    pub(crate) bucket: Bucket,
+    pub(crate) server: Arc<ServerConfig>,
+    pub(crate) config: RemoteConfig,
+    pub(crate) peers: Box<dyn Peers>,
+    pub(crate) state: Mutex<State>,
+}
+
+impl Context {
+    /// Returns the era in which this cluster owns the bucket; `None` if it does not, or that is unknown.
+    pub(crate) fn era(&self) -> Option<u64> {
+        let (claim_id, state) = (self.broker.image().bucket?, self.state.lock());
+        let owner = state.owner.as_ref().filter(|it| it.claim_id == claim_id);
+        owner.map(|it| it.era)
+    }
+
+    pub(crate) fn after(&self, duration: Duration) -> Instant {
+        self.broker.clock().instant() + duration
+    }
+
+    pub(crate) async fn sleep_ms(&self, ms: u64) {
+        self.broker.clock().sleep(Duration::from_millis(ms)).await;
+    }
+
+    /// Returns whether this broker claims the bucket, runs the rounds and deletes objects. For a
+    /// moment, two brokers may think so.
+    pub(crate) fn is_first_broker(&self, image: &Image) -> bool {
+        let first = image.live_brokers().find(|it| it.in_service());
+        first.is_some_and(|it| it.broker_id == self.broker.broker_id())
+            && self.broker.state() == BrokerState::Running
+            && self.broker.staleness().is_none()
+    }
+
+    pub(crate) async fn change(&self, command: RemoteCommand) -> Result<(), RemoteError> {
+        let changed = self
+            .broker
+            .change_remote(command, self.after(COMMAND_TIMEOUT));
+        changed.await.map_err(RemoteError::Interrupted)
+    }
+
+    /// Runs a job that may block on the disk or take long.
+    pub(crate) async fn off_thread<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, RemoteError> + Send + 'static,
+    ) -> Result<T, RemoteError> {
+        let stopping = || RemoteError::Interrupted("the broker is stopping".to_owned());
+        self.broker.on_io_pool(job).await.ok_or_else(stopping)?
+    }
+
+    /// Records the result of a task's attempt, for the log and the health check.
+    pub(crate) fn conclude(&self, task: &'static str, result: Result<(), RemoteError>) {
+        let (now, mut state) = (self.broker.clock().now(), self.state.lock());
+        let State { tasks, logged, .. } = &mut *state;
+        let attempts = tasks.entry(task).or_default();
+        attempts.record(result);
+        match &attempts.problem {
+            None if logged.remove(task).is_some() => info!(task, "the bucket is in use again"),
+            Some(problem)
+                if logged
+                    .get(task)
+                    .is_none_or(|at| now.ms_since(*at) >= LOG_INTERVAL_MS) =>
+            {
+                warn!(task, problem, "cannot use the bucket");
+                logged.insert(task, now);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns the tenant that pays for the work on a topic.
+pub(crate) fn owner_of(image: &Image, topic_id: TopicId) -> Tenant {
+    Tenant::named(image.topics.get(&topic_id).map_or("", |it| &it.owner))
+}
+
+/// Returns whether the cluster was restored without claiming the bucket.
+pub(crate) fn is_drill(image: &Image) -> bool {
+    image.restored.is_some_and(|it| it.era.is_none())
+}

@@ -1,0 +1,24 @@
+//! What a broker does with the bucket: it uploads the logs that it leads (ADR 48), takes part in
+//! backup rounds, and downloads what is being restored (ADR 49). Reads for clients are in `ottla-broker`.
+//!
+//! Every task is a future that uses the broker's clock, so the simulator runs the same code.
+//!
+//! # Invariants
+//! * Only the cluster that owns the bucket writes to it.
+//! * No producer waits for the bucket.
+//! * An object is deleted only if the oldest restore point, and so every later one, can do without it.
+//!
+//! Start with [`Remote`], then `tiering.rs` and `backup.rs`.
+
+mod backup;
+mod collector;
+mod context;
+mod ownership;
+mod restore;
+mod service;
+mod source;
+mod tiering;
+
+pub use context::{BackupStatus, Peers, RemoteError};
+pub use restore::{prepare_restoration, verify};
+pub use service::{Remote, Status};

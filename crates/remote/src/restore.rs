@@ -1,0 +1,9 @@
+//! Restores a cluster or a topic from a point (ADR 49).
+
+pub(crate) mod download;
+mod metadata;
+mod records;
+pub(crate) mod topic;
+
+pub use metadata::prepare_restoration;
+pub use records::verify;

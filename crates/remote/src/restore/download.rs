@@ -1,0 +1,245 @@
+//! Fills this broker's replicas of the partitions that are being restored, and reports them.
+//!
+//! # Invariant
+//! A replica is reported only once all its records are on disk, and keeps them afterwards: a report
+//! that has timed out may still make it the leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use tracing::info;
+
+use ottla_broker::Download;
+use ottla_bucket::{Part, Point};
+use ottla_metadata::{Image, PointId, RemoteCommand};
+use ottla_types::{Offset, PartitionId};
+
+use super::{
+    records::{self, Cursor, Sink},
+    topic::OpenTransactions,
+};
+use crate::context::{Context, RemoteError, is_drill};
+
+const RETRY_MS: u64 = 200;
+const RETRY_MS_MAX: u64 = 10_000;
+
+/// The partitions to fill, by the id that they have in the point.
+type Targets = BTreeMap<PartitionId, PartitionId>;
+/// The log end offsets of the replicas that this process has filled.
+type Filled = BTreeMap<PartitionId, Offset>;
+
+pub(crate) async fn run(cx: &Context) {
+    cx.broker.wait_live().await;
+    let (mut changes, mut failures) = (cx.broker.image_changes(), 0);
+    let mut filled = Filled::new();
+    loop {
+        changes.mark_unchanged();
+        let image = cx.broker.image();
+        let Some((point, targets)) = next_targets(cx, &image, failures) else {
+            cx.conclude("restore", Ok(()));
+            filled.clear();
+            failures = 0;
+            if changes.changed().await.is_err() {
+                return;
+            }
+            // Every upload changes the metadata, and each look visits all partitions.
+            cx.sleep_ms(RETRY_MS).await;
+            continue;
+        };
+        // Until a takeover has fenced the original, that could delete the point.
+        if cx.era().is_none() && !is_drill(&image) {
+            cx.sleep_ms(RETRY_MS / 4).await;
+            continue;
+        }
+        let result = restore(cx, &image, point, targets, &mut filled).await;
+        if result.is_err() {
+            failures += 1;
+            cx.sleep_ms((failures * RETRY_MS).min(RETRY_MS_MAX)).await;
+        }
+        // The first attempt may come before the logs are open.
+        if failures != 1 {
+            cx.conclude("restore", result);
+        }
+    }
+}
+
+/// Returns one of the restores in progress. They take turns as `turn` grows, so that one which
+/// keeps failing holds up no other.
+fn next_targets(cx: &Context, image: &Image, turn: u64) -> Option<(PointId, Targets)> {
+    let mut restores = BTreeMap::<_, Targets>::new();
+    for (id, record) in image.partitions_of(cx.broker.broker_id()) {
+        if let Some(source) = &record.restoring {
+            let copy = (source.topic_id != id.topic_id).then_some(id.topic_id);
+            let original = PartitionId {
+                topic_id: source.topic_id,
+                ..id
+            };
+            restores
+                .entry((source.point, copy))
+                .or_default()
+                .insert(original, id);
+        }
+    }
+    let turn = usize::try_from(turn).ok()?.checked_rem(restores.len())?;
+    restores
+        .into_iter()
+        .nth(turn)
+        .map(|((point, _), targets)| (point, targets))
+}
+
+async fn restore(
+    cx: &Context,
+    image: &Image,
+    id: PointId,
+    mut targets: Targets,
+    filled: &mut Filled,
+) -> Result<(), RemoteError> {
+    let (mut again, mut result) = (Vec::new(), Ok(()));
+    for (original, target) in targets.clone() {
+        let Some(&end) = filled.get(&target) else {
+            continue;
+        };
+        match cx.broker.download(target, Download::Flush).await {
+            // It was rebuilt on another disk.
+            Ok(flushed) if flushed < end => continue,
+            Ok(_) => again.push(target),
+            Err(reason) => result = Err(RemoteError::Interrupted(reason)),
+        }
+        targets.remove(&original);
+    }
+    report(cx, again).await?;
+    if targets.is_empty() {
+        return result;
+    }
+    info!(
+        partitions = targets.len(),
+        time = id.time.0,
+        "downloading partitions of a restore point"
+    );
+    let point = cx.bucket.get_point(id).await?;
+    for part in &point.parts {
+        let own = part
+            .partitions
+            .iter()
+            .filter_map(|it| targets.remove_entry(&it.id));
+        let mut filler = Filler {
+            cx,
+            targets: own.collect(),
+            open: BTreeMap::new(),
+            refusals: BTreeMap::new(),
+            filled,
+        };
+        result = result.and(filler.fill(image, &point, part).await);
+    }
+    result.and(report(cx, targets.into_values().collect()).await)
+}
+
+async fn report(cx: &Context, partitions: Vec<PartitionId>) -> Result<(), RemoteError> {
+    if partitions.is_empty() {
+        return Ok(());
+    }
+    let unregistered = || RemoteError::Interrupted("the broker is not registered".to_owned());
+    let broker_epoch = cx.broker.broker_epoch().ok_or_else(unregistered)?;
+    cx.change(RemoteCommand::Downloaded {
+        broker_id: cx.broker.broker_id(),
+        broker_epoch,
+        partitions,
+    })
+    .await
+}
+
+struct Filler<'a> {
+    cx: &'a Context,
+    targets: Targets,
+    /// Only for the partitions of a topic that is restored by itself.
+    open: BTreeMap<PartitionId, OpenTransactions>,
+    /// Why the broker takes no more records of these partitions.
+    refusals: BTreeMap<PartitionId, String>,
+    filled: &'a mut Filled,
+}
+
+impl Filler<'_> {
+    async fn fill(&mut self, image: &Image, point: &Point, part: &Part) -> Result<(), RemoteError> {
+        let mut cursors = BTreeMap::new();
+        for &partition in &part.partitions {
+            let Some(&target) = self.targets.get(&partition.id) else {
+                continue;
+            };
+            let is_copy = target != partition.id;
+            let is_internal = image
+                .topic_name(target.topic_id)
+                .is_some_and(|it| image.internal_topics.contains_key(it));
+            let cursor = Cursor::new(partition, is_copy || is_internal);
+            self.open
+                .extend(is_copy.then(|| (partition.id, OpenTransactions::default())));
+            let begin = Download::Begin {
+                start: cursor.next,
+                touched: partition.touched,
+            };
+            if self.send(partition.id, begin).await.is_some() {
+                cursors.insert(partition.id, cursor);
+            }
+        }
+        let errors = records::read(&self.cx.bucket, part, &mut cursors, self).await;
+        cursors.retain(|_, it| it.is_complete());
+        let (mut committing, mut filled) = (None::<BTreeSet<i64>>, Vec::new());
+        for (id, cursor) in cursors {
+            let mut end = cursor.next;
+            if let Some(open) = self.open.remove(&id).filter(|it| !it.is_empty()) {
+                if committing.is_none() {
+                    committing = Some(super::topic::committing(&self.cx.bucket, point).await?);
+                }
+                let markers;
+                (markers, end) =
+                    open.markers(end, point.id.time, committing.get_or_insert_default());
+                self.send(id, Download::Append(markers)).await;
+            }
+            while let Some(flushed) = self.send(id, Download::Flush).await {
+                if flushed >= end {
+                    filled.push(self.targets[&id]);
+                    self.filled.insert(self.targets[&id], end);
+                    break;
+                }
+                self.cx.sleep_ms(2).await;
+            }
+        }
+        report(self.cx, filled).await?;
+        errors.into_iter().next().map_or(Ok(()), Err)?;
+        // Usually another replica was first, or this one is not open yet.
+        let image = self.cx.broker.image();
+        let is_waiting = |id: &PartitionId| {
+            image
+                .partition(self.targets[id])
+                .is_some_and(|it| it.restoring.is_some())
+        };
+        let refusal = self.refusals.iter().find(|(id, _)| is_waiting(id));
+        refusal.map_or(Ok(()), |(id, reason)| {
+            let topic = point.image.topic_name(id.topic_id).unwrap_or_default();
+            Err(RemoteError::Refused(format!(
+                "{topic}-{}: {reason}",
+                id.partition
+            )))
+        })
+    }
+
+    /// Returns the flushed offset, or `None` if the broker refuses this or has refused an earlier step.
+    async fn send(&mut self, id: PartitionId, step: Download) -> Option<Offset> {
+        if self.refusals.contains_key(&id) {
+            return None;
+        }
+        let result = self.cx.broker.download(self.targets[&id], step).await;
+        result
+            .map_err(|reason| self.refusals.insert(id, reason))
+            .ok()
+    }
+}
+
+#[async_trait::async_trait]
+impl Sink for Filler<'_> {
+    async fn accept(&mut self, id: PartitionId, batches: Bytes) -> bool {
+        if let Some(open) = self.open.get_mut(&id) {
+            open.observe(&batches);
+        }
+        self.send(id, Download::Append(batches)).await.is_some()
+    }
+}

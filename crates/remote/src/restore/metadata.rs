@@ -1,0 +1,225 @@
+//! Turns the metadata of a point into that of a new cluster.
+//!
+//! # Invariants (P-64)
+//! * Producer ids and leader epochs continue far beyond the point's, since the original went on after it.
+//! * The result depends only on the point, the configuration and [`Restored`], so a restore can resume.
+
+use std::collections::BTreeSet;
+
+use uuid::Uuid;
+
+use ottla_bucket::{Bucket, Point};
+use ottla_config::RestoreConfig;
+use ottla_metadata::{
+    BrokerRecord, ConfigResource, DirectoryEpoch, PartitionRecord, Record, Restoration,
+    RestoreSource, Restored,
+};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
+
+use crate::context::RemoteError;
+
+/// At least this many producer ids are skipped: those of a hundred controller failovers.
+const SKIPPED_PRODUCER_IDS: i64 = 1 << 43;
+/// At least this many leader epochs are skipped, which is more than a quorum recovery does.
+const SKIPPED_EPOCHS: i32 = 1_100_000;
+/// In a restored topic, this would drop all records that are not downloaded.
+pub(super) const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
+/// Chooses a point, unless a restore has `begun`, and returns the metadata to start with.
+///
+/// # Errors
+/// The bucket cannot be read, or has no such point.
+pub async fn prepare_restoration(
+    bucket: &Bucket,
+    config: &RestoreConfig,
+    begun: Option<Restored>,
+) -> Result<Restoration, RemoteError> {
+    let id = match begun {
+        Some(begun) => begun.point,
+        None => {
+            let found = bucket
+                .find_point(config.time, config.accepts_incomplete)
+                .await?;
+            let newest = bucket.find_point(config.time, true).await?;
+            if let Some(newest) = newest.filter(|it| Some(*it) > found) {
+                tracing::warn!(
+                    time = newest.time.0,
+                    "skipping newer points that are incomplete: see ottla.restore.incomplete.enable"
+                );
+            }
+            let reason = "the bucket has no restore point that fits: see `ottla backup list`";
+            found.ok_or_else(|| RemoteError::Refused(reason.to_owned()))?
+        }
+    };
+    let point = bucket.get_point(id).await?;
+    let next_era = bucket.owner().await?.map(|it| it.era + 1);
+    if config.is_takeover && next_era.is_none() {
+        let reason = "the bucket has no owners/ to take it over from: is it a complete copy?";
+        return Err(RemoteError::Refused(reason.to_owned()));
+    }
+    let random = i64::from(bucket.new_object(0).unique.as_fields().0) << 10;
+    let first_producer_id =
+        (point.image.next_producer_id.get()).saturating_add(SKIPPED_PRODUCER_IDS + random);
+    let restored = begun.unwrap_or(Restored {
+        point: id,
+        era: next_era.filter(|_| config.is_takeover),
+        first_producer_id: ProducerId(first_producer_id),
+    });
+    if !point.missing.is_empty() {
+        tracing::warn!(
+            partitions = point.missing.len(),
+            "the restore point is incomplete"
+        );
+    }
+    Ok(Restoration {
+        records: records(&point, restored, &config.broker_ids),
+        cluster_id: point.image.cluster_id.unwrap_or_default(),
+        features: point.image.features,
+        restored,
+    })
+}
+
+fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -> Vec<Record> {
+    let image = &point.image;
+    let brokers = match broker_ids.is_empty() {
+        true => Vec::from_iter(image.brokers.keys().copied()),
+        false => Vec::from_iter(broker_ids.iter().copied()),
+    };
+    let template = image.brokers.values().next();
+    let registered = brokers
+        .iter()
+        .filter_map(|&id| Some(broker(id, image.brokers.get(&id).or(template)?)));
+    let kept = image
+        .to_records()
+        .into_iter()
+        .filter_map(|record| match record {
+            Record::Partition { id, state } => Some(Record::Partition {
+                id,
+                state: partition(id, &state, &brokers, restored),
+            }),
+            Record::RetainTopic(topic) => Some(Record::RemoveTopic {
+                topic_id: topic.deletion.topic_id,
+            }),
+            Record::InternalTopic { name, mut topic } => {
+                topic
+                    .replication_factors
+                    .retain(|id, _| brokers.contains(id));
+                Some(Record::InternalTopic { name, topic })
+            }
+            Record::Config {
+                ref resource,
+                ref key,
+                ..
+            } => {
+                let is_kept = match resource {
+                    ConfigResource::Topic(_) => key != DELETE_ON_DISABLE,
+                    ConfigResource::ClusterDefault | ConfigResource::Group(_) => true,
+                    // The new disks have other paths.
+                    ConfigResource::Broker(id) => {
+                        brokers.contains(id) && key != "cordoned.log.dirs"
+                    }
+                    ConfigResource::ControllerFile | ConfigResource::BrokerFile(_) => false,
+                };
+                is_kept.then_some(record)
+            }
+            Record::Topic { .. }
+            | Record::RemoveTopic { .. }
+            | Record::Acl(_)
+            | Record::Quotas(_)
+            | Record::ScramUser(..)
+            | Record::ScramDecoyKey(_) => Some(record),
+            // These describe the old nodes, are set below, or do not occur in a snapshot.
+            Record::Cluster { .. }
+            | Record::History(_)
+            | Record::Quorum(_)
+            | Record::Broker(_)
+            | Record::Decommissioned { .. }
+            | Record::Feature { .. }
+            | Record::ProducerIds { .. }
+            | Record::Restored(_)
+            | Record::Bucket(_)
+            | Record::RemoteLog { .. }
+            | Record::RetainedPartition { .. }
+            | Record::MissedMarker(..)
+            | Record::RemoveAcl(_)
+            | Record::RemoveBroker { .. } => None,
+        });
+    let logs = point
+        .partitions()
+        .filter(|(_, it)| it.remote.end.get() > 0 || it.remote.version > 0);
+    let logs = logs.map(|(_, it)| Record::RemoteLog {
+        id: it.id,
+        log: it.remote,
+    });
+    let next = restored.first_producer_id;
+    registered
+        .chain(kept)
+        .chain(logs)
+        .chain([Record::ProducerIds { next }])
+        .collect()
+}
+
+/// Returns a broker that has not started yet.
+fn broker(broker_id: BrokerId, former: &BrokerRecord) -> Record {
+    Record::Broker(BrokerRecord {
+        broker_id,
+        epoch: BrokerEpoch::saturating(0),
+        incarnation: Uuid::nil(),
+        directory_ids: Vec::new(),
+        former_directory_ids: Vec::new(),
+        // Nothing may call the original's brokers.
+        endpoints: Vec::new(),
+        replication_address: String::new(),
+        fenced: true,
+        in_controlled_shutdown: false,
+        offline_directories: Vec::new(),
+        no_space: false,
+        directory_epoch: DirectoryEpoch::default(),
+        flags: BTreeSet::new(),
+        ..former.clone()
+    })
+}
+
+fn partition(
+    id: PartitionId,
+    former: &PartitionRecord,
+    brokers: &[BrokerId],
+    restored: Restored,
+) -> PartitionRecord {
+    let mut replicas = former.original_replicas();
+    let factor = replicas.len().min(brokers.len());
+    replicas.retain(|it| brokers.contains(it));
+    let turn =
+        id.topic_id.uuid().as_fields().1 as usize + id.partition.get().unsigned_abs() as usize;
+    for broker in brokers
+        .iter()
+        .cycle()
+        .skip(turn % brokers.len().max(1))
+        .take(brokers.len())
+    {
+        if replicas.len() < factor && !replicas.contains(broker) {
+            replicas.push(*broker);
+        }
+    }
+    let random = i32::try_from(restored.first_producer_id.get() % 99_991).unwrap_or(0);
+    PartitionRecord {
+        replicas,
+        leader_epoch: LeaderEpoch::saturating(
+            former
+                .leader_epoch
+                .get()
+                .saturating_add(SKIPPED_EPOCHS + random),
+        ),
+        restoring: Some(Box::new(RestoreSource {
+            point: restored.point,
+            topic_id: id.topic_id,
+        })),
+        imported_epoch: former.imported_epoch,
+        former_topic_id: former.former_topic_id,
+        missed_markers: former.missed_markers.clone(),
+        replicas_pinned: former.replicas_pinned,
+        managed: former.managed,
+        wanted_replicas: former.wanted_replicas,
+        ..PartitionRecord::default()
+    }
+}

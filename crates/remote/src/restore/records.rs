@@ -1,0 +1,223 @@
+//! Reads the records of a point's partitions, in offset order and with each shared object once.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+
+use ottla_bucket::{Bucket, BucketError, Chunk, DataRef, Part, PartitionPoint, Point, names};
+use ottla_records::batches;
+use ottla_types::{Offset, PartitionId};
+
+/// The objects that are downloaded at a time.
+const DOWNLOADS_MAX: usize = 4;
+
+#[async_trait::async_trait]
+pub(super) trait Sink: Send {
+    /// Takes the next batches of a partition. Returns false to get no more of it.
+    async fn accept(&mut self, id: PartitionId, batches: Bytes) -> bool;
+
+    /// Whether to read on after an error, to find all others too.
+    fn wants_all_errors(&self) -> bool {
+        false
+    }
+}
+
+/// The progress in one partition.
+#[derive(Clone, Copy)]
+pub(super) struct Cursor {
+    pub(super) partition: PartitionPoint,
+    /// The next offset to read. The partition is complete once this is its end.
+    pub(super) next: Offset,
+    is_dropped: bool,
+}
+
+impl Cursor {
+    /// Without `history`, it reads only what comes after the remote log.
+    pub(super) fn new(partition: PartitionPoint, history: bool) -> Cursor {
+        let next = if history {
+            partition.remote.start
+        } else {
+            partition.remote.end
+        };
+        Cursor {
+            partition,
+            next,
+            is_dropped: false,
+        }
+    }
+
+    /// Passes on the batches of a chunk that continue the partition, up to `end`.
+    async fn feed(&mut self, (chunk, bytes): (Chunk, Bytes), end: Offset, sink: &mut dyn Sink) {
+        if self.is_dropped || chunk.start > self.next {
+            return;
+        }
+        let (mut skipped, mut taken) = (0, 0);
+        for (header, batch) in batches(&bytes).map_while(Result::ok) {
+            if header.next_offset() <= self.next {
+                skipped += batch.len();
+            } else if header.next_offset() <= end {
+                (self.next, taken) = (header.next_offset(), taken + batch.len());
+            }
+        }
+        self.is_dropped = taken > 0
+            && !sink
+                .accept(chunk.partition, bytes.slice(skipped..skipped + taken))
+                .await;
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.next == self.partition.end && !self.is_dropped
+    }
+}
+
+/// Advances the cursors, which must be of `part`, as far as possible. Returns what stopped any of them.
+pub(super) async fn read(
+    bucket: &Bucket,
+    part: &Part,
+    cursors: &mut BTreeMap<PartitionId, Cursor>,
+    sink: &mut dyn Sink,
+) -> Vec<BucketError> {
+    let mut errors = Vec::new();
+    for cursor in cursors.values_mut() {
+        if let Err(error) = read_history(bucket, cursor, sink, &mut errors).await {
+            errors.push(error);
+        }
+    }
+    let wanted = cursors.clone();
+    let first = wanted
+        .values()
+        .filter(|it| it.next < it.partition.end)
+        .map(|it| it.partition.first_tail)
+        .min();
+    let download = |at: usize| {
+        let (wanted, data) = (&wanted, part.tails[at]);
+        let is_wanted = move |chunk: &Chunk| {
+            wanted
+                .get(&chunk.partition)
+                .is_some_and(|it| at >= it.partition.first_tail && chunk.end > it.next)
+        };
+        download(bucket, names::tail(data.id), data, is_wanted)
+    };
+    let downloads = Vec::from_iter((first.unwrap_or(usize::MAX)..part.tails.len()).map(download));
+    let mut objects = stream::iter(downloads).buffered(DOWNLOADS_MAX);
+    while let Some(object) = objects.next().await {
+        for chunk in object
+            .map_err(|error| errors.push(error))
+            .unwrap_or_default()
+        {
+            if let Some(cursor) = cursors.get_mut(&chunk.0.partition) {
+                cursor.feed(chunk, cursor.partition.end, sink).await;
+            }
+        }
+    }
+    let stopped = cursors
+        .values()
+        .find(|it| !it.is_complete() && !it.is_dropped);
+    if let Some(Cursor {
+        next, partition, ..
+    }) = stopped.filter(|_| errors.is_empty())
+    {
+        errors.push(BucketError::Missing(format!(
+            "offset {next} of {}",
+            names::log(partition.id)
+        )));
+    }
+    errors
+}
+
+async fn read_history(
+    bucket: &Bucket,
+    cursor: &mut Cursor,
+    sink: &mut dyn Sink,
+    errors: &mut Vec<BucketError>,
+) -> Result<(), BucketError> {
+    let (PartitionPoint { id, remote, .. }, start) = (cursor.partition, cursor.next);
+    if start >= remote.end {
+        return Ok(());
+    }
+    let segments = bucket
+        .get_segments(id, &bucket.get_manifest(id, &remote).await?)
+        .await?;
+    let downloads = segments
+        .into_iter()
+        .filter(|it| it.end > start)
+        .map(|segment| async move {
+            let is_wanted = |chunk: &Chunk| chunk.end > start && chunk.start < segment.end;
+            (
+                segment.end,
+                download(
+                    bucket,
+                    names::segment(id, segment.data.id),
+                    segment.data,
+                    is_wanted,
+                )
+                .await,
+            )
+        });
+    let mut objects = stream::iter(Vec::from_iter(downloads)).buffered(DOWNLOADS_MAX);
+    while let Some((end, object)) = objects.next().await.filter(|_| !cursor.is_dropped) {
+        match object {
+            Ok(chunks) => {
+                for chunk in chunks {
+                    cursor.feed(chunk, end, sink).await;
+                }
+            }
+            Err(error) if sink.wants_all_errors() => errors.push(error),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Downloads the wanted chunks of an object with one request.
+async fn download(
+    bucket: &Bucket,
+    name: String,
+    data: DataRef,
+    is_wanted: impl Fn(&Chunk) -> bool,
+) -> Result<Vec<(Chunk, Bytes)>, BucketError> {
+    let chunks = bucket.get_index(&name, data).await?.chunks;
+    let span = chunks
+        .iter()
+        .position(&is_wanted)
+        .zip(chunks.iter().rposition(&is_wanted));
+    let Some((first, last)) = span else {
+        return Ok(Vec::new());
+    };
+    let bytes = bucket.get_chunks(&name, &chunks[first..=last]).await?;
+    Ok(chunks[first..]
+        .iter()
+        .copied()
+        .zip(bytes)
+        .filter(|(chunk, _)| is_wanted(chunk))
+        .collect())
+}
+
+/// Downloads and checks all records of a point. Returns their size in bytes, and every error.
+pub async fn verify(bucket: &Bucket, point: &Point) -> (u64, Vec<BucketError>) {
+    struct Counter(u64);
+
+    #[async_trait::async_trait]
+    impl Sink for Counter {
+        async fn accept(&mut self, _: PartitionId, batches: Bytes) -> bool {
+            self.0 += batches.len() as u64;
+            true
+        }
+
+        fn wants_all_errors(&self) -> bool {
+            true
+        }
+    }
+
+    let (mut counter, mut errors) = (Counter(0), Vec::new());
+    for part in &point.parts {
+        let mut cursors = part
+            .partitions
+            .iter()
+            .map(|it| (it.id, Cursor::new(*it, true)))
+            .collect();
+        errors.extend(read(bucket, part, &mut cursors, &mut counter).await);
+    }
+    (counter.0, errors)
+}

@@ -1,0 +1,204 @@
+//! Restores one topic under a new name. No coordinator knows its open transactions, so the download
+//! ends them as the point's coordinators would have.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use bytes::{Bytes, BytesMut};
+
+use ottla_bucket::{Bucket, BucketError, Point};
+use ottla_coordinator::transaction::{TxnRecord, TxnState};
+use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
+use ottla_metadata::{
+    Command, ConfigResource, CreateTopic, Outcome, PointId, RemoteCommand, RestoreSource,
+};
+use ottla_records::{batches, decode_records, end_transaction_marker, stamp};
+use ottla_types::{
+    LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, WallClockMs,
+};
+
+use super::{
+    metadata::DELETE_ON_DISABLE,
+    records::{self, Cursor, Sink},
+};
+use crate::context::{Context, RemoteError, is_drill};
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+const DECODED_BYTES_MAX: usize = 64 << 20;
+
+/// Creates the topic `target`, whose replicas then download `source` as of `time`.
+pub(crate) async fn begin(
+    cx: &Context,
+    source: &str,
+    target: &str,
+    time: Option<WallClockMs>,
+) -> Result<PointId, RemoteError> {
+    let refused = |reason: &dyn ToString| RemoteError::Refused(reason.to_string());
+    if cx.era().is_none() && !is_drill(&cx.broker.image()) {
+        return Err(refused(&"the bucket is not this cluster's"));
+    }
+    let id = cx.bucket.find_point(time, false).await?;
+    let id = id.ok_or_else(|| {
+        refused(&"the bucket has no restore point that fits: see `ottla backup list`")
+    })?;
+    let image = cx.bucket.get_point(id).await?.image;
+    let lacks = || {
+        refused(&format!(
+            "the restore point has no topic {source}: choose an earlier time"
+        ))
+    };
+    let topic = image.topic(source).ok_or_else(lacks)?;
+    let mut configs = image
+        .configs_of(&ConfigResource::Topic(source.to_owned()))
+        .cloned()
+        .unwrap_or_default();
+    configs.remove(DELETE_ON_DISABLE);
+    let factor = topic
+        .partitions
+        .values()
+        .map(|it| it.replication_factor())
+        .max();
+    let factor = factor.min(Some(cx.broker.image().live_brokers().count()));
+    let unique = cx.bucket.new_object(0).unique;
+    let command = RemoteCommand::RestoreTopic {
+        source: RestoreSource {
+            point: id,
+            topic_id: topic.topic_id,
+        },
+        last_epoch: topic
+            .partitions
+            .values()
+            .map(|it| it.leader_epoch)
+            .max()
+            .unwrap_or_default(),
+        topic: CreateTopic {
+            name: target.to_owned(),
+            topic_id: TopicId::new(unique).ok_or_else(|| refused(&"no topic id"))?,
+            partitions: topic.partitions.len().try_into().ok(),
+            replication_factor: factor.and_then(|it| it.try_into().ok()),
+            assignments: BTreeMap::new(),
+            configs,
+            seed: unique.as_u64_pair().0,
+            owner: topic.owner.clone(),
+        },
+    };
+    let executed = cx
+        .broker
+        .execute(Command::Remote(command), cx.after(COMMAND_TIMEOUT))
+        .await;
+    match executed
+        .map_err(|error| RemoteError::Interrupted(error.to_string()))?
+        .1
+    {
+        Outcome::CreatedTopics(mut results) => results
+            .remove(0)
+            .map(|_| id)
+            .map_err(|error| refused(&error)),
+        Outcome::Refused(error) => Err(refused(&error)),
+        other => Err(refused(&format!("unexpected outcome {other:?}"))),
+    }
+}
+
+/// The transactions of one partition that have no marker yet.
+#[derive(Default)]
+pub(super) struct OpenTransactions {
+    epochs: BTreeMap<i64, i16>,
+    last_leader_epoch: LeaderEpoch,
+}
+
+impl OpenTransactions {
+    pub(super) fn observe(&mut self, records: &[u8]) {
+        for (header, _) in batches(records).map_while(Result::ok) {
+            self.last_leader_epoch = header.leader_epoch().unwrap_or(self.last_leader_epoch);
+            if header.attributes.is_control() {
+                self.epochs.remove(&header.producer_id);
+            } else if header.attributes.is_transactional() {
+                self.epochs
+                    .insert(header.producer_id, header.producer_epoch);
+            }
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.epochs.is_empty()
+    }
+
+    /// Returns the markers that end them from offset `next` on, the same on every replica, and their end.
+    pub(super) fn markers(
+        self,
+        mut next: Offset,
+        time: WallClockMs,
+        committing: &BTreeSet<i64>,
+    ) -> (Bytes, Offset) {
+        let mut all = BytesMut::new();
+        for (id, epoch) in self.epochs {
+            let (epoch, commit) = (ProducerEpoch::saturating(epoch), committing.contains(&id));
+            let mut marker = end_transaction_marker(time.0, ProducerId(id), epoch, commit, 0);
+            stamp(&mut marker, next, self.last_leader_epoch);
+            all.extend_from_slice(&marker);
+            next = next.next();
+        }
+        (all.freeze(), next)
+    }
+}
+
+/// Returns the producers whose commit was decided at the point, but whose markers were not all written.
+pub(super) async fn committing(
+    bucket: &Bucket,
+    point: &Point,
+) -> Result<BTreeSet<i64>, BucketError> {
+    /// The producer ids by transactional id, and whether a batch could not be decoded.
+    #[derive(Default)]
+    struct Decisions(BTreeMap<String, i64>, bool);
+
+    #[async_trait::async_trait]
+    impl Sink for Decisions {
+        async fn accept(&mut self, _: PartitionId, records: Bytes) -> bool {
+            for (_, batch) in batches(&records).map_while(Result::ok) {
+                let decoded =
+                    decode_records(batch, DECODED_BYTES_MAX).inspect_err(|_| self.1 = true);
+                for record in decoded.unwrap_or_default() {
+                    let decoded =
+                        TxnRecord::decode(&record.key.unwrap_or_default(), record.value.as_deref());
+                    let Ok(Some(TxnRecord {
+                        transactional_id,
+                        value,
+                    })) = decoded
+                    else {
+                        continue;
+                    };
+                    match value.filter(|it| it.state == TxnState::PrepareCommit) {
+                        Some(txn) => self.0.insert(transactional_id, txn.producer.id.get()),
+                        None => self.0.remove(&transactional_id),
+                    };
+                }
+            }
+            true
+        }
+    }
+
+    let (topic_id, mut decisions) = (
+        point.image.topic_ids.get(TRANSACTIONS_TOPIC),
+        Decisions::default(),
+    );
+    for part in &point.parts {
+        let own = part
+            .partitions
+            .iter()
+            .filter(|it| Some(&it.id.topic_id) == topic_id);
+        let mut cursors = own.map(|it| (it.id, Cursor::new(*it, true))).collect();
+        records::read(bucket, part, &mut cursors, &mut decisions)
+            .await
+            .pop()
+            .map_or(Ok(()), Err)?;
+    }
+    match decisions {
+        Decisions(_, true) => Err(BucketError::corrupt(
+            TRANSACTIONS_TOPIC,
+            "a batch cannot be decoded",
+        )),
+        Decisions(producers, false) => Ok(producers.into_values().collect()),
+    }
+}

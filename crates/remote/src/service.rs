@@ -1,0 +1,170 @@
+//! The entry points: the tasks to run, the calls of other brokers, and the state for operators.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{FutureExt as _, future::BoxFuture};
+
+use ottla_broker::BrokerHandle;
+use ottla_bucket::Bucket;
+use ottla_budget::Usage;
+use ottla_config::ServerConfig;
+use ottla_metadata::{PointId, codec};
+use ottla_types::WallClockMs;
+
+use crate::{
+    backup::{self, member::Member},
+    collector,
+    context::{BackupStatus, Context, Peers, RemoteError, is_drill},
+    ownership, restore,
+    source::remote_log,
+    tiering::Tiering,
+};
+
+struct Inner {
+    cx: Context,
+    member: Member,
+    tiering: Tiering,
+}
+
+/// A cheap handle to one broker's use of the bucket.
+#[derive(Clone)]
+pub struct Remote(Arc<Inner>);
+
+/// The sums are over the partitions that this broker leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// What keeps this broker from using the bucket; empty if it is known to work.
+    pub problems: Vec<String>,
+    /// Whether the cluster was restored without claiming the bucket, and so writes nothing.
+    pub is_drill: bool,
+    /// `None` if backups are off.
+    pub backup: Option<BackupStatus>,
+    pub size_bytes: u64,
+    pub segments: u64,
+    /// The committed records that are to be uploaded in segments.
+    pub copy_lag_records: u64,
+}
+
+impl Remote {
+    /// Returns `None` if `server` names no bucket. Nothing happens until [`Remote::tasks`] run.
+    pub fn new(
+        broker: BrokerHandle,
+        bucket: Bucket,
+        server: Arc<ServerConfig>,
+        peers: Box<dyn Peers>,
+    ) -> Option<Remote> {
+        let config = server.remote.clone()?;
+        let cx = Context {
+            broker,
+            bucket,
+            server,
+            config,
+            peers,
+            state: Default::default(),
+        };
+        Some(Remote(Arc::new(Inner {
+            cx,
+            member: Member::default(),
+            tiering: Tiering::new(),
+        })))
+    }
+
+    /// Returns the futures to run for as long as the broker does. They can be dropped at any time.
+    pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        let [a, b, c, d, e] = std::array::from_fn(|_| Arc::clone(&self.0));
+        vec![
+            async move { ownership::run(&a.cx).await }.boxed(),
+            async move { b.tiering.run(&b.cx).await }.boxed(),
+            async move { backup::run(&c.cx, &c.member).await }.boxed(),
+            async move { collector::run(&d.cx).await }.boxed(),
+            async move { restore::download::run(&e.cx).await }.boxed(),
+        ]
+    }
+
+    /// Serves a call that another broker made through [`Peers::call`]. `None` if it is malformed.
+    pub async fn serve(self, call: Bytes) -> Option<Bytes> {
+        let reply = self
+            .0
+            .member
+            .serve(&self.0.cx, codec::decode(&call).ok()?)
+            .await;
+        Some(codec::encode(&reply).into())
+    }
+
+    /// Creates the topic `target` from `source` in the newest complete point up to `time`, and returns
+    /// that point. Each partition has no leader until its records are downloaded.
+    ///
+    /// # Errors
+    /// There is no such point or topic, `target` cannot be created, or the bucket cannot be read.
+    pub async fn restore_topic(
+        &self,
+        source: &str,
+        target: &str,
+        time: Option<WallClockMs>,
+    ) -> Result<PointId, RemoteError> {
+        restore::topic::begin(&self.0.cx, source, target, time).await
+    }
+
+    /// Like [`Remote::status`], but leaves the sums at zero, and so visits no partition.
+    pub fn brief_status(&self) -> Status {
+        let (cx, image) = (&self.0.cx, self.0.cx.broker.image());
+        let (era, state) = (cx.era(), cx.state.lock());
+        let problems = (state.tasks.iter())
+            .filter_map(|(task, it)| Some(format!("{task}: {}", it.problem.as_ref()?)));
+        let is_drill = is_drill(&image) || !cx.config.is_writable;
+        let mut status = Status {
+            problems: problems.collect(),
+            backup: cx
+                .config
+                .backup_interval_ms
+                .filter(|_| !is_drill)
+                .map(|_| state.backup),
+            is_drill,
+            ..Status::default()
+        };
+        if status.problems.is_empty() && era.is_none() && !is_drill {
+            status
+                .problems
+                .push("ownership: not checked yet".to_owned());
+        }
+        status
+    }
+
+    /// Returns the age of the newest complete restore point, if this broker knows of one.
+    pub fn backup_age(&self) -> Option<Duration> {
+        let newest = self.0.cx.state.lock().backup.newest?;
+        let age_ms = self.0.cx.broker.time().timestamp.0.saturating_sub(newest.0);
+        Some(Duration::from_millis(age_ms.try_into().unwrap_or(0)))
+    }
+
+    /// Visits all local partitions, without I/O.
+    pub fn status(&self) -> Status {
+        let (cx, image) = (&self.0.cx, self.0.cx.broker.image());
+        let mut status = self.brief_status();
+        for log in cx
+            .broker
+            .led_logs(|_| true)
+            .iter()
+            .filter(|it| it.remote.is_some())
+        {
+            let remote = remote_log(log);
+            status.size_bytes += remote.size_bytes;
+            status.segments += remote.segments;
+            if cx.broker.topic_settings(&image, &log.topic).is_uploaded {
+                status.copy_lag_records +=
+                    log.high_watermark.since(remote.end).max(0).unsigned_abs();
+            }
+        }
+        status
+    }
+
+    pub fn bucket(&self) -> &Bucket {
+        &self.0.cx.bucket
+    }
+
+    /// Returns the use of the downloads and uploads that tenants share.
+    pub fn usage(&self) -> [Usage; 2] {
+        [self.0.cx.bucket.usage(), self.0.tiering.uploads.usage()]
+    }
+}

@@ -1,0 +1,294 @@
+//! Keeps the remote logs of the partitions that this broker leads up to date (ADR 48).
+//!
+//! # Invariant
+//! At most one job per partition runs, and it commits before the next one begins.
+
+mod compaction;
+mod edit;
+mod retention;
+
+use std::{collections::BTreeMap, pin::pin, time::Duration};
+
+use futures::{
+    StreamExt as _,
+    future::{Either, select},
+    stream::FuturesUnordered,
+};
+
+use ottla_broker::{LedLog, TopicSettings};
+use ottla_bucket::{CHUNK_BYTES, OBJECT_BYTES, names};
+use ottla_budget::{Budget, Lease};
+use ottla_metadata::{RemoteCommand, RemoteLog};
+use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
+
+use crate::{
+    context::{Attempts, Context, RemoteError, owner_of},
+    source::{bytes_in, may_miss_tombstones, remote_log},
+};
+use edit::{Edit, may_be_forgotten};
+
+/// Each holds a segment in memory.
+const UPLOADS_MAX: usize = 4;
+/// After this many backup intervals, a chunk's worth of records becomes a segment, which ends its tail.
+const TAIL_INTERVALS_MAX: u64 = 300;
+
+/// What is remembered of a partition between its jobs.
+#[derive(Clone, Default)]
+struct Progress {
+    leader_epoch: LeaderEpoch,
+    is_running: bool,
+    /// The size of the local log when `pending_bytes` was measured.
+    measured_at: Option<u64>,
+    /// The stable records that are not in a segment.
+    pending_bytes: u64,
+    uploaded_at: MonotonicMs,
+    maintained_at: Option<MonotonicMs>,
+    uploads: Attempts,
+    maintenance: Attempts,
+}
+
+pub(crate) struct Tiering {
+    pub(crate) uploads: Budget,
+    /// One pass at a time, because each has a key map.
+    compacting: tokio::sync::Mutex<()>,
+}
+
+impl Tiering {
+    pub(crate) fn new() -> Tiering {
+        Tiering {
+            uploads: Budget::new("remote_uploads", UPLOADS_MAX),
+            compacting: Default::default(),
+        }
+    }
+
+    pub(crate) async fn run(&self, cx: &Context) {
+        let mut all = BTreeMap::<PartitionId, Progress>::new();
+        let mut jobs = FuturesUnordered::new();
+        loop {
+            let (image, now) = (cx.broker.image(), cx.broker.clock().now());
+            let mut logs = cx.broker.led_logs(|_| true);
+            logs.retain(|log| log.remote.is_some());
+            all.retain(|id, it| {
+                it.is_running || logs.binary_search_by_key(id, |log| log.id).is_ok()
+            });
+            let mut starts = Vec::new();
+            for log in logs {
+                let settings = cx.broker.topic_settings(&image, &log.topic);
+                starts.extend(
+                    retention::local_start(&log, &settings)
+                        .map(|it| (log.id, log.leader_epoch, it)),
+                );
+                let fresh = || Progress {
+                    leader_epoch: log.leader_epoch,
+                    uploaded_at: now,
+                    ..Progress::default()
+                };
+                let progress = all.entry(log.id).or_insert_with(fresh);
+                if progress.leader_epoch != log.leader_epoch && !progress.is_running {
+                    *progress = fresh();
+                }
+                if remote_log(&log).manifest.is_none() && !may_be_forgotten(&log) {
+                    progress.maintenance = Attempts::default();
+                }
+                if !progress.is_running && progress.has_work(cx, &log, &settings) {
+                    jobs.push(self.work(cx, log.id, progress.clone()));
+                    progress.is_running = true;
+                }
+            }
+            let attempts = all.values().flat_map(|it| [&it.uploads, &it.maintenance]);
+            let problem = attempts.filter_map(|it| it.problem.clone()).next();
+            cx.conclude(
+                "upload",
+                problem.map(RemoteError::Refused).map_or(Ok(()), Err),
+            );
+            let mut tick = pin!(async {
+                let trimmed = match starts.is_empty() {
+                    true => Ok(()),
+                    false => cx.change(RemoteCommand::Trim(starts)).await,
+                };
+                cx.conclude("retention", trimmed);
+                cx.broker
+                    .clock()
+                    .sleep(Duration::from_millis(cx.config.task_interval_ms))
+                    .await;
+            });
+            loop {
+                match select(jobs.next(), tick.as_mut()).await {
+                    Either::Left((Some(done), _)) => all.extend([done]),
+                    Either::Left((None, _)) => break tick.await,
+                    Either::Right(_) => break,
+                }
+            }
+        }
+    }
+
+    async fn work(
+        &self,
+        cx: &Context,
+        id: PartitionId,
+        mut progress: Progress,
+    ) -> (PartitionId, Progress) {
+        if current(cx, id).is_ok_and(|(log, _)| progress.needs_maintenance(cx, &log)) {
+            let result = self.maintain(cx, id).await;
+            // An interrupted pass is repeated at once, but only once.
+            let repeats = matches!(result, Err(RemoteError::Interrupted(_)))
+                && progress.maintenance.is_clean();
+            progress.maintained_at = (!repeats).then(|| cx.broker.clock().now());
+            progress.maintenance.record(result);
+        }
+        let uploads = async {
+            while self.upload(cx, id, &mut progress).await? {}
+            Ok(())
+        };
+        let result = uploads.await;
+        progress.uploads.record(result);
+        (id, progress)
+    }
+
+    async fn slot(&self, cx: &Context, id: PartitionId) -> Lease {
+        let tenant = owner_of(&cx.broker.image(), id.topic_id);
+        self.uploads.acquire(&tenant, 1).await
+    }
+
+    /// Applies retention and compaction.
+    async fn maintain(&self, cx: &Context, id: PartitionId) -> Result<(), RemoteError> {
+        let slot = self.slot(cx, id).await;
+        let ((log, settings), era) = (current(cx, id)?, cx.era());
+        if let Some(era) = era {
+            // This replaces a manifest that is lost or outdated.
+            Edit::begin(cx, era, &log).await?;
+        }
+        retention::expire(cx, &log, &settings).await?;
+        let Some(era) = era else { return Ok(()) };
+        let (log, _) = current(cx, id)?;
+        let mut edit = Edit::begin(cx, era, &log).await?;
+        edit.drop_expired().await?;
+        if let Some(pass) = compaction::plan(cx, &edit, &settings).await? {
+            drop(slot);
+            let _turn = self.compacting.lock().await;
+            pass.run(cx, &mut edit).await?;
+        }
+        edit.commit().await
+    }
+
+    /// Uploads at most one segment. Returns whether there may be another.
+    async fn upload(
+        &self,
+        cx: &Context,
+        id: PartitionId,
+        progress: &mut Progress,
+    ) -> Result<bool, RemoteError> {
+        let _slot = self.slot(cx, id).await;
+        let (log, settings) = current(cx, id)?;
+        let remote = remote_log(&log);
+        if is_needless(&log, &settings) {
+            let (start, now) = (remote.start, cx.broker.time().timestamp);
+            let version = names::next_number(remote.version, cx.era().unwrap_or(0), now);
+            let log = RemoteLog {
+                start,
+                end: start,
+                version,
+                leader_epoch: log.leader_epoch,
+                ..RemoteLog::default()
+            };
+            let replaces = remote.version;
+            return cx
+                .change(RemoteCommand::Commit { id, replaces, log })
+                .await
+                .map(|()| false);
+        }
+        let Some(era) = cx.era() else {
+            return Ok(false);
+        };
+        if needs_repair(&log) {
+            let mut edit = Edit::begin(cx, era, &log).await?;
+            edit.drop_foreign().await?;
+            return edit.commit().await.map(|()| true);
+        }
+        let pending = remote.end.max(log.local_start)..log.last_stable_offset;
+        if !settings.is_uploaded || pending.is_empty() {
+            return Ok(false);
+        }
+        progress.measured_at = Some(log.reader.size_bytes());
+        progress.pending_bytes = bytes_in(cx, &log, pending.clone()).await?;
+        let closed = log.reader.closed_offset().min(pending.end);
+        let end = match progress.has_enough(cx) {
+            true if closed <= pending.start || progress.pending_bytes < OBJECT_BYTES as u64 => {
+                pending.end
+            }
+            _ if closed <= pending.start => return Ok(false),
+            _ => closed,
+        };
+        let mut edit = Edit::begin(cx, era, &log).await?;
+        let was_full = edit.append(pending.start..end).await?;
+        edit.commit().await?;
+        (progress.measured_at, progress.uploaded_at) = (None, cx.broker.clock().now());
+        // Maintenance must get its turn even if the uploads never catch up.
+        Ok(was_full && !progress.needs_maintenance(cx, &log))
+    }
+}
+
+impl Progress {
+    /// Decides without I/O whether a job may find something to do.
+    fn has_work(&self, cx: &Context, log: &LedLog, settings: &TopicSettings) -> bool {
+        let from = remote_log(log).end.max(log.local_start);
+        let has_grown = || {
+            self.measured_at
+                .is_none_or(|it| it.abs_diff(log.reader.size_bytes()) >= CHUNK_BYTES as u64)
+        };
+        let may_upload = settings.is_uploaded
+            && from < log.last_stable_offset
+            && (from < log.reader.closed_offset() || has_grown() || self.has_enough(cx));
+        self.needs_maintenance(cx, log)
+            || !self.uploads.is_clean()
+            || is_needless(log, settings)
+            || (cx.era().is_some() && (may_upload || needs_repair(log)))
+    }
+
+    fn has_enough(&self, cx: &Context) -> bool {
+        let age_ms = cx.broker.clock().now().ms_since(self.uploaded_at);
+        let is_old =
+            (cx.config.backup_interval_ms).is_some_and(|ms| age_ms / TAIL_INTERVALS_MAX >= ms);
+        self.pending_bytes >= if is_old { CHUNK_BYTES } else { OBJECT_BYTES } as u64
+    }
+
+    fn needs_maintenance(&self, cx: &Context, log: &LedLog) -> bool {
+        let interval_ms = cx.server.storage.log_retention_check_interval_ms;
+        let has_history = remote_log(log).manifest.is_some()
+            || ((self.maintained_at.is_none() || !self.maintenance.is_clean())
+                && cx.era().is_some()
+                && may_be_forgotten(log));
+        has_history
+            && log.remote.is_some_and(|it| it.is_verified)
+            && (self.maintained_at)
+                .is_none_or(|at| cx.broker.clock().now().ms_since(at) >= interval_ms)
+    }
+}
+
+fn current(
+    cx: &Context,
+    id: PartitionId,
+) -> Result<(LedLog, std::sync::Arc<TopicSettings>), RemoteError> {
+    let log = cx.broker.led_log(id).filter(|log| log.remote.is_some());
+    let log = log.ok_or_else(|| RemoteError::Interrupted("the leadership has ended".to_owned()))?;
+    let settings = cx.broker.topic_settings(&cx.broker.image(), &log.topic);
+    Ok((log, settings))
+}
+
+/// Returns whether nothing is to be uploaded any more, and the brokers have all records.
+fn is_needless(log: &LedLog, settings: &TopicSettings) -> bool {
+    let remote = remote_log(log);
+    let is_paused = settings.config.remote_storage_enable && remote.start < remote.end;
+    !settings.is_uploaded
+        && !is_paused
+        && remote.manifest.is_some()
+        && remote.start >= log.local_start
+}
+
+/// Returns whether the bucket may hold records that do not belong before the local ones.
+fn needs_repair(log: &LedLog) -> bool {
+    let remote = remote_log(log);
+    let is_verified = log.remote.is_none_or(|it| it.is_verified);
+    let is_ahead = remote.end > log.log_end_offset.max(remote.start);
+    !is_verified || is_ahead || may_miss_tombstones(log)
+}

@@ -1,0 +1,271 @@
+//! Compacts a remote log: downloads it, filters it by the local cleaner's rules, and uploads what changed.
+//!
+//! # Invariant
+//! All replaced segments are swapped in one commit, so no version has lost a tombstone but kept a value.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use bytes::Bytes;
+use tracing::info;
+
+use ottla_broker::TopicSettings;
+use ottla_bucket::{Aborted, BucketError, Chunk, DataWriter, OBJECT_BYTES, Segment, names};
+use ottla_config::CleanerConfig;
+use ottla_records::{BatchError, batches};
+use ottla_storage::{AbortedTransaction, CompactionConfig, Compactor};
+use ottla_types::{Offset, PartitionId, WallClockMs};
+
+use super::edit::Edit;
+use crate::context::{Context, RemoteError};
+
+/// An unchanged segment of this size is not merged with its neighbors.
+const KEPT_BYTES_MIN: u64 = OBJECT_BYTES as u64 / 4;
+/// The chunks that one request downloads.
+const CHUNKS_PER_REQUEST: usize = 8;
+
+pub(super) struct Pass {
+    id: PartitionId,
+    config: CompactionConfig,
+    start: Offset,
+    dirty: Range<Offset>,
+    /// Those that begin below the end of `dirty`.
+    segments: Vec<Segment>,
+    /// The most time that a merged segment may span, so that retention can still delete it.
+    span_ms_max: u64,
+}
+
+/// Returns a pass if the dirty ratio, the maximum lag or an expired tombstone calls for one.
+pub(super) async fn plan(
+    cx: &Context,
+    edit: &Edit<'_>,
+    settings: &TopicSettings,
+) -> Result<Option<Pass>, RemoteError> {
+    let (log, limits, time) = (edit.base, &settings.log, cx.broker.time().bounds);
+    let has_expired = edit
+        .manifest
+        .next_horizon
+        .is_some_and(|it| it <= time.earliest);
+    let clean = log.clean.max(log.start);
+    let config = limits.compaction.filter(|_| cleaner(cx).threads > 0);
+    let Some(config) = config.filter(|_| clean < log.end || has_expired) else {
+        return Ok(None);
+    };
+    let age_ms = |now: WallClockMs, segment: &Segment, timestamp: i64| {
+        u64::try_from(now.0.saturating_sub(timestamp.min(segment.uploaded.0))).unwrap_or(0)
+    };
+    let mut segments = cx
+        .bucket
+        .get_segments(edit.local.id, &edit.manifest)
+        .await?;
+    let is_cleanable = |it: &&Segment| {
+        it.end <= clean || age_ms(time.earliest, it, it.newest_time()) >= config.min_lag_ms
+    };
+    segments.truncate(segments.iter().take_while(is_cleanable).count());
+    let dirty = &segments[segments.partition_point(|it| it.end <= clean)..];
+    let size = |list: &[Segment]| {
+        list.iter()
+            .map(|it| it.data.batch_bytes as f64)
+            .sum::<f64>()
+    };
+    let is_overdue = |it: &Segment| {
+        config
+            .max_lag_ms
+            .is_some_and(|lag| age_ms(time.latest, it, it.first_timestamp) > lag)
+    };
+    let is_dirty =
+        size(dirty) > config.min_dirty_ratio * size(&segments) || dirty.iter().any(is_overdue);
+    let end = dirty.last().filter(|_| is_dirty).map_or(clean, |it| it.end);
+    segments.retain(|it| it.start < end);
+    let retention_ms = limits.retention_ms.filter(|_| limits.cleanup_delete);
+    Ok(
+        ((is_dirty || has_expired) && !segments.is_empty()).then_some(Pass {
+            id: edit.local.id,
+            config,
+            start: log.start,
+            dirty: clean..end,
+            segments,
+            span_ms_max: retention_ms.map_or(u64::MAX, |ms| ms.min(limits.segment_ms)),
+        }),
+    )
+}
+
+fn cleaner(cx: &Context) -> CleanerConfig {
+    CleanerConfig::resolve(None, None, &cx.server)
+}
+
+/// The segment that is being written.
+#[derive(Default)]
+struct Output {
+    writer: DataWriter,
+    aborted: BTreeSet<Aborted>,
+    /// The first and the last input.
+    inputs: Option<(Segment, Segment)>,
+}
+
+impl Pass {
+    pub(super) async fn run(self, cx: &Context, edit: &mut Edit<'_>) -> Result<(), RemoteError> {
+        let (version, mut compactor) = (edit.manifest.log.version, self.map(cx).await?);
+        let (end, mut output, mut written) = (compactor.end(), Output::default(), Vec::new());
+        let mut replaced = self.segments[0].start..self.segments[0].start;
+        for &segment in self.segments.iter().take_while(|it| it.start < end) {
+            let (chunks, aborted) = self.index(cx, segment).await?;
+            let (mut pieces, mut is_changed) = (Vec::new(), false);
+            for part in chunks.chunks(CHUNKS_PER_REQUEST) {
+                for input in cx.bucket.get_chunks(&self.name(segment), part).await? {
+                    let (offsets, batches) = (self.start..segment.end, input.clone());
+                    let piece;
+                    (compactor, piece) = self
+                        .step(cx, segment, compactor, move |it| {
+                            filter(it, &batches, offsets)
+                        })
+                        .await?;
+                    is_changed |= piece != input;
+                    pieces.push(piece);
+                }
+            }
+            let is_kept = !is_changed && segment.data.batch_bytes >= KEPT_BYTES_MIN;
+            if is_kept || !self.may_merge(&output, segment) {
+                written.extend(self.flush(cx, version, &mut output).await?);
+            }
+            replaced.end = segment.end;
+            if is_kept {
+                written.push(segment);
+                continue;
+            }
+            let push = |start, piece| output.writer.push(self.id, start, piece);
+            pieces.into_iter().fold(segment.start, push);
+            // Below the clean offset no batch is transactional, and markers may be gone.
+            output.aborted.extend(
+                aborted
+                    .into_iter()
+                    .filter(|it| it.last_offset >= self.dirty.start),
+            );
+            output.inputs = Some((output.inputs.map_or(segment, |it| it.0), segment));
+        }
+        written.extend(self.flush(cx, version, &mut output).await?);
+        info!(topic = %edit.local.topic, partition = %self.id.partition, clean_offset = %end, "remote log compacted");
+        let manifest = &mut edit.manifest;
+        (manifest.log.clean, manifest.log.touched) = (end, manifest.log.touched.max(end));
+        manifest.next_horizon = compactor.next_horizon();
+        edit.replace(replaced, written).await
+    }
+
+    /// Reads the keys of the dirty range, as far as they fit.
+    async fn map(&self, cx: &Context) -> Result<Compactor, RemoteError> {
+        let (mut dirty, mut aborted) = (Vec::new(), BTreeSet::new());
+        for &segment in self.segments.iter().filter(|it| it.end > self.dirty.start) {
+            let (chunks, own) = self.index(cx, segment).await?;
+            aborted.extend(own);
+            dirty.push((segment, chunks));
+        }
+        let aborted = Vec::from_iter(aborted.into_iter().map(|it| AbortedTransaction {
+            producer_id: it.producer_id,
+            first_offset: it.first_offset,
+            last_offset: it.last_offset,
+            last_stable_offset: it.first_offset,
+        }));
+        let secret = cx.bucket.new_object(0).unique;
+        let key_map = (secret.as_bytes(), cleaner(cx).dedupe_buffer_bytes);
+        let rules = (self.config, cx.broker.time().bounds);
+        let mut compactor = Compactor::new(self.dirty.clone(), &aborted, rules, key_map);
+        for (segment, chunks) in dirty {
+            for part in chunks.chunks(CHUNKS_PER_REQUEST) {
+                if part[0].start >= compactor.end() {
+                    break;
+                }
+                for input in cx.bucket.get_chunks(&self.name(segment), part).await? {
+                    let map = move |it: &mut Compactor| {
+                        let valid = batches(&input).map_while(Result::ok);
+                        let mut valid =
+                            valid.take_while(|(header, _)| header.next_offset() <= segment.end);
+                        valid.try_for_each(|(header, batch)| it.map(&header, batch))
+                    };
+                    compactor = self.step(cx, segment, compactor, map).await?.0;
+                }
+            }
+        }
+        compactor.finish_map();
+        Ok(compactor)
+    }
+
+    /// Decodes the records of one chunk on the I/O pool.
+    async fn step<T: Send + 'static>(
+        &self,
+        cx: &Context,
+        segment: Segment,
+        mut compactor: Compactor,
+        job: impl FnOnce(&mut Compactor) -> Result<T, BatchError> + Send + 'static,
+    ) -> Result<(Compactor, T), RemoteError> {
+        let name = self.name(segment);
+        cx.off_thread(move || {
+            let result = job(&mut compactor).map_err(|error| BucketError::corrupt(&name, error))?;
+            Ok((compactor, result))
+        })
+        .await
+    }
+
+    async fn index(
+        &self,
+        cx: &Context,
+        segment: Segment,
+    ) -> Result<(Vec<Chunk>, Vec<Aborted>), RemoteError> {
+        let mut index = cx
+            .bucket
+            .get_index(&self.name(segment), segment.data)
+            .await?;
+        index.chunks.retain(|it| it.start < segment.end);
+        Ok((index.chunks, index.aborted))
+    }
+
+    fn name(&self, segment: Segment) -> String {
+        names::segment(self.id, segment.data.id)
+    }
+
+    fn may_merge(&self, output: &Output, next: Segment) -> bool {
+        output.inputs.is_none_or(|(first, last)| {
+            last.end == next.start
+                && output.writer.bytes() < OBJECT_BYTES / 2
+                && next.newest_time().abs_diff(first.newest_time()) <= self.span_ms_max
+        })
+    }
+
+    async fn flush(
+        &self,
+        cx: &Context,
+        version: u64,
+        output: &mut Output,
+    ) -> Result<Option<Segment>, RemoteError> {
+        let Output {
+            writer,
+            aborted,
+            inputs,
+        } = std::mem::take(output);
+        let Some((_, last)) = inputs.filter(|_| writer.bytes() > 0) else {
+            return Ok(None);
+        };
+        let aborted = Vec::from_iter(aborted);
+        Ok(Some(
+            cx.bucket
+                .put_segment((self.id, version), writer, aborted, last.uploaded)
+                .await?,
+        ))
+    }
+}
+
+/// Returns what is left of the batches that end within `offsets`.
+fn filter(
+    compactor: &mut Compactor,
+    input: &[u8],
+    offsets: Range<Offset>,
+) -> Result<Bytes, BatchError> {
+    let mut output = Vec::new();
+    for batch in batches(input) {
+        let (header, batch) = batch?;
+        let next = header.next_offset();
+        if offsets.start < next && next <= offsets.end {
+            let left = compactor.filter(&header, batch, next == offsets.end)?;
+            output.extend_from_slice(&left.unwrap_or_default());
+        }
+    }
+    Ok(output.into())
+}

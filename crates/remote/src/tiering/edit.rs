@@ -1,0 +1,271 @@
+//! One change of a remote log: new objects, a new manifest, and its commit.
+
+use std::ops::Range;
+
+use tracing::warn;
+
+use ottla_broker::LedLog;
+use ottla_bucket::{Aborted, BucketError, DataWriter, Manifest, Segment, names};
+use ottla_metadata::{RemoteCommand, RemoteLog};
+use ottla_records::{Attributes, BatchHeader, batches, emptied_batch};
+use ottla_types::Offset;
+
+use crate::{
+    context::{Context, RemoteError, owner_of},
+    source::{has_changed, read_into, remote_log},
+};
+
+pub(super) struct Edit<'a> {
+    cx: &'a Context,
+    pub(super) local: &'a LedLog,
+    /// The committed pointer.
+    pub(super) base: RemoteLog,
+    pub(super) manifest: Manifest,
+    is_changed: bool,
+}
+
+impl<'a> Edit<'a> {
+    /// Loads the current manifest.
+    pub(super) async fn begin(
+        cx: &'a Context,
+        era: u64,
+        local: &'a LedLog,
+    ) -> Result<Edit<'a>, RemoteError> {
+        let (id, base) = (local.id, remote_log(local));
+        let loaded = cx
+            .bucket
+            .manifest((id, &base), &owner_of(&cx.broker.image(), id.topic_id))
+            .await;
+        let is_missing = matches!(loaded, Err(BucketError::Missing(_)));
+        if is_missing || may_be_forgotten(local) {
+            adopt_newer(cx, local, &base).await?;
+        }
+        let is_unusable = is_missing || matches!(loaded, Err(BucketError::Corrupt { .. }));
+        let begins_again = is_unusable && base.start >= local.local_start;
+        let mut edit = Edit {
+            cx,
+            local,
+            base,
+            manifest: Manifest::default(),
+            is_changed: begins_again,
+        };
+        edit.manifest.log.start = base.start;
+        if begins_again {
+            warn!(topic = %local.topic, partition = %id.partition, "the manifest is unusable, uploading the log again");
+        } else {
+            edit.manifest = Manifest::clone(&*loaded?);
+            edit.manifest.log = base;
+        }
+        edit.manifest.log.version =
+            names::next_number(base.version, era, cx.broker.time().timestamp);
+        edit.manifest.log.leader_epoch = local.leader_epoch;
+        if begins_again {
+            edit.commit().await?;
+            return Err(has_changed());
+        }
+        Ok(edit)
+    }
+
+    /// Uploads one segment from the start of `offsets`. Returns whether it is full.
+    pub(super) async fn append(&mut self, offsets: Range<Offset>) -> Result<bool, RemoteError> {
+        let (cx, local, mut writer) = (self.cx, self.local, DataWriter::default());
+        let end = read_into(cx, local, offsets.clone(), &mut writer).await?;
+        let aborted = local
+            .aborted(offsets.start..end)
+            .map_err(|_| has_changed())?;
+        let aborted = aborted.into_iter().map(|it| Aborted {
+            last_offset: it.last_offset,
+            first_offset: it.first_offset,
+            producer_id: it.producer_id,
+        });
+        let log = &mut self.manifest.log;
+        log.touched = log.touched.max(local.reader.cleaner_marks().touched);
+        let (is_full, now) = (writer.is_full(), cx.broker.time().bounds.latest);
+        let segment = cx
+            .bucket
+            .put_segment((local.id, log.version), writer, aborted.collect(), now)
+            .await?;
+        self.replace(offsets.start..Offset::MAX, vec![segment])
+            .await?;
+        Ok(is_full)
+    }
+
+    /// Removes the segments below the log start offset.
+    pub(super) async fn drop_expired(&mut self) -> Result<(), RemoteError> {
+        let (id, start) = (self.local.id, self.base.start);
+        let tenant = owner_of(&self.cx.broker.image(), id.topic_id);
+        let first = self
+            .cx
+            .bucket
+            .find_segment((id, &self.base), Offset::ZERO, i64::MIN, &tenant);
+        if first.await?.is_some_and(|it| it.end <= start) {
+            self.replace(Offset::ZERO..start, Vec::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes what the local log has too, so that this leader's version of it is uploaded.
+    pub(super) async fn drop_foreign(&mut self) -> Result<(), RemoteError> {
+        let (local, start) = (self.local, self.local.local_start);
+        warn!(topic = %local.topic, partition = %local.id.partition, from = %start, "uploading the local records again");
+        let log = &mut self.manifest.log;
+        (log.clean, log.touched) = (log.clean.min(start), log.touched.min(start));
+        let filler = self.filler_before(start).await?;
+        let cut = filler.map_or(start, |it| it.start);
+        self.replace(cut..Offset::MAX, Vec::from_iter(filler)).await
+    }
+
+    /// Uploads a segment with one empty batch if no batch ends at `end`, as after compaction. Without
+    /// it, a reader could not get past a cut there.
+    async fn filler_before(&self, end: Offset) -> Result<Option<Segment>, RemoteError> {
+        let (cx, id, log) = (self.cx, self.local.id, &self.manifest.log);
+        if end
+            <= log
+                .start
+                .max(self.local.remote.map_or(end, |it| it.log.start))
+            || end >= log.end
+        {
+            return Ok(None);
+        }
+        let tenant = owner_of(&cx.broker.image(), id.topic_id);
+        let chunk = match cx.bucket.read((id, log), end.plus(-1), &tenant).await {
+            Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) => return Ok(None),
+            chunk => chunk?,
+        };
+        let Some((start, batch)) = filler(&chunk.batches, chunk.start..end) else {
+            return Ok(None);
+        };
+        let (mut writer, now) = (DataWriter::default(), cx.broker.time().bounds.latest);
+        writer.push(id, start, batch.into());
+        let put = cx
+            .bucket
+            .put_segment((id, log.version), writer, Vec::new(), now);
+        Ok(Some(put.await?))
+    }
+
+    pub(super) async fn replace(
+        &mut self,
+        removed: Range<Offset>,
+        added: Vec<Segment>,
+    ) -> Result<(), RemoteError> {
+        self.is_changed = true;
+        Ok(self
+            .cx
+            .bucket
+            .splice(self.local.id, &mut self.manifest, removed, added)
+            .await?)
+    }
+
+    /// Does nothing if nothing has changed.
+    pub(super) async fn commit(self) -> Result<(), RemoteError> {
+        if !self.is_changed {
+            return Ok(());
+        }
+        let (id, replaces) = (self.local.id, self.base.version);
+        let log = self.cx.bucket.put_manifest(id, self.manifest).await?;
+        self.cx
+            .change(RemoteCommand::Commit { id, replaces, log })
+            .await
+    }
+}
+
+/// Returns whether records have left the local log that the metadata does not account for. That was
+/// before the uploads began, or the controllers were restored from an older copy.
+pub(super) fn may_be_forgotten(local: &LedLog) -> bool {
+    local
+        .remote
+        .is_some_and(|it| it.log.end < local.local_start)
+}
+
+/// Commits the newest manifest in the bucket, if controllers that were restored from an older copy
+/// have forgotten it. Fails with [`RemoteError::Interrupted`] afterwards.
+async fn adopt_newer(cx: &Context, local: &LedLog, base: &RemoteLog) -> Result<(), RemoteError> {
+    let (id, listed) = (local.id, cx.bucket.list(&names::log(local.id)).await?);
+    let manifests = listed.iter().filter(|name| name.ends_with(".manifest"));
+    // Those of an earlier era are from the future that a takeover has abandoned.
+    let floor = base
+        .version
+        .max(names::era_start(cx.era().unwrap_or(u64::MAX)));
+    let newest = manifests.filter_map(|name| names::parse_object(name)).max();
+    let Some(newest) = newest.filter(|it| it.version > floor) else {
+        return Ok(());
+    };
+    let found = cx
+        .bucket
+        .get_manifest(
+            id,
+            &RemoteLog {
+                manifest: Some(newest),
+                ..*base
+            },
+        )
+        .await?;
+    if found.log.end < local.local_start {
+        return Ok(());
+    }
+    // Its records from the local start on may be another leader's.
+    let mut edit = Edit {
+        cx,
+        local,
+        base: *base,
+        manifest: found,
+        is_changed: true,
+    };
+    warn!(topic = %local.topic, partition = %id.partition, end = %edit.manifest.log.end,
+        "the bucket has a newer manifest than the metadata, adopting it");
+    (edit.manifest.log.version, edit.manifest.log.leader_epoch) =
+        (newest.version + 1, local.leader_epoch);
+    edit.drop_foreign().await?;
+    edit.commit().await?;
+    Err(has_changed())
+}
+
+/// Returns the end of the last of `chunk`'s batches within `offsets`, and an empty batch that ends with
+/// `offsets`. `None` if those two ends are the same.
+fn filler(chunk: &[u8], offsets: Range<Offset>) -> Option<(Offset, Vec<u8>)> {
+    let headers = || batches(chunk).map_while(Result::ok).map(|it| it.0);
+    let last = headers()
+        .take_while(|it| it.next_offset() <= offsets.end)
+        .last();
+    let start = last.map_or(offsets.start, |it| it.next_offset());
+    let empty = BatchHeader {
+        base_offset: offsets.end.get() - 1,
+        last_offset_delta: 0,
+        attributes: Attributes::default(),
+        producer_id: -1,
+        producer_epoch: -1,
+        base_sequence: -1,
+        ..last.or_else(|| headers().next())?
+    };
+    (start < offsets.end).then(|| (start, emptied_batch(&empty)))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{BatchBuilder, stamp};
+    use ottla_types::LeaderEpoch;
+
+    use super::*;
+
+    #[test]
+    fn a_cut_in_a_gap_gets_an_empty_batch_that_ends_there() {
+        let offset = Offset::saturating;
+        let batch = |at| {
+            let mut builder = BatchBuilder::new(0);
+            builder.push(0, None, Some(b"value"), &[]);
+            let mut batch = builder.build();
+            stamp(&mut batch, offset(at), LeaderEpoch::ZERO);
+            batch
+        };
+        let chunk = [batch(3), batch(9)].concat();
+        assert_eq!(filler(&chunk, offset(1)..offset(4)), None);
+        for (end, start) in [(2, 1), (7, 4)] {
+            let (from, batch) = filler(&chunk, offset(1)..offset(end)).unwrap();
+            let header = BatchHeader::parse(&batch).unwrap();
+            assert_eq!(
+                (from, header.next_offset(), header.record_count),
+                (offset(start), offset(end), 0)
+            );
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Starts the broker's tasks for the bucket.
+
+use std::sync::Arc;
+
+use ottla_broker::{BrokerHandle, vital};
+use ottla_coordinator_runtime::{PeerStreams, transactions::TransactionsHandle};
+use ottla_remote::Remote;
+
+use super::Node;
+use crate::remote::RemotePeers;
+
+impl Node {
+    pub(super) fn start_remote(
+        &self,
+        broker: BrokerHandle,
+        transactions: TransactionsHandle,
+    ) -> Option<Remote> {
+        let bucket = self.bucket.as_ref()?.bucket.clone();
+        let streams = Arc::new(PeerStreams::new(broker.clone()));
+        let peers = Box::new(RemotePeers {
+            streams: Arc::clone(&streams),
+            transactions,
+        });
+        let remote = Remote::new(broker, bucket, Arc::clone(&self.config), peers)?;
+        for task in remote.tasks() {
+            let task = self.stop_services.clone().run_until_cancelled_owned(task);
+            let task = vital("remote", async { task.await.unwrap_or_default() });
+            self.tasks.spawn_on(task, ottla_bucket::runtime());
+        }
+        let stopped = self.stop_services.clone().cancelled_owned();
+        self.tasks.spawn(async move {
+            stopped.await;
+            streams.stop().await;
+        });
+        self.state.remote.lock().replace(remote.clone());
+        Some(remote)
+    }
+}

@@ -1,0 +1,70 @@
+//! The cleaner's rules for a log that is stored elsewhere: the caller reads and writes the batches.
+
+use std::{borrow::Cow, ops::Range};
+
+use ottla_records::{BatchError, BatchHeader};
+use ottla_types::{Offset, TimeBounds, WallClockMs};
+
+use super::{filter::Filter, key_map::KeyMap, transactions::Transactions};
+use crate::{aborted::AbortedTransaction, config::CompactionConfig, producers::Producers};
+
+/// One pass. Call [`Compactor::map`] for the batches of the dirty range, [`Compactor::finish_map`],
+/// and then [`Compactor::filter`] for all batches of the log, each time in offset order.
+#[derive(Debug)]
+pub struct Compactor(Filter);
+
+impl Compactor {
+    /// `aborted` must have all aborted transactions that overlap `dirty`. Clients must not know `secret`.
+    pub fn new(
+        dirty: Range<Offset>,
+        aborted: &[AbortedTransaction],
+        (config, now): (CompactionConfig, TimeBounds),
+        (secret, key_map_bytes): (&[u8; 16], usize),
+    ) -> Compactor {
+        Compactor(Filter {
+            keys: KeyMap::new(secret, key_map_bytes),
+            dirty,
+            expire_until: Some(now.earliest),
+            new_horizon: WallClockMs(
+                now.latest
+                    .0
+                    .saturating_add_unsigned(config.delete_retention_ms),
+            ),
+            purge_end: Offset::MAX,
+            epochs: None,
+            producers: Producers::default(),
+            transactions: Transactions::new(aborted),
+            purged: Offset::ZERO,
+            next_horizon: None,
+        })
+    }
+
+    /// Returns the offset below which the pass cleans. It falls when the key map is full.
+    pub fn end(&self) -> Offset {
+        self.0.dirty.end
+    }
+
+    pub fn map(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
+        self.0.map(header, batch)
+    }
+
+    pub fn finish_map(&mut self) {
+        self.0.keys.finish();
+    }
+
+    /// Returns what is left of a batch: borrowed if all, `None` if nothing. One that `ends_segment`
+    /// keeps at least its header.
+    pub fn filter<'a>(
+        &mut self,
+        header: &BatchHeader,
+        batch: &'a [u8],
+        ends_segment: bool,
+    ) -> Result<Option<Cow<'a, [u8]>>, BatchError> {
+        self.0.apply(header, batch, ends_segment)
+    }
+
+    /// Returns the earliest time at which a retained tombstone or marker expires.
+    pub fn next_horizon(&self) -> Option<WallClockMs> {
+        self.0.next_horizon
+    }
+}
