@@ -24,6 +24,13 @@ def test_moves_at_most_double_a_producers_p99(run_program: Callable[..., None]) 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
+def test_tiering_meets_its_targets(run_program: Callable[..., None]) -> None:
+    run_program("bench.tiering")
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(900)
 def test_a_hostile_principal_is_isolated(run_program: Callable[..., None]) -> None:
     run_program("bench.isolation")
 

@@ -1,0 +1,121 @@
+"""The rounds of the backup, their cost and expiry, and the `ottla backup` commands."""
+
+import json
+from datetime import datetime
+
+import pytest
+
+from features.bucket.rig import BACKUP, Rig, on, until
+from features.bucket.topic import PLAIN, TIERED, Topic
+from features.transactions.partition import EARLIEST
+from features.transactions.producer import Producer
+from features.transactions.protocol import V2
+from harness import topics
+from harness.store_proxy import StoreProxy
+from harness.stores import DIRECTORY, MINIO
+
+pytestmark = pytest.mark.full
+
+
+def test_the_requests_of_a_round_do_not_grow_with_the_partitions(rig: Rig, proxy: StoreProxy) -> None:
+    # The deletion of unused objects has its own pace, and is left out.
+    site = rig.start(BACKUP | {"log.retention.check.interval.ms": "3600000"})
+
+    def requests_per_round(partitions: int) -> float:
+        """Returns the mean while every partition of a new topic is written to five times."""
+        topics.create(site.bootstrap, name := f"with-{partitions}", partitions)
+        site.operator.write(name, "warm-up", count=1)
+        rig.next_point()
+        requests, points = proxy.requests.total(), len(rig.points())
+        for _ in range(5):
+            site.operator.write(name, "measured", count=1)
+            rig.next_point()
+        return (proxy.requests.total() - requests) / (len(rig.points()) - points)
+
+    few, many = requests_per_round(3), requests_per_round(300)
+    print(f"requests per round: {few:.1f} with 3 partitions, {many:.1f} with 303")
+    assert many <= 2 * few + 3
+
+
+@on(DIRECTORY, MINIO)
+def test_list_and_verify_need_no_cluster_and_name_damaged_objects(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    topic, short_lived = Topic(site, TIERED), Topic(site, {"retention.ms": "3600000"})
+    empty = rig.next_point()
+    for count in (1500, 1000):
+        topic.fill(count)
+        topic.settle()
+    rig.next_point()
+    corrupt, missing, *_ = topic.objects(rig.store, ".segment")
+    until("the age in the metrics", lambda: 0 < site.metric("ottla_backup_age_seconds") < float("inf"))
+    site.destroy()
+
+    listed = json.loads(rig.backup("list -o json").stdout)
+    assert [it["time_ms"] for it in listed["points"] if it["complete"]] == [point.time_ms for point in rig.points()]
+    for point in listed["points"]:
+        assert abs(datetime.fromisoformat(point["time"]).timestamp() * 1000 - point["time_ms"]) < 1000
+    assert listed["erasure_conflicts"] == [short_lived.topic]
+    json.loads(rig.backup("verify -o json").stdout)
+
+    rig.store.corrupt(corrupt)
+    rig.store.delete(missing)
+    failed = rig.backup("verify", code=1)
+    assert [name for name in (corrupt, missing) if name not in failed.stdout + failed.stderr] == []
+    rig.backup(f"verify --time {empty.time_ms}")
+
+
+@pytest.mark.parametrize("config", [PLAIN, TIERED], ids=["plain", "tiered"])
+def test_one_topic_is_restored_into_the_running_cluster(rig: Rig, config: dict[str, str]) -> None:
+    site = rig.start(BACKUP)
+    topic, producer = Topic(site, config | {"max.message.bytes": "654321"}), Producer(site, V2).start()
+    written = topic.fill(2500)
+    topic.delete_records(100)
+    topic.fill(10, "open", producer)
+    point = rig.next_point()
+    producer.commit()
+    topic.delete_records(topic.offset())
+    rig.next_point()
+
+    site.operator.run(f"backup restore-topic {topic.topic} --as copy --time {point.time_ms} --wait")
+    copy = topic.at(site, "copy")
+    copy.wait_stable()
+    assert (copy.offset(EARLIEST), copy.configs()["max.message.bytes"]) == (100, "654321")
+    written += copy.fill(10, "new")
+    assert copy.keys() == written[100:]
+    assert topic.keys() == []
+    assert not site.attempt(f"backup restore-topic {topic.topic} --as copy")
+    assert not site.attempt("backup restore-topic unknown --as other")
+
+
+def test_a_topic_that_cannot_be_restored_does_not_spoil_the_backup(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    topic = Topic(site, TIERED)
+    topic.fill(1500)
+    topic.settle()
+    rig.next_point()
+    rig.store.corrupt(name := topic.objects(rig.store, ".segment")[0])
+    site.operator.run(f"backup restore-topic {topic.topic} --as copy")
+    until("the object's name in a log", lambda: name in site.logs())
+    rig.next_point()
+
+
+@on(DIRECTORY, MINIO)
+def test_old_points_and_what_only_they_need_are_deleted(rig: Rig) -> None:
+    site = rig.start(BACKUP | {"ottla.backup.retention.ms": "3000"})
+    kept, idle, deleted = Topic(site, TIERED), Topic(site, PLAIN), Topic(site, TIERED)
+    written = {kept: kept.fill(2500), idle: idle.fill(10)}
+    rig.next_point()
+    # These records are in tails of their own, which no later point needs.
+    deleted.fill(2500, "erased")
+    deleted.settle()
+    point = rig.next_point()
+    assert rig.store.holds(b"erased0=")
+    site.operator.run(f"topic delete {deleted.topic}")
+    site.operator.run(f"topic purge {deleted.topic} --yes")
+    until("the deletion of the point", lambda: point not in rig.points())
+    until("the deletion of its records", lambda: not rig.store.holds(b"erased"))
+    site.destroy()
+
+    rig.backup("verify")
+    site = rig.start(rig.restoring())
+    assert {topic: topic.at(site).keys() for topic in written} == written

@@ -1,0 +1,134 @@
+"""A tiered partition while its replicas and leaders change."""
+
+import shutil
+
+import pytest
+
+from faults.operations.test_quorum import recover
+from features.bucket.rig import Rig, Site, until
+from features.bucket.topic import LATEST_TIERED, TIERED, Topic, await_retention
+from features.transactions.partition import EARLIEST, batch
+from harness import http, topics
+from harness.codes import Code
+from harness.requests import init_producer
+from harness.store_proxy import Fault, StoreProxy
+
+pytestmark = pytest.mark.full
+
+
+def test_a_new_replica_copies_only_the_tail_and_knows_the_producers(rig: Rig) -> None:
+    site = rig.start()
+    topic = Topic(site, TIERED, replicas=[1, 2])
+    producer = site.call(topic.leader, "InitProducerId", 4, **init_producer(None))
+    first = batch(["first"], producer["ProducerId"], producer["ProducerEpoch"], 0)
+    assert topic.produce(first)["BaseOffset"] == 0
+    written = topic.fill(8500)
+    topic.settle()
+    site.operator.run(f"topic reassign execute {topic.topic}:0=3 --wait 1m")
+    until("broker 3 to lead", lambda: topic.leader() == 3)
+    copied = http.metric(site.cluster.nodes[3].http, "kafka_server_brokertopicmetrics_replicationbytesin_total")
+    assert 0 < copied < 2 << 20
+    retried = topic.produce(first)
+    assert (retried["ErrorCode"], retried["BaseOffset"], topic.offset()) == (Code.NONE, 0, len(written) + 1)
+    assert topic.keys(start=1) == written
+
+
+def test_leaders_killed_during_uploads_leave_no_gap_and_no_garbage(rig: Rig, proxy: StoreProxy) -> None:
+    site = rig.start()
+    topic = Topic(site, TIERED)
+    written = topic.fill(500)
+    for kind in ("segment", "manifest") * 2:
+        topics.wait_in_sync(site.cluster, topic.topic)
+        proxy.inject(Fault.HELD, rf"^PUT .*\.{kind}")
+        written += topic.fill(1000)
+        until(f"the upload of a {kind}", lambda: proxy.hits)
+        site.cluster.kill(leader := topic.leader())
+        proxy.heal()
+        written += topic.fill(1000)
+        site.cluster.restart(leader)
+        topic.settle()
+    assert topic.keys() == written
+    until(
+        "the deletion of the abandoned uploads",
+        lambda: len(topic.objects(rig.store, ".segment")) == site.metric("ottla_remote_segments"),
+    )
+    site.crash()
+    assert topic.keys() == written
+
+
+def _lone_leader(site: Site) -> tuple[Topic, list[str]]:
+    """Returns a topic on brokers 1 and 2 and its first records. Broker 2 is dead."""
+    topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1, 2])
+    common = topic.fill(200)
+    site.cluster.kill(2)
+    return topic, common
+
+
+def _elect_unclean(site: Site, topic: Topic, elected: int) -> None:
+    def leads() -> bool:
+        site.attempt(f"topic elect-leaders {topic.topic}:0 --unclean --timeout 5s")
+        found = topics.describe(site.admin, topic.topic)
+        return bool(found) and found[0].leader == elected
+
+    site.cluster.restart(elected)
+    until(f"the election of broker {elected}", leads)
+
+
+def test_an_unclean_leader_behind_the_bucket_continues_at_its_end(rig: Rig) -> None:
+    site = rig.start()
+    topic, written = _lone_leader(site)
+    written += topic.fill(2300, "old")
+    uploaded = topic.settle()
+    site.cluster.kill(1)
+    _elect_unclean(site, topic, elected=2)
+    until("the end of the bucket", lambda: topic.offset() == uploaded)
+    written = written[:uploaded] + topic.fill(2500, "new")
+    topic.settle()
+    assert topic.keys() == written
+    site.cluster.restart(1)
+    topics.wait_in_sync(site.cluster, topic.topic)
+    site.cluster.stop(2)
+    assert topic.keys() == written
+
+
+def test_an_unclean_leader_ahead_of_the_bucket_replaces_its_records(rig: Rig, proxy: StoreProxy) -> None:
+    site = rig.start()
+    topic, written = _lone_leader(site)
+    proxy.inject(Fault.UNAVAILABLE, r"^PUT .*/logs/")
+    written += topic.fill(3300, "kept")
+    site.cluster.kill(1)
+    proxy.heal()
+    _elect_unclean(site, topic, elected=2)
+    topic.fill(1300, "abandoned")
+    topic.settle()
+    assert topic.offset(LATEST_TIERED) > 200
+    site.cluster.kill(2)
+    _elect_unclean(site, topic, elected=1)
+    assert topic.keys() == written
+    topic.settle()
+    assert topic.keys() == written
+
+
+@pytest.mark.parametrize("before", [0, 1500], ids=["before-the-first-upload", "later"])
+def test_controllers_from_an_older_copy_find_the_history(rig: Rig, before: int) -> None:
+    site = rig.start(brokers=1)
+    topic, cluster = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1]), site.cluster
+    written = topic.fill(before)
+    if before:
+        topic.settle()
+    cluster.stop(1)
+    metadata, copy = cluster.data_dir(1) / "__cluster_metadata", cluster.directory / "copy"
+    shutil.copytree(metadata, copy)
+    cluster.start()
+    written += topic.fill(3500)
+    topic.settle()
+    cluster.stop(1)
+    shutil.rmtree(metadata)
+    copy.rename(metadata)
+    recover(site.operator, 1, "--execute")
+    cluster.start()
+    until("the history", lambda: topic.offset(EARLIEST) == 0)
+    written += topic.fill(2000)
+    topic.settle()
+    await_retention(site)
+    assert topic.keys() == written

@@ -1,0 +1,169 @@
+"""Restoring a cluster: what comes back, drills, takeovers and interruptions."""
+
+import pytest
+
+from features.bucket.rig import BACKUP, Rig, Site, on, until
+from features.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
+from features.registry import rest
+from features.transactions.partition import EARLIEST, GroupOffset
+from harness import topics
+from harness.properties import REGISTRY
+from harness.store_proxy import Fault, StoreProxy
+from harness.stores import MINIO, SERVERS
+
+pytestmark = pytest.mark.full
+
+#: The keys of each topic.
+Written = dict[Topic, list[str]]
+
+
+def _populate(rig: Rig, site: Site) -> Written:
+    """Fills a tiered and a plain topic, and waits for a point that has them."""
+    tiered, plain = Topic(site, TIERED), Topic(site, PLAIN)
+    written = {topic: topic.fill(2500) for topic in (tiered, plain)}
+    tiered.settle()
+    rig.next_point()
+    return written
+
+
+def _check(site: Site, written: Written, more: int = 0) -> None:
+    """Checks the records of all topics in `site`, and then adds `more` to each."""
+    for topic, keys in written.items():
+        assert topic.at(site).keys() == keys
+        keys += topic.at(site).fill(more, "more")
+
+
+@pytest.mark.quick
+def test_the_same_nodes_come_back_from_a_directory_after_losing_their_disks(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    written = _populate(rig, site)
+    site.destroy()
+    for node in site.cluster.node_ids:
+        site.cluster.reconfigure(node, rig.restoring())
+    site.cluster.start()
+    _check(site, written, more=10)
+    _check(site, written)
+
+
+@on(MINIO)
+def test_metadata_offsets_and_schemas_come_back(rig: Rig) -> None:
+    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    settings = REGISTRY | {"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"}
+    settings["ottla.http.security.listener.name"] = "PLAINTEXT"
+    site = rig.start(BACKUP | settings)
+    topic = Topic(site, PLAIN | {"max.message.bytes": "654321"})
+    keys, group = topic.fill(100), GroupOffset(topic)
+    topic.delete_records(10)
+    group.commit(42)
+    for line in (
+        "user set alice", "acl add alice read,write --topic team. --prefixed",
+        "quota set --user alice consumer_byte_rate=5000000", "config set brokers log.retention.ms=864000000",
+    ):
+        site.operator.run(line)
+    schema = rest.nodes(site.cluster)[1].register("orders-value", rest.record(id="long"))
+    rig.next_point()
+
+    def state(site: Site) -> dict[str, object]:
+        found = {line: site.operator.json(line) for line in ("cluster id", "user list", "acl list", "quota list")}
+        here = topic.at(site)
+        (described,) = site.call(here.leader, "Metadata", 12, Topics=[dict(Name=topic.topic)])["Topics"]
+        found |= {"topic id": described["TopicId"], "configs": here.configs(), "start": here.offset(EARLIEST)}
+        return found | {"schema": rest.nodes(site.cluster)[2](f"GET /schemas/ids/{schema}")}
+
+    before = state(site)
+    site.destroy()
+    site = rig.start(rig.restoring() | settings)
+    for name in (topic.topic, rest.TOPIC):
+        topics.wait_in_sync(site.cluster, name)
+    registry = rest.nodes(site.cluster)[2]
+    until("the registry", lambda: registry.error(f"GET /schemas/ids/{schema}") is None)
+    assert state(site) == before
+    assert (topic.at(site).keys(), GroupOffset(topic.at(site), group.group).stable()) == (keys[10:], 42)
+    assert registry.register("payments-value", rest.record(amount="long")) > schema
+
+
+def test_a_drill_only_reads_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
+    original = rig.start(BACKUP)
+    written = _populate(rig, original)
+    proxy.inject(Fault.DOWN)  # No write of the original may be under way when the bucket is compared.
+    until("a failed request", lambda: proxy.hits)
+    original.kill()
+    proxy.heal()
+    before = rig.store.digests()
+    proxy.requests.clear()
+    drill = rig.start(rig.restoring() | {"ottla.restore.mode": None})
+    _check(drill, written, more=2000)
+    _check(drill, written)
+    drill.operator.run(f"topic delete-records {next(iter(written)).topic} --all --yes")
+    await_retention(drill)
+    assert set(proxy.requests) <= {"GET", "HEAD"}
+    assert rig.store.digests() == before
+
+
+def test_a_drill_runs_on_one_node_beside_the_original(rig: Rig) -> None:
+    original = rig.start(BACKUP)
+    written = _populate(rig, original)
+    alone = {"ottla.restore.url": rig.store.url, "ottla.remote.storage.url": None, "ottla.restore.broker.ids": "1"}
+    drill = rig.start(alone, brokers=1)
+    _check(drill, written)
+    for topic in written:
+        assert topics.wait_in_sync(drill.cluster, topic.topic)[0].replicas == (1,)
+        topic.at(drill).fill(10, "drill")
+    _check(original, written)
+    rig.next_point()
+    original.operator.run("cluster health --wait 1m")
+
+
+@on(*SERVERS)
+def test_a_takeover_fences_the_old_cluster_and_can_itself_be_restored(rig: Rig) -> None:
+    old = rig.start(BACKUP)
+    written, era = _populate(rig, old), rig.points()[-1].era
+    new = rig.start(rig.restoring())
+    until("the old cluster to notice", lambda: old.metric("ottla_remote_up") == 0)
+    until("its health check to fail", lambda: not old.attempt("cluster health"))
+    rig.next_point()
+    last = max(point for point in rig.points() if point.era == era)
+    for topic in written:
+        topic.fill(2000, "fenced")
+    _check(new, written, more=2000)
+    assert rig.next_point().era > era
+    assert max(point for point in rig.points() if point.era == era) == last
+    assert not rig.store.holds(b"fenced2500=")
+
+    old.destroy()
+    new.destroy()
+    again = rig.start(rig.restoring())
+    _check(again, written, more=10)
+    assert next(iter(written)).at(again).offset(EARLIEST_LOCAL) > 0, "the history was downloaded"
+    # The restore keys have no effect on a cluster that has formed.
+    again.crash()
+    _check(again, written)
+
+
+@pytest.mark.parametrize("folder", ["points", "tails"])
+def test_an_interrupted_restore_goes_on_at_the_next_start(rig: Rig, proxy: StoreProxy, folder: str) -> None:
+    site = rig.start(BACKUP)
+    written = _populate(rig, site)
+    site.destroy()
+    proxy.inject(Fault.HELD, f"^GET [^?]*/{folder}/")
+    cluster = rig.define(rig.restoring())
+    for node in cluster.node_ids:
+        cluster.start_node(node)
+    until("a download", lambda: proxy.hits)
+    cluster.kill(*cluster.node_ids)
+    proxy.heal()
+    cluster.start()
+    _check(Site(cluster), written, more=10)
+    rig.next_point()
+
+
+def test_a_restore_without_a_point_is_refused(rig: Rig) -> None:
+    assert "no restore point" in rig.refusal(rig.restoring())
+    site = rig.start(BACKUP)
+    rig.next_point(1)
+    site.destroy()
+    owners = rig.store.names("owners/")
+    assert "no restore point" in rig.refusal(rig.restoring() | {"ottla.restore.time": "2020-01-01T00:00:00Z"})
+    assert rig.store.names("owners/") == owners
+    rig.store.delete(*owners)
+    assert "no owners/" in rig.refusal(rig.restoring())

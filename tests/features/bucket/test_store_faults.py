@@ -1,0 +1,147 @@
+"""A store that is slow, absent, lying, damaged or owned by another cluster."""
+
+from pathlib import Path
+
+import pytest
+
+from features.bucket.rig import BACKUP, Rig, Site, until
+from features.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
+from harness import http
+from harness.codes import Code
+from harness.store_proxy import Fault, StoreProxy
+from harness.stores import SECRET_KEY, Directory
+
+pytestmark = pytest.mark.full
+
+
+@pytest.mark.parametrize(("fault", "matching"), [
+    pytest.param(Fault.DOWN, "", id="down"),
+    pytest.param(Fault.UNAVAILABLE, "", id="503"),
+    pytest.param(Fault.HELD, "^PUT", id="silent"),
+    pytest.param(Fault.DROPPED, r"^PUT .*\.segment", id="drops-segments"),
+    pytest.param(Fault.DROPPED, r"^PUT .*\.manifest", id="drops-manifests"),
+])
+def test_producers_go_on_and_nothing_local_is_deleted_while_uploads_fail(
+    rig: Rig, proxy: StoreProxy, fault: Fault, matching: str
+) -> None:
+    site = rig.start()
+    topic = Topic(site, TIERED)
+    written = topic.fill(1500)
+    seam = topic.settle()
+    proxy.inject(fault, matching)
+    written += topic.fill(3000)
+    until("a failed request", lambda: proxy.hits)
+    await_retention(site)
+    assert topic.offset(EARLIEST_LOCAL) == seam
+    assert topic.keys(start=seam) == written[seam:]
+    until("the lag in the metrics", lambda: site.metric("ottla_remote_copy_lag_records") >= 3000)
+    proxy.heal()
+    topic.settle()
+    site.crash()
+    assert topic.keys() == written
+
+
+def test_an_outage_is_reported_without_the_secret(rig: Rig, proxy: StoreProxy) -> None:
+    site = rig.start()
+    topic = Topic(site, TIERED)
+    site.operator.run("cluster health --wait 1m")
+    proxy.inject(Fault.UNAVAILABLE)
+    topic.fill(1500)
+    until("the failure in the metrics", lambda: site.metric("ottla_remote_errors_total"))
+    until("a failing health check", lambda: not site.attempt("cluster health"))
+    proxy.heal()
+    topic.settle()
+    site.operator.run("cluster health --wait 1m")
+    resource = dict(ResourceType=4, ResourceName="1", ConfigurationKeys=None)
+    configs = str(site.send(1, "DescribeConfigs", 4, Resources=[resource], IncludeSynonyms=True))
+    assert "ottla.remote.storage.url" in configs
+    shown = dict(logs=site.logs(), configs=configs, metrics=http.get(site.cluster.nodes[1].http, "/metrics", 30)[1])
+    assert [place for place, text in shown.items() if SECRET_KEY in text] == []
+
+
+@pytest.mark.parametrize("folder", ["owners", "logs"])
+def test_a_put_whose_reply_is_lost_does_no_harm(rig: Rig, proxy: StoreProxy, folder: str) -> None:
+    proxy.inject(Fault.LOST_REPLY, f"^PUT .*/{folder}/", times=1 if folder == "owners" else 3)
+    site = rig.start()
+    topic = Topic(site, TIERED)
+    written = topic.fill(3500)
+    topic.settle()
+    assert proxy.hits
+    site.crash()
+    assert topic.keys() == written
+
+
+def test_reads_advance_although_the_store_is_slower_than_a_fetch_waits(rig: Rig, proxy: StoreProxy) -> None:
+    site = rig.start()
+    topic = Topic(site, TIERED)
+    written = topic.fill(3500)
+    topic.settle()
+    site.crash()
+    proxy.inject(Fault.SLOW, "^GET .*/logs/")
+    assert topic.keys() == written
+    assert proxy.hits
+
+
+@pytest.mark.parametrize("damage", ["corrupt", "delete"])
+def test_a_damaged_object_is_named_and_fails_only_its_offsets(rig: Rig, damage: str) -> None:
+    site = rig.start()
+    topic = Topic(site, TIERED)
+    written = topic.fill(1500)
+    intact = topic.settle()
+    (name,) = topic.objects(rig.store, ".segment")
+    written += topic.fill(2000)
+    topic.settle()
+    site.kill()
+    getattr(rig.store, damage)(name)
+    site.cluster.start()
+    until("the error", lambda: topic.try_fetch(intact // 2)["ErrorCode"] == Code.KAFKA_STORAGE_ERROR)
+    until("the object's name in a log", lambda: name in site.logs())
+    assert topic.keys(start=intact) == written[intact:]
+    topic.delete_records(intact)
+    assert topic.keys() == written[intact:]
+
+
+def test_a_store_that_ignores_conditional_writes_is_refused(rig: Rig, proxy: StoreProxy) -> None:
+    proxy.inject(Fault.UNCONDITIONAL)
+    log = rig.refusal()
+    assert "ignores conditional writes" in log
+    assert SECRET_KEY not in log
+
+
+def test_a_second_cluster_is_refused(rig: Rig) -> None:
+    first = rig.start()
+    until("the owner", lambda: rig.store.names("owners/"))
+    first.kill()
+    before = rig.store.digests()
+    assert "belongs to another cluster" in rig.refusal()
+    assert rig.store.digests() == before
+
+
+def test_the_size_limit_holds_while_the_store_is_down(rig: Rig, proxy: StoreProxy) -> None:
+    site = rig.start()
+    topic = Topic(site, TIERED | {"retention.bytes": str(3 << 20)})
+    topic.fill(1500)
+    seam = topic.settle()
+    proxy.inject(Fault.DOWN)
+    site.crash()
+    topic.fill(6000)
+    until("the deletion of local records", lambda: topic.offset(EARLIEST_LOCAL) > seam)
+
+
+def test_brokers_that_see_two_buckets_use_only_one(rig: Rig, workspace: Path) -> None:
+    cluster, other = rig.define(BACKUP), Directory(workspace / "not-mounted")
+    cluster.reconfigure(1, other.settings)
+    cluster.start()
+    site = Site(cluster)
+    topic = Topic(site, PLAIN)
+    written = topic.fill(10)
+    until("the claim of broker 1", lambda: other.names("owners/"))
+    assert not site.attempt("cluster health")
+    cluster.stop(1)
+    rig.next_point()
+    cluster.restart(1)
+    until("brokers 2 and 3 to stop writing", lambda: site.metric("ottla_remote_up") <= 1)
+    assert not site.attempt("cluster health")
+    assert not other.names("points/")
+    site.destroy()
+    assert topic.at(rig.start(rig.restoring())).keys() == written

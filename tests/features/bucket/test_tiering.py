@@ -1,0 +1,212 @@
+"""A tiered topic as clients see it: reads across the seam, retention, configs, compaction and deletion."""
+
+import time
+
+import pytest
+
+from examples import clients
+from features.bucket.rig import Rig, Site, on, until
+from features.bucket.topic import (
+    EARLIEST_LOCAL,
+    EARLIEST_PENDING,
+    LATEST_TIERED,
+    MAX_TIMESTAMP,
+    PLAIN,
+    TIERED,
+    TOPIC_RESOURCE,
+    Topic,
+    await_retention,
+)
+from features.share.queues import ACCEPT, Member, Queue
+from features.transactions.partition import EARLIEST, batches
+from features.transactions.producer import Producer
+from features.transactions.protocol import V2
+from harness.codec import errors
+from harness.codes import Code
+from harness.requests import set_config
+from harness.stores import DIRECTORY, SERVERS
+
+pytestmark = pytest.mark.full
+
+_HOUR_MS = 3_600_000
+#: The topic configs that this module tests.
+KEYS = {
+    "local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable",
+    "remote.storage.enable",
+}
+
+
+@pytest.fixture
+def site(rig: Rig) -> Site:
+    return rig.start()
+
+
+@pytest.fixture
+def topic(site: Site) -> Topic:
+    return Topic(site, TIERED)
+
+
+def _alter(topic: Topic, key: str, value: str | None) -> set[int]:
+    change = set_config(TOPIC_RESOURCE, topic.topic, key, value)
+    return errors(topic.brokers.call(topic.leader, "IncrementalAlterConfigs", 1, **change))
+
+
+@on(DIRECTORY, *SERVERS)
+def test_records_and_offsets_are_found_on_both_sides_of_the_seam(site: Site, topic: Topic) -> None:
+    then = int(time.time() * 1000) - 60_000
+    assert topic.offset(LATEST_TIERED) == -1
+    written = topic.fill(1200, time=then) + topic.fill(1, time=then + 2000) + topic.fill(2300, time=then + 1000)
+    seam = topic.settle()
+    assert [message.key().decode() for message in clients.read(site.bootstrap, topic.topic)] == written
+    assert topic.keys(start=1234, max_bytes=1) == written[1234:]
+    special = (EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING)
+    assert [topic.offset(timestamp) for timestamp in special] == [0, 1200, seam, seam - 1, seam]
+    topic.fill(1, time=then + 3000)
+    assert [topic.offset(then + later) for later in (0, 1, 2001, 3001)] == [0, 1200, len(written), -1]
+
+
+def test_read_committed_hides_aborted_records_in_both_tiers(site: Site, topic: Topic) -> None:
+    good, bad = Producer(site, V2).start(), Producer(site, V2).start()
+    committed, aborted = [], []
+    # The first abort marker ends up in the bucket. The second stays local, but most of its records do not.
+    for _ in range(2):
+        for _ in range(4):
+            aborted += topic.fill(300, "aborted", bad)
+            committed += topic.fill(300, "committed", good)
+        good.commit()
+        assert topic.offset(LATEST_TIERED) < topic.offset(), "records of an open transaction were uploaded"
+        bad.abort()
+        topic.settle()
+    assert topic.keys() == topic.keys(max_bytes=1) == committed
+    assert topic.keys(start=1300) == committed[600:]
+    assert sorted(topic.keys(committed=False)) == sorted(committed + aborted)
+    site.crash()
+    assert [message.key().decode() for message in clients.read(site.bootstrap, topic.topic)] == committed
+
+
+def test_a_share_group_reads_across_the_seam(topic: Topic) -> None:
+    written = topic.fill(2500)
+    topic.settle()
+    member, delivered = Member(Queue(topic)), []
+    while len(delivered) < len(written):
+        spans = member.take()
+        keys = {record.offset: record.key.decode() for it in batches({"Records": member.records}) for record in it}
+        delivered += [keys[offset] for first, last, _ in spans for offset in range(first, last + 1)]
+        assert not member.acknowledge(*((first, last, ACCEPT) for first, last, _ in spans))
+    assert delivered == written
+
+
+@pytest.mark.parametrize("limit", [{"retention.ms": str(_HOUR_MS)}, {"retention.bytes": str(3 << 20)}], ids=min)
+def test_retention_limits_the_whole_log(rig: Rig, site: Site, limit: dict[str, str]) -> None:
+    now = int(time.time() * 1000)
+    topic = Topic(site, TIERED | {"retention.ms": str(2 * now)})
+    written = topic.fill(2500, time=now - 2 * _HOUR_MS)
+    expired, objects = topic.settle(), set(topic.objects(rig.store, ".segment"))
+    for _ in range(3):
+        written += topic.fill(1000)
+        topic.settle()
+    assert topic.offset(EARLIEST) == 0
+    topic.configure(limit)
+    until("the deletion of the old objects", lambda: objects.isdisjoint(topic.objects(rig.store)))
+    assert topic.offset(EARLIEST) == expired
+    assert topic.keys() == written[expired:]
+
+
+def test_deleted_records_stay_deleted_under_a_new_leader_and_after_a_restart(site: Site, topic: Topic) -> None:
+    written = topic.fill(3500)
+    topic.settle()
+    topic.delete_records(1234)
+
+    def check() -> None:
+        assert topic.offset(EARLIEST) == 1234
+        assert topic.try_fetch(1233)["ErrorCode"] == Code.OFFSET_OUT_OF_RANGE
+        assert topic.keys() == written[1234:]
+
+    check()
+    site.cluster.kill(leader := topic.leader())
+    check()
+    site.cluster.restart(leader)
+    site.crash()
+    check()
+
+
+def test_disabling_the_copy_keeps_the_bucket_readable(site: Site, topic: Topic) -> None:
+    written = topic.fill(2500)
+    seam = topic.settle()
+    topic.configure({"remote.log.copy.disable": "true", "local.retention.bytes": "-2"})
+    written += topic.fill(2000)
+    await_retention(site)
+    assert (topic.offset(EARLIEST_LOCAL), topic.offset(LATEST_TIERED)) == (seam, seam - 1)
+    assert topic.keys() == written
+
+
+def test_turning_tiering_off_needs_consent_and_deletes_the_remote_part(rig: Rig, topic: Topic) -> None:
+    written = topic.fill(2500)
+    seam = topic.settle()
+    assert topic.objects(rig.store, ".segment")
+    for value in ("false", None):
+        assert _alter(topic, "remote.storage.enable", value) == {Code.INVALID_CONFIG}
+    assert topic.keys() == written
+    topic.configure({"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
+    until("the deletion of the segments", lambda: not topic.objects(rig.store, ".segment"))
+    assert topic.offset(EARLIEST) == seam
+    assert topic.keys() == written[seam:]
+
+
+def test_local_retention_cannot_exceed_the_whole(site: Site) -> None:
+    topic = Topic(site, TIERED | {"retention.ms": str(_HOUR_MS), "retention.bytes": str(1 << 30)})
+    for key in ("local.retention.ms", "local.retention.bytes"):
+        for value in (str(1 << 31), "-1"):
+            assert _alter(topic, key, value) == {Code.INVALID_CONFIG}, (key, value)
+        assert not _alter(topic, key, "-2")
+
+
+def test_tiering_needs_a_bucket(rig: Rig) -> None:
+    topic = Topic(rig.start({"ottla.remote.storage.url": None}, brokers=1), PLAIN)
+    assert _alter(topic, "remote.storage.enable", "true") == {Code.INVALID_CONFIG}
+
+
+def test_compaction_erases_values_from_the_bucket(rig: Rig, site: Site) -> None:
+    topic = Topic(site, TIERED | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "1"})
+    erased = (b"the replaced value", b"the deleted value")
+
+    def write(replaced: bytes, deleted: bytes | None) -> list[str]:
+        records = [clients.Record(b"replaced", replaced), clients.Record(b"deleted", deleted)]
+        clients.produce(site.bootstrap, topic.topic, records)
+        keys = topic.fill(2500)
+        topic.settle()
+        return keys
+
+    def is_compacted() -> bool:
+        messages = clients.read(site.bootstrap, topic.topic)
+        table = clients.table(messages)
+        assert table.pop(b"replaced") == b"latest"
+        assert [key.decode() for key in table] == others, "a deleted key came back, or another was lost"
+        return len(messages) == len(others) + 1
+
+    others = write(*erased)
+    assert all(map(rig.store.holds, erased))
+    others += write(b"latest", None)
+    topic.configure({"max.compaction.lag.ms": "500", "delete.retention.ms": "200"})
+    until("the removal of the old values and the tombstone", is_compacted)
+    until("the erasure in the bucket", lambda: not any(map(rig.store.holds, erased)))
+    site.crash()
+    assert is_compacted()
+
+
+@on(DIRECTORY, *SERVERS)
+def test_a_topics_objects_last_until_it_is_purged(rig: Rig, site: Site) -> None:
+    topic, other = (Topic(site, TIERED | {"file.delete.delay.ms": str(_HOUR_MS)}) for _ in range(2))
+    written, kept = topic.fill(2500), other.fill(2500)
+    topic.settle()
+    other.settle()
+    folder = topic.objects(rig.store)[0].rpartition("/")[0]
+    site.operator.run(f"topic delete {topic.topic}")
+    await_retention(site)
+    site.operator.run(f"topic undelete {topic.topic}")
+    assert topic.keys() == written
+    site.operator.run(f"topic delete {topic.topic}")
+    site.operator.run(f"topic purge {topic.topic} --yes")
+    site.crash()
+    until("the deletion of the objects", lambda: not rig.store.names(folder))
+    assert other.keys() == kept

@@ -1,0 +1,154 @@
+"""After the loss of all disks, every transaction is restored whole or not at all."""
+
+import itertools
+import random
+import re
+import sys
+import time
+
+import pytest
+
+from examples import clients, test_streams
+from examples.applications import Applications
+from features.bucket import transfers
+from features.bucket.rig import BACKUP, INTERVAL_MS, Rig, Site, on, until
+from features.bucket.topic import PLAIN, Topic
+from features.bucket.transfers import CREDITS, DEBITS, GROUP, ORDERS, WORKERS
+from features.transactions.partition import GroupOffset
+from features.transactions.producer import Producer
+from features.transactions.protocol import V1, V2, Versions
+from harness import requests, topics
+from harness.codes import Code
+from harness.stores import MINIO, SERVERS
+
+pytestmark = pytest.mark.full
+
+_FENCED = (Code.PRODUCER_FENCED, Code.INVALID_PRODUCER_EPOCH, Code.INVALID_PRODUCER_ID_MAPPING)
+
+
+@on(*SERVERS)
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("rounds", [3, pytest.param(20, marks=pytest.mark.long)])
+def test_transfers_are_exact_after_every_restore(rig: Rig, apps: Applications, rounds: int) -> None:
+    site = rig.start(BACKUP)
+    tiered = {"remote.storage.enable": "true", "segment.ms": "1000", "local.retention.ms": "1000"}
+    for name, config in {ORDERS: {}, DEBITS: tiered, CREDITS: {}}.items():
+        topics.create(site.bootstrap, name, WORKERS, config)
+    restored = [0] * WORKERS
+    for number in range(rounds):
+        names = [f"worker-{worker}-round-{number}" for worker in range(WORKERS)]
+        for worker, name in enumerate(names):
+            apps.start(name, sys.executable, "-m", transfers.__name__, site.bootstrap, str(worker))
+        apps.until("transfers", lambda: all(len(_commit_times(apps, name)) >= 10 for name in names))
+        rig.next_point(4)
+        # Varies the moment within a round at which the cluster dies.
+        more = len(_commit_times(apps, names[0])) + random.randrange(1, 20)
+        until("more transfers", lambda: len(_commit_times(apps, names[0])) >= more)
+        killed_ms = time.time() * 1000
+        site.destroy()
+        apps.close()
+
+        points, earlier = rig.points(), number % 3 == 1
+        at = len(points) - (3 if earlier else 1)
+        site = rig.start(rig.restoring(point=points[at] if earlier else None))
+        before, restored = restored, _check_transfers(site)
+        lost = 0
+        for name, first, count in zip(names, before, restored, strict=True):
+            times = _commit_times(apps, name)
+            lost += max(0, first + len(times) - count)
+            assert count >= first + sum(ms < points[at - 1].time_ms for ms in times), "lost more than two rounds"
+            if earlier:  # One more transfer may have committed without having been printed.
+                assert count <= first + sum(ms <= points[at + 1].time_ms for ms in times) + 1, "a later point"
+        age = (killed_ms - points[at].time_ms) / INTERVAL_MS
+        which = "an earlier" if earlier else "the newest"
+        print(f"round {number}: {sum(restored)} transfers, {lost} lost; {which} point was {age:.1f} intervals old")
+
+
+def _commit_times(apps: Applications, name: str) -> list[int]:
+    return [int(ms) for ms in re.findall(r"committed \d+ (\d+)\n", apps.log(name))]
+
+
+def _check_transfers(site: Site) -> list[int]:
+    """Checks that debits, credits and offsets agree, and returns each worker's number of transfers."""
+
+    def is_stable(topic: str, partition: int, leader: int) -> bool:
+        wanted = (requests.list_offsets(topic, partition, IsolationLevel=level) for level in (0, 1))
+        end, stable = (requests.listed_offset(site.send(leader, "ListOffsets", 7, **it)) for it in wanted)
+        return end == stable and not end[0]
+
+    for topic in (DEBITS, CREDITS):
+        until(
+            f"the end of all transactions in {topic}",
+            lambda: all(is_stable(topic, n, it.leader) for n, it in topics.wait_in_sync(site.cluster, topic).items()),
+        )
+    offsets = clients.offsets(site.bootstrap, GROUP, ORDERS)
+    assert all(committed <= end for committed, end in offsets), offsets
+    expected = [(worker, number) for worker, (committed, _) in enumerate(offsets) for number in range(committed)]
+    total = 0
+    for topic in (DEBITS, CREDITS):
+        messages = clients.read(site.bootstrap, topic)
+        assert sorted(tuple(map(int, message.key().split())) for message in messages) == expected, topic
+        total += sum(int(message.value()) for message in messages)
+    assert total == 0
+    return [committed for committed, _ in offsets]
+
+
+@on(MINIO)
+@pytest.mark.kafka_home
+@pytest.mark.timeout(900)
+def test_an_exactly_once_streams_count_is_exact_after_a_restore(rig: Rig, apps: Applications) -> None:
+    site, flights, output = rig.start(BACKUP), itertools.cycle(clients.flights(6_000)), test_streams.OUTPUT
+
+    def feed() -> None:
+        clients.produce(site.bootstrap, "flights", itertools.islice(flights, 100))
+
+    test_streams.create_topics(site.bootstrap, output_config=clients.KEEP)
+    test_streams.start(apps, site.bootstrap, "classic", "first", "exactly_once_v2")
+    apps.until("committed output", lambda: feed() or clients.read(site.bootstrap, output))
+    points = len(rig.points())
+    until("restore points under load", lambda: feed() or len(rig.points()) >= points + 4)
+    site.destroy()
+    apps.close()
+
+    site = rig.start(rig.restoring())
+    until("the restored output", lambda: clients.read(site.bootstrap, output))
+    test_streams.start(apps, site.bootstrap, "classic", "second", "exactly_once_v2")
+    feed()
+    survived = [clients.Record(it.key(), it.value()) for it in clients.read(site.bootstrap, "flights")]
+    expected = test_streams.daily_delays(survived)
+    departures = sum(int(totals.split()[0]) for totals in expected.values())
+    apps.until("all output", lambda: len(clients.read(site.bootstrap, output)) >= departures)
+    apps.stop("second")
+    committed = clients.read(site.bootstrap, output)
+    assert (len(committed), clients.table(committed)) == (departures, expected)
+
+
+@pytest.mark.parametrize("versions", [V1, V2], ids=["v1", "v2"])
+def test_old_producers_are_fenced_and_no_producer_id_is_reused(rig: Rig, versions: Versions) -> None:
+    site = rig.start(BACKUP)
+    topic = Topic(site, PLAIN)
+    group, idle, busy = GroupOffset(topic), Producer(site, versions).start(), Producer(site, versions).start()
+    committed = topic.fill(10, "committed", idle)
+    idle.send_offset(group, 5)
+    idle.commit()
+    topic.fill(10, "open", busy)
+    busy.send_offset(group, 7)
+    point = rig.next_point()
+    # The point knows neither this epoch nor these ids.
+    later = idle.successor()
+    used = {it.producer_id for it in (idle, busy, *(Producer(site, versions).start() for _ in range(6)))}
+    site.destroy()
+
+    site = rig.start(rig.restoring(point=point))
+    topic = topic.at(site)
+    topic.wait_stable()
+    assert busy.copy(brokers=site).end_txn(commit=True) in _FENCED
+    for old in (idle, later):
+        assert old.copy(brokers=site).add_offsets(GroupOffset(topic, group.group)) in _FENCED
+    assert (topic.keys(), GroupOffset(topic, group.group).stable()) == (committed, 5)
+    started = [old.copy(brokers=site).successor() for old in (idle, busy)] + [Producer(site, versions).start()]
+    for producer in started:
+        assert producer.producer_id > max(used)
+        committed += topic.fill(10, "new", producer)
+        producer.commit()
+    assert topic.keys() == committed
