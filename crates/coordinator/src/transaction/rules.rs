@@ -164,7 +164,10 @@ impl Decider<'_> {
         let is_ongoing = current.state == TxnState::Ongoing;
         if is_bump_retry || !(request.bump_epoch || is_ongoing) {
             if decision != Some(request.commit) {
-                return Err(TxnError::InvalidState);
+                return Err(match self.cluster.predates_restore(request.producer.id) {
+                    true => TxnError::ProducerFenced,
+                    false => TxnError::InvalidState,
+                });
             }
             return Ok(Decision::Reply(TxnReply::Producer(current.owner())));
         }
