@@ -17,7 +17,7 @@ from features.bucket.topic import (
     Topic,
     await_retention,
 )
-from features.share.queues import ACCEPT, Member, Queue
+from features.share.queues import ACCEPT, DEAD_LETTERS, REJECT, Member, Queue
 from features.transactions.partition import EARLIEST, batches
 from features.transactions.producer import Producer
 from features.transactions.protocol import V2
@@ -94,6 +94,15 @@ def test_a_share_group_reads_across_the_seam(topic: Topic) -> None:
         delivered += [keys[offset] for first, last, _ in spans for offset in range(first, last + 1)]
         assert not member.acknowledge(*((first, last, ACCEPT) for first, last, _ in spans))
     assert delivered == written
+
+
+def test_a_dead_letter_is_copied_from_the_bucket(site: Site, topic: Topic) -> None:
+    written, dead = topic.fill(2500), Topic(site, PLAIN)
+    topic.settle()
+    member = Member(Queue(topic, configs={DEAD_LETTERS: f"{topic.topic}:{dead.topic}"}))
+    member.take()
+    assert not member.acknowledge((0, 0, REJECT))
+    assert until("the dead letter", dead.keys) == written[:1]
 
 
 @pytest.mark.parametrize("limit", [{"retention.ms": str(_HOUR_MS)}, {"retention.bytes": str(3 << 20)}], ids=min)

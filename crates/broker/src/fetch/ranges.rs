@@ -148,11 +148,6 @@ impl BrokerHandle {
 }
 
 impl LeaderLog {
-    /// Returns the log's reader, whose calls may block on the disk.
-    pub fn reader(&self) -> Option<&ottla_storage::LogReader> {
-        self.view.reader.as_ref()
-    }
-
     fn read(
         &self,
         offsets: &Range<Offset>,
@@ -161,7 +156,11 @@ impl LeaderLog {
     ) -> Option<Result<RangeRead, FetchError>> {
         let mut upper = self.readable.end;
         if offsets.end < upper
-            && let Ok(last) = self.reader()?.locate(offsets.end.plus(-1), upper, 0, true)
+            && let Ok(last) =
+                self.view
+                    .reader
+                    .as_ref()?
+                    .locate(offsets.end.plus(-1), upper, 0, true)
             && !last.is_empty()
         {
             upper = last.next_offset;

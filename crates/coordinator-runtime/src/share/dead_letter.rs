@@ -4,12 +4,12 @@
 //! * A record is copied only after its failure is stored, so no consumer accepts it afterwards.
 //! * A record is archived only after its copy is committed. A failover can repeat the copy.
 
-use std::{borrow::Cow, time::Duration};
+use std::{borrow::Cow, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use tracing::warn;
 
-use ottla_broker::{Isolation, LeaderLog};
+use ottla_broker::{FetchedRecords, Isolation};
 use ottla_coordinator::share::{DeadLetterCause, DeadLetters};
 use ottla_records::{BATCH_OVERHEAD, BatchBuilder, Record, RecordIter, batches, decompress};
 use ottla_types::{Offset, PartitionId};
@@ -87,10 +87,21 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
             topic_id: target.topic_id,
             partition,
         };
+        let log = broker.leader_log(id, Isolation::ReadUncommitted);
+        let log = log.map_err(|_| "the leadership has moved")?;
+        let Some(first) = letters.first().map(|it| it.offsets.start) else {
+            return Ok(());
+        };
+        let offsets = first.max(log.readable.start)..log.readable.end;
+        let mut records = FetchedRecords::Empty;
+        if !offsets.is_empty() {
+            let read = broker.read_range(log, offsets.clone(), BATCH_BYTES).await;
+            let read = read.ok().filter(|(it, _)| !it.records.is_empty());
+            records = read.ok_or("the records cannot be read")?.0.records;
+        }
         let source = Source {
-            log: broker
-                .leader_log(id, Isolation::ReadUncommitted)
-                .map_err(|_| "the leadership has moved")?,
+            records,
+            offsets,
             topic: image
                 .topics
                 .get(&id.topic_id)
@@ -127,7 +138,9 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
 }
 
 struct Source {
-    log: LeaderLog,
+    /// The first batches of `offsets`, which reach to the high watermark.
+    records: FetchedRecords,
+    offsets: Range<Offset>,
     topic: String,
     partition: String,
     group_id: String,
@@ -144,17 +157,17 @@ struct Copies {
 
 impl Source {
     fn read(&self) -> Option<Copies> {
-        let readable = &self.log.readable;
         let first = self.letters.first()?.offsets.start;
-        let (bytes, next) = self
-            .log
-            .reader()?
-            .read(first.max(readable.start), readable.end, BATCH_BYTES, true)
-            .ok()?;
-        let mut end = if bytes.is_empty() { readable.end } else { next };
+        let bytes = match &self.records {
+            FetchedRecords::Empty => Bytes::new(),
+            FetchedRecords::Memory(bytes) => bytes.clone(),
+            FetchedRecords::File(slice) => slice.read().ok()?,
+        };
+        let mut end = self.offsets.end;
         let mut builder = BatchBuilder::new(self.timestamp);
         'batches: for batch in batches(&bytes) {
             let (header, batch) = batch.ok()?;
+            end = header.next_offset();
             let overlaps = |letters: &DeadLetters| letters.offsets.start < header.next_offset();
             if header.attributes.is_control()
                 || !self
@@ -171,8 +184,8 @@ impl Source {
                 let record = record.ok()?;
                 let offset = Offset::saturating(record.offset);
                 let letters = self.letters_from(offset);
-                let Some(letters) =
-                    letters.filter(|letters| letters.offsets.start.max(readable.start) <= offset)
+                let Some(letters) = letters
+                    .filter(|letters| letters.offsets.start.max(self.offsets.start) <= offset)
                 else {
                     continue;
                 };

@@ -61,13 +61,14 @@ impl World {
         let (queue, history) = (&self.transactions.queue, self.transactions.history(id, 0)?);
         let broker = self.nodes[self.leader_of(id)?].broker.as_ref()?.handle();
         let log = broker.leader_log(id, Isolation::ReadCommitted).ok()?;
+        let reader = broker.led_log(id)?.reader;
         let start = log
             .readable
             .start
             .max(Offset::saturating(*queue.log_starts.get(&id)?));
         // An earlier leader may have compacted a record away, unless it is the last of its key.
         let (mut from, mut retained) = (start, BTreeMap::new());
-        while let Ok((bytes, next)) = log.reader()?.read(from, log.readable.end, 1 << 20, true)
+        while let Ok((bytes, next)) = reader.read(from, log.readable.end, 1 << 20, true)
             && !bytes.is_empty()
         {
             let committed = batches(&bytes)
