@@ -24,8 +24,8 @@ use crate::store::{BucketError, Store};
 pub(crate) type Key = (ObjectId, u64);
 /// A value with the bytes of memory that it takes.
 pub(crate) type Loaded<T> = Result<(T, usize), BucketError>;
-type Value = Arc<dyn Any + Send + Sync>;
-type Download = Shared<BoxFuture<'static, Result<Value, BucketError>>>;
+pub(crate) type Value = Arc<dyn Any + Send + Sync>;
+pub(crate) type Download = Shared<BoxFuture<'static, Result<Value, BucketError>>>;
 
 /// The least that an entry is charged, which also bounds the number of requests in flight.
 const ENTRY_BYTES: usize = 64 << 10;
@@ -97,23 +97,24 @@ impl Cache {
             .map_err(|_| BucketError::corrupt("a manifest", "it names an object twice"))
     }
 
-    /// Begins a download that nobody waits for yet, if there is room. Returns false if there is none.
-    pub(crate) fn read_ahead<T: Any + Send + Sync>(
-        self: &Arc<Self>,
-        key: Key,
-        (tenant, bytes): (&Tenant, usize),
-        load: impl FnOnce() -> BoxFuture<'static, Loaded<T>>,
-    ) -> bool {
-        let state = self.state.lock();
-        if state.entries.contains(&key) {
-            return true;
-        }
-        let has_room = state.ahead_bytes + bytes <= self.capacity / 2;
-        drop(state);
-        let lease = has_room.then(|| self.downloads.try_acquire(tenant, bytes.max(ENTRY_BYTES)));
-        let Some(Ok(lease)) = lease else { return false };
-        drop(self.begin(key, lease, bytes, load()));
-        true
+    pub(crate) fn contains(&self, key: Key) -> bool {
+        self.state.lock().entries.contains(&key)
+    }
+
+    /// Returns leases for as many downloads of these sizes as can be read ahead now.
+    pub(crate) fn reserve_ahead(
+        &self,
+        tenant: &Tenant,
+        sizes: impl Iterator<Item = usize>,
+    ) -> Vec<Lease> {
+        let mut room = (self.capacity / 2).saturating_sub(self.state.lock().ahead_bytes);
+        let reserve = |bytes: usize| {
+            room = room.checked_sub(bytes)?;
+            self.downloads
+                .try_acquire(tenant, bytes.max(ENTRY_BYTES))
+                .ok()
+        };
+        sizes.map_while(reserve).collect()
     }
 
     /// Adds what this process has just written.
@@ -132,7 +133,8 @@ impl Cache {
         state.charge(key, bytes, self.capacity);
     }
 
-    fn begin<T: Any + Send + Sync>(
+    /// Starts a download unless `key` is known. `ahead_bytes` is its size if nobody waits for it yet.
+    pub(crate) fn begin<T: Any + Send + Sync>(
         self: &Arc<Self>,
         key: Key,
         lease: Lease,

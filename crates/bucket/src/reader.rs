@@ -20,7 +20,7 @@ use crate::{
     store::BucketError,
 };
 
-/// How many chunks are downloaded ahead of a client that reads in sequence.
+/// How many chunks are kept ahead of a client that reads in sequence, and how many one request adds.
 const AHEAD_CHUNKS: usize = 8;
 
 /// Batches from the bucket. Those that end after `end` are void.
@@ -148,17 +148,8 @@ impl Bucket {
         rest: &[Chunk],
         tenant: &Tenant,
     ) {
-        let begin = |segment: Segment, chunks: &[Chunk], count: usize| {
-            chunks.iter().take(count).all(|&chunk| {
-                let load = || self.load_chunk(segment, chunk);
-                self.cache.read_ahead(
-                    (segment.data.id, chunk.position),
-                    (tenant, chunk.bytes),
-                    load,
-                )
-            })
-        };
-        if !begin(segment, rest, AHEAD_CHUNKS) || rest.len() >= AHEAD_CHUNKS {
+        self.begin_run(segment, rest, AHEAD_CHUNKS, tenant);
+        if rest.len() >= AHEAD_CHUNKS {
             return;
         }
         let next = async {
@@ -169,7 +160,42 @@ impl Bucket {
             Some((next, self.index(id, next, tenant).await.ok()?))
         };
         if let Some((next, index)) = next.now_or_never().flatten() {
-            begin(next, &index.chunks, AHEAD_CHUNKS - rest.len());
+            self.begin_run(next, &index.chunks, AHEAD_CHUNKS - rest.len(), tenant);
+        }
+    }
+
+    /// If one of the first `wanted` chunks is not cached, downloads it and its successors in one request.
+    fn begin_run(&self, segment: Segment, chunks: &[Chunk], wanted: usize, tenant: &Tenant) {
+        let key = |chunk: &Chunk| (segment.data.id, chunk.position);
+        let is_absent = |chunk: &Chunk| !self.cache.contains(key(chunk));
+        let Some(first) = chunks.iter().take(wanted).position(is_absent) else {
+            return;
+        };
+        let absent = chunks[first..]
+            .iter()
+            .take(AHEAD_CHUNKS)
+            .take_while(|it| is_absent(it));
+        let leases = self.cache.reserve_ahead(tenant, absent.map(|it| it.bytes));
+        let (bucket, run) = (self.clone(), chunks[first..][..leases.len()].to_vec());
+        let download = async move {
+            let name = names::segment(run[0].partition, segment.data.id);
+            bucket.get_chunks(&name, &run).await.ok()
+        };
+        let download = download.boxed().shared();
+        for (at, (lease, chunk)) in leases.into_iter().zip(&chunks[first..]).enumerate() {
+            let (download, alone) = (download.clone(), self.load_chunk(segment, *chunk));
+            let load = async move {
+                match download.await {
+                    // A slice would keep the whole run in memory.
+                    Some(run) => Ok((Bytes::copy_from_slice(&run[at]), run[at].len())),
+                    // Damage must fail only its own offsets.
+                    None => alone.await,
+                }
+            };
+            drop(
+                self.cache
+                    .begin(key(chunk), lease, chunk.bytes, load.boxed()),
+            );
         }
     }
 

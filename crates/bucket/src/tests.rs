@@ -1,6 +1,6 @@
 //! Remote logs in a store in memory.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -105,6 +105,32 @@ async fn a_manifest_of_100_000_segments_is_searched_and_changed_in_little_memory
     assert_eq!(
         (left[0].start, left[left.len() - 1].end),
         (at(5_000), at(150_001))
+    );
+}
+
+#[tokio::test]
+async fn a_sequential_read_takes_many_chunks_per_request() {
+    let (_, bucket, tenant) = rig(256 << 20);
+    let mut writer = DataWriter::default();
+    for offset in 0..17 {
+        let mut builder = BatchBuilder::new(0);
+        builder.push(0, None, Some(&vec![0; CHUNK_BYTES / 2]), &[]);
+        let mut batch = builder.build();
+        stamp(&mut batch, at(offset), LeaderEpoch::ZERO);
+        writer.push(id(), at(offset), batch.freeze());
+    }
+    let put = bucket.put_segment((id(), 1), writer, Vec::new(), WallClockMs(5));
+    let (_, log) = log_of(&bucket, vec![put.await.unwrap()]).await;
+    let requests = || bucket.traffic().requests[Operation::Get as usize].load(Relaxed);
+    let before = requests();
+    for offset in 0..17 {
+        let chunk = bucket.read((id(), &log), at(offset), &tenant).await;
+        assert_eq!(chunk.unwrap().end, at(offset + 1));
+    }
+    assert_eq!(
+        requests() - before,
+        4,
+        "the index, the first chunk and two runs"
     );
 }
 
