@@ -3,6 +3,7 @@
 use std::{
     error::Error,
     fmt,
+    net::Ipv6Addr,
     ops::Range,
     sync::{Arc, LazyLock},
     time::Duration,
@@ -77,11 +78,55 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, String> {
         let key = key.to_ascii_lowercase();
         value.len() >= 8 && ["key", "secret", "token"].iter().any(|it| key.contains(it))
     };
-    let secrets = Vec::from_iter(given.chain(variables).filter(is_secret).map(|it| it.1));
+    let settings = Vec::from_iter(given.chain(variables));
+    if !url.starts_with("file:") {
+        settings
+            .iter()
+            .try_for_each(|(key, value)| check_address(key, value))?;
+    }
+    let secrets = Vec::from_iter(settings.into_iter().filter(is_secret).map(|it| it.1));
     match build(url, &pairs) {
         Ok(store) => Ok(Arc::new(Objects { store, secrets })),
         Err(error) => Err(describe(&*error, &secrets)),
     }
+}
+
+/// Checks a setting that becomes part of a URL, which errors show. object_store 0.14 can panic on a
+/// malformed one.
+fn check_address(key: &str, value: &str) -> Result<(), String> {
+    let lowercase = key.to_ascii_lowercase();
+    let prefixes = ["aws_", "azure_storage_", "azure_"];
+    let name = prefixes.iter().find_map(|it| lowercase.strip_prefix(it));
+    let is_plain = |text: &str, more: &str| {
+        !text.is_empty()
+            && text
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || more.contains(it))
+    };
+    let is_endpoint = || {
+        let rest = value
+            .strip_prefix("http://")
+            .or(value.strip_prefix("https://"))?;
+        let authority = rest.split('/').next()?;
+        let (host, port) = (authority.rsplit_once(':'))
+            .filter(|_| !authority.ends_with(']'))
+            .unwrap_or((authority, "0"));
+        let is_host = match host.strip_prefix('[') {
+            Some(address) => address.strip_suffix(']')?.parse::<Ipv6Addr>().is_ok(),
+            None => is_plain(host, ".-_"),
+        };
+        Some(is_host && port.parse::<u16>().is_ok() && is_plain(rest, ".-_:/[]"))
+    };
+    let expected = match name.unwrap_or(&lowercase) {
+        "endpoint" | "endpoint_url" | "endpoint_url_s3" if is_endpoint() != Some(true) => {
+            "http://HOST[:PORT] or https://HOST[:PORT], without credentials"
+        }
+        "region" | "default_region" if !is_plain(value, ".-_") => "the name of a region",
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "{key} must be {expected}; commas separate the options"
+    ))
 }
 
 fn build(url: &str, options: &[(&str, &str)]) -> Result<Box<dyn ObjectStore>, Box<dyn Error>> {
@@ -253,6 +298,7 @@ mod tests {
             ("ftp://bucket", ""),
             ("file://relative/path", ""),
             ("s3://bucket", "very-secret"),
+            ("s3://bucket", "endpoint=http://user:very-secret@host"),
             ("s3://bucket", "secret_acess_key=very-secret"),
         ] {
             let error = open(url, options).unwrap_err();
