@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::join_all;
+use futures::{FutureExt as _, future::join_all};
 use tokio::time::Instant;
 
+use ottla_broker::DeleteRecordsError;
 use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Image, TopicImage};
@@ -100,7 +101,15 @@ async fn delete(
         ),
     )
     .about(Subject::Topic(name.clone()));
-    let deleted = cx.broker().delete_records(id, before, deadline).await;
+    let deletion = cx.broker().delete_records(id, before, deadline);
+    // The start of an uploaded log is in the metadata.
+    let deleted = match cx.broker().led_log(id).and_then(|it| it.remote) {
+        Some(_) => cx
+            .call_controller(deadline, deletion.map(Ok))
+            .await
+            .unwrap_or(Err(DeleteRecordsError::TimedOut)),
+        None => deletion.await,
+    };
     let deleted = deleted.map_err(|error| error_code::delete_records(&error));
     audit.finish(deleted.err());
     deleted

@@ -1,5 +1,7 @@
 //! Searches by time among the records that are only in the bucket.
 
+use std::sync::Arc;
+
 use ottla_bucket::RemoteChunk;
 use ottla_records::{BatchHeader, batches, first_record_since};
 use ottla_types::{Offset, PartitionId};
@@ -51,7 +53,13 @@ impl BrokerHandle {
                 .map_err(failed)?
         {
             let from = std::mem::replace(&mut offset, chunk.end);
-            let search = move || first_since(&chunk, from, timestamp);
+            let permit = Arc::clone(&self.shared.lookup_permits)
+                .acquire_owned()
+                .await;
+            let search = move || {
+                let _permit = permit;
+                first_since(&chunk, from, timestamp)
+            };
             if let Some(found) = self
                 .on_io_pool(search)
                 .await
