@@ -30,6 +30,7 @@ use crate::segment::Segment;
 mod aborted;
 mod damage;
 mod marks;
+mod pinned;
 mod scrub;
 mod sizes;
 mod timestamps;
@@ -79,7 +80,7 @@ pub(crate) struct Shared {
     pub(crate) state: Arc<DirState>,
     pub(crate) dir: PathBuf,
     /// The corruption found by a read or scrub, if any.
-    pub(crate) damage: ArcSwapOption<Damage>,
+    pub(crate) damage: Arc<ArcSwapOption<Damage>>,
     /// The log end offset at which `cleaner-marks` was found damaged, or zero. Any tombstone or
     /// marker below it may have been removed.
     pub(crate) marks_lost_below: Offset,

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 
 use ottla_types::{Offset, PartitionId, WallClockMs};
 
@@ -432,7 +432,7 @@ impl OpenLog {
             log_start_offset: AtomicI64::new(log_start_offset.get()),
             state: Arc::clone(&self.state),
             dir: self.dir.clone(),
-            damage: ArcSwapOption::empty(),
+            damage: Arc::default(),
             aborted: AbortedIndex::default(),
         }
     }

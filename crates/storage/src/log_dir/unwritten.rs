@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use super::LogDir;
@@ -169,7 +169,7 @@ impl LogDir {
             log_start_offset: AtomicI64::new(0),
             state: Arc::clone(&self.state),
             dir: self.path().to_owned(),
-            damage: ArcSwapOption::empty(),
+            damage: Arc::default(),
             marks_lost_below: offset,
             cleaner: ArcSwap::default(),
             aborted: Default::default(),

@@ -1,0 +1,33 @@
+//! Reads a log as it was at one moment.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use arc_swap::ArcSwap;
+
+use super::{LogReader, Shared};
+use crate::aborted::AbortedIndex;
+
+impl LogReader {
+    /// Returns a reader with the present segments, log start and cleaner marks, whatever retention and
+    /// compaction do next. It lists no aborted transactions, and keeps deleted files on the disk while
+    /// the file cache has them open. What it reads is void once [`LogReader::generation`] differs here.
+    pub fn pin(&self) -> LogReader {
+        let live = &*self.shared;
+        // The marks are read later, so that they cover every gap in these segments.
+        let snapshot = live.snapshot.load_full();
+        let start = self
+            .log_start_offset()
+            .max(snapshot.segments[0].base_offset);
+        LogReader::new(Arc::new(Shared {
+            snapshot: ArcSwap::new(snapshot),
+            log_start_offset: AtomicI64::new(start.get()),
+            cleaner: ArcSwap::new(live.cleaner.load_full()),
+            state: Arc::clone(&live.state),
+            dir: live.dir.clone(),
+            damage: Arc::clone(&live.damage),
+            marks_lost_below: live.marks_lost_below,
+            aborted: AbortedIndex::default(),
+        }))
+    }
+}
