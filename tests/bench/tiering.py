@@ -148,7 +148,7 @@ def _download(store: stores.S3) -> float:
 
 
 def _consume(operator: Operator, records: int) -> float:
-    options = ["--from-beginning", "-n", str(records), "-f", "\\n", "-b", operator.cluster.bootstrap]
+    options = ["--from-beginning", "-n", str(records), "-f", "%o\\n", "-b", operator.cluster.bootstrap]
     began = time.monotonic()
     subprocess.run([operator.binary, "consume", _TOPIC, *options], stdout=subprocess.DEVNULL, check=True)
     return records * _RECORD_BYTES / 1e6 / (time.monotonic() - began)
