@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
-use ottla_config::{CleanerConfig, ServerConfig, Sources, TopicConfig};
+use ottla_config::{BACKUP_RETENTION_MS, CleanerConfig, ServerConfig, Sources, TopicConfig};
 use ottla_metadata::{Endpoint, InternalTopicSpec};
 use ottla_storage::{Files, JournalConfig, LogConfig, OsFiles};
 use ottla_types::BrokerId;
@@ -140,7 +140,13 @@ fn deletion_defaults(server: &ServerConfig) -> BTreeMap<String, String> {
         ("log.retention.bytes", limit(config.retention_bytes)),
         ("log.retention.ms", limit(config.retention_ms)),
     ];
-    defaults.map(|(key, value)| (key.to_owned(), value)).into()
+    let backup = server
+        .remote
+        .as_ref()
+        .filter(|it| it.backup_interval_ms.is_some());
+    let backup = backup.map(|it| (BACKUP_RETENTION_MS, it.backup_retention_ms.to_string()));
+    let all = defaults.into_iter().chain(backup);
+    all.map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// Returns the default number of shard threads, and of network threads: half the cores, from 1 to

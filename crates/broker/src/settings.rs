@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_config::{self as config, CleanerConfig, TopicConfig};
-use ottla_metadata::{Changed, ConfigResource, Image};
+use ottla_metadata::{Changed, ConfigResource, Image, RemoteLog};
 use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
 use ottla_storage::{CompactionConfig, LogConfig};
 use ottla_types::{FlushMode, Level, WallClockMs};
@@ -68,6 +68,12 @@ impl TopicSettings {
             config,
             log,
         }
+    }
+
+    /// Returns whether tiering was turned off with consent to delete what it has moved to `log`.
+    pub fn drops_history(&self, log: &RemoteLog) -> bool {
+        let topic = &self.config;
+        log.is_tiered && !topic.remote_storage_enable && topic.remote_log_delete_on_disable
     }
 
     /// Returns the checks for a batch that a client produces at `now`.

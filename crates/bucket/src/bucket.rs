@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The most that a manifest, index or point may expand to.
-const DECODED_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const DECODED_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -183,7 +183,11 @@ impl Bucket {
 }
 
 pub(crate) fn encode<T: Serialize>(format: Format, value: &T) -> Bytes {
-    let body = zstd::bulk::compress(&codec::encode(value), 1).expect("memory can be compressed");
+    compress(format, &codec::encode(value))
+}
+
+pub(crate) fn compress(format: Format, encoded: &[u8]) -> Bytes {
+    let body = zstd::bulk::compress(encoded, 1).expect("memory can be compressed");
     format.seal(&body).into()
 }
 

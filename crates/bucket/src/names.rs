@@ -3,6 +3,7 @@
 use ottla_metadata::{ObjectId, PointId};
 use ottla_types::{PartitionId, TopicId, WallClockMs};
 
+pub const HEARTBEATS: &str = "heartbeats";
 pub const LOGS: &str = "logs";
 pub const OWNERS: &str = "owners";
 pub const POINTS: &str = "points";
@@ -59,6 +60,10 @@ pub fn tail(object: ObjectId) -> String {
     named(TAILS, object, "")
 }
 
+pub fn heartbeat(object: ObjectId) -> String {
+    named(HEARTBEATS, object, "")
+}
+
 pub fn segment(id: PartitionId, object: ObjectId) -> String {
     named(&log(id), object, ".segment")
 }
@@ -79,7 +84,7 @@ fn named(directory: &str, object: ObjectId, suffix: &str) -> String {
     )
 }
 
-/// Returns the id in the name of a tail, segment, manifest or page.
+/// Returns the id in the name of a heartbeat, tail, segment, manifest or page.
 pub fn parse_object(name: &str) -> Option<ObjectId> {
     let stem = name.rsplit('/').next()?.split('.').next()?;
     let (version, unique) = stem.split_once('-')?;

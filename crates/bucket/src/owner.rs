@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use ottla_format::BUCKET_OWNER;
+use ottla_metadata::ObjectId;
 
 use crate::{
     bucket::{Bucket, encode},
@@ -48,6 +49,26 @@ impl Bucket {
             Ok(()) | Err(BucketError::Exists(_)) => self.owner().await,
             Err(error) => Err(error),
         }
+    }
+
+    /// Lists the owner's heartbeats, oldest first. `unique` is the incarnation of the broker that wrote one.
+    pub async fn heartbeats(&self) -> Result<Vec<ObjectId>, BucketError> {
+        let names = self.list(names::HEARTBEATS).await?;
+        Ok(names
+            .iter()
+            .filter_map(|name| names::parse_object(name))
+            .collect())
+    }
+
+    pub async fn replace_heartbeats(
+        &self,
+        old: &[ObjectId],
+        new: ObjectId,
+    ) -> Result<(), BucketError> {
+        self.put_unconfirmed(&names::heartbeat(new), Vec::new(), false)
+            .await?;
+        self.delete(&Vec::from_iter(old.iter().copied().map(names::heartbeat)))
+            .await
     }
 
     /// Tests whether the store refuses to create an object that exists. A claim depends on that.

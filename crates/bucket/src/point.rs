@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use ottla_format::BUCKET_POINT;
-use ottla_metadata::{Image, PointId, RemoteLog};
+use ottla_metadata::{Image, PointId, RemoteLog, codec};
 use ottla_types::{LeaderEpoch, Offset, PartitionId, WallClockMs};
 
 use crate::{
-    bucket::{Bucket, encode},
+    bucket::{Bucket, DECODED_BYTES_MAX, compress},
     data::DataRef,
     names,
     store::BucketError,
@@ -90,7 +90,14 @@ impl Bucket {
     }
 
     pub async fn put_point(&self, point: &Point) -> Result<(), BucketError> {
-        self.put(&names::point(point.id), vec![encode(BUCKET_POINT, point)])
+        let (name, encoded) = (names::point(point.id), codec::encode(point));
+        if encoded.len() as u64 > DECODED_BYTES_MAX {
+            return Err(BucketError::unavailable(
+                &name,
+                "the metadata is too large to be restored",
+            ));
+        }
+        self.put(&name, vec![compress(BUCKET_POINT, &encoded)])
             .await
     }
 }

@@ -75,7 +75,7 @@ pub use offset_reset::OffsetReset;
 pub use properties::{Property, parse_properties};
 pub use providers::client_properties;
 pub use quorum::QuorumConfig;
-pub use remote::{RemoteConfig, RestoreConfig, parse_time};
+pub use remote::{BACKUP_RETENTION_MS, RemoteConfig, RestoreConfig, parse_time};
 pub use roles::Roles;
 pub use server::{
     ClusterConfig, ConnectionLimits, ConsoleConfig, GroupConfig, ListenerLimits, NetworkConfig,

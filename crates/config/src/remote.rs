@@ -10,6 +10,7 @@ use crate::{
     text::{parse_bool, split_list},
 };
 
+pub const BACKUP_RETENTION_MS: &str = "ottla.backup.retention.ms";
 const URL: &str = "ottla.remote.storage.url";
 const RESTORE_URL: &str = "ottla.restore.url";
 const INTERVAL: &str = "ottla.backup.interval.ms";
@@ -117,7 +118,7 @@ impl RemoteConfig {
                 .unwrap_or(usize::MAX),
             task_interval_ms: number("remote.log.manager.task.interval.ms"),
             backup_interval_ms: Some(number(INTERVAL)).filter(|ms| *ms > 0 && own.is_some()),
-            backup_retention_ms: number("ottla.backup.retention.ms"),
+            backup_retention_ms: number(BACKUP_RETENTION_MS),
             restore: source.map(|_| restore),
         }))
     }

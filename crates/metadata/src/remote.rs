@@ -28,6 +28,9 @@ pub struct RemoteLog {
     pub clean: Offset,
     /// Compaction may have removed records in favor of later ones below this offset.
     pub touched: Offset,
+    /// Whether records may have left the brokers by tiering. A restore or an unclean election also
+    /// leaves records only in the bucket, but `remote.log.delete.on.disable` does not apply to those.
+    pub is_tiered: bool,
 }
 
 /// Names an object of a remote log, or a tail of a restore point.

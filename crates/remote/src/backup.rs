@@ -42,10 +42,11 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
     let mut rounds = None;
     loop {
         let began = cx.broker.clock().now();
+        member.drop_abandoned_cut(began);
         let image = cx.broker.image();
-        if cx.era().is_none() || !cx.is_first_broker(&image) || is_being_restored(&image) {
+        if !cx.is_in_charge(&image) || is_being_restored(&image) {
             rounds = None;
-            cx.conclude("backup", Ok(()));
+            cx.conclude("backup", check_restore(&image));
             cx.sleep_ms(interval_ms.min(200)).await;
             continue;
         }
@@ -60,6 +61,24 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
         cx.conclude("backup", round.await);
         cx.sleep_ms(interval_ms.saturating_sub(cx.broker.clock().now().ms_since(began)))
             .await;
+    }
+}
+
+/// Fails if a restore cannot end, and so holds up the rounds.
+fn check_restore(image: &Image) -> Result<(), RemoteError> {
+    if image.restored.is_none() {
+        return Ok(());
+    }
+    let is_live = |id: &BrokerId| image.live_brokers().any(|it| it.broker_id == *id);
+    let mut waiting = image.partitions().filter(|(_, it)| it.restoring.is_some());
+    match waiting.find(|(_, it)| !it.replicas.iter().any(is_live)) {
+        Some((id, record)) => Err(RemoteError::Refused(format!(
+            "{}-{} is not restored until one of the brokers {:?} starts: see ottla.restore.broker.ids",
+            image.topic_name(id.topic_id).unwrap_or_default(),
+            id.partition,
+            Vec::from_iter(record.replicas.iter().map(|it| it.get())),
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -174,9 +193,11 @@ impl<'a> Rounds<'a> {
         }
         // A topic that is still being restored by itself would make every point incomplete.
         let copies = image.partitions().filter(|(_, it)| it.restoring.is_some());
+        let deleted = image.deleted_topics.clone();
         for topic_id in BTreeSet::from_iter(copies.map(|(id, _)| id.topic_id)) {
             image.apply(&Record::RemoveTopic { topic_id });
         }
+        image.deleted_topics = deleted;
         let reports = self
             .call_all(&brokers, Call::Upload { number }, UPLOAD_TIMEOUT)
             .await?;
@@ -275,13 +296,17 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
 
 fn erasure_conflicts(cx: &Context, image: &Image) -> Vec<String> {
     let current = cx.broker.image();
+    let interval_ms = cx.config.backup_interval_ms.unwrap_or(0);
+    let kept_ms = cx
+        .backup_retention_ms()
+        .saturating_add(interval_ms.saturating_mul(tails::CHAIN_ROUNDS_MAX));
     let has_conflict = |name: &&String| {
         let log = &cx.broker.topic_settings(&current, name).log;
         let retention_ms = log.retention_ms.filter(|_| log.cleanup_delete);
         let mut deadlines = retention_ms
             .into_iter()
             .chain(log.compaction.and_then(|it| it.max_lag_ms));
-        deadlines.any(|ms| ms < cx.config.backup_retention_ms)
+        deadlines.any(|ms| ms < kept_ms)
     };
     image
         .topic_ids

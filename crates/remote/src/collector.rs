@@ -37,7 +37,7 @@ pub(crate) async fn run(cx: &Context) {
                 .partitions()
                 .any(|(_, record)| record.restoring.is_some())
         };
-        if cx.era().is_none() || !cx.is_first_broker(&image) || is_restoring() {
+        if !cx.is_in_charge(&image) || is_restoring() {
             collector = Collector::default();
             cx.conclude("deletion", Ok(()));
             continue;
@@ -124,13 +124,18 @@ impl Collector {
 }
 
 /// Returns the newest complete point that has reached the retention. One of an earlier era does not
-/// qualify, because the cluster may descend from an older one.
+/// qualify, because the cluster may descend from an older one. None expires while backups are off.
 fn oldest_to_keep(cx: &Context, points: &[PointId], era: u64) -> Option<PointId> {
+    cx.config.backup_interval_ms?;
+    let now = cx.broker.time().bounds.latest;
     let cutoff =
-        (cx.broker.time().bounds.earliest.0).saturating_sub_unsigned(cx.config.backup_retention_ms);
+        (cx.broker.time().bounds.earliest.0).saturating_sub_unsigned(cx.backup_retention_ms());
     let own = points.iter().filter(|it| it.number > names::era_start(era));
-    own.rev()
-        .find(|it| it.is_complete && it.time.0 <= cutoff)
+    // A point from a clock that was behind must not make those before it expire.
+    let expired = own.take_while(|it| it.time.0 <= cutoff || it.time > now);
+    expired
+        .filter(|it| it.is_complete && it.time <= now)
+        .last()
         .copied()
 }
 

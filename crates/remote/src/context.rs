@@ -12,8 +12,8 @@ use tracing::{info, warn};
 use ottla_broker::{BrokerHandle, BrokerState};
 use ottla_bucket::{Bucket, BucketError, Owner};
 use ottla_budget::Tenant;
-use ottla_config::{RemoteConfig, ServerConfig};
-use ottla_metadata::{Image, RemoteCommand};
+use ottla_config::{BACKUP_RETENTION_MS, RemoteConfig, ServerConfig};
+use ottla_metadata::{CommandError, Image, RemoteCommand};
 use ottla_storage::ReadError;
 use ottla_types::{BrokerId, MonotonicMs, TopicId, WallClockMs};
 
@@ -28,6 +28,8 @@ pub enum RemoteError {
     Bucket(#[from] BucketError),
     #[error("cannot read the local log: {0}")]
     Local(#[from] ReadError),
+    #[error(transparent)]
+    Command(#[from] CommandError),
     /// A leadership or the metadata changed meanwhile. It is no fault, and the next attempt may work.
     #[error("{0}")]
     Interrupted(String),
@@ -59,6 +61,9 @@ pub(crate) struct State {
     /// This cluster's claim, if the last check has found it in the bucket.
     pub(crate) owner: Option<Owner>,
     pub(crate) has_owned: bool,
+    /// Whether no other cluster with the same claim is known to run, and whether one was there first.
+    pub(crate) is_alone: bool,
+    pub(crate) is_copy: bool,
     pub(crate) backup: BackupStatus,
     pub(crate) tasks: BTreeMap<&'static str, Attempts>,
     /// When the problem of each task was last logged.
@@ -105,7 +110,15 @@ impl Context {
     pub(crate) fn era(&self) -> Option<u64> {
         let (claim_id, state) = (self.broker.image().bucket?, self.state.lock());
         let owner = state.owner.as_ref().filter(|it| it.claim_id == claim_id);
-        owner.map(|it| it.era)
+        owner.filter(|_| !state.is_copy).map(|it| it.era)
+    }
+
+    /// Returns the longest retention of any broker, so that one broker's file does not decide (P-35).
+    pub(crate) fn backup_retention_ms(&self) -> u64 {
+        let image = self.broker.image();
+        let files = image.broker_files();
+        let theirs = files.filter_map(|(_, it)| it.get(BACKUP_RETENTION_MS)?.parse().ok());
+        theirs.fold(self.config.backup_retention_ms, u64::max)
     }
 
     pub(crate) fn after(&self, duration: Duration) -> Instant {
@@ -116,8 +129,12 @@ impl Context {
         self.broker.clock().sleep(Duration::from_millis(ms)).await;
     }
 
-    /// Returns whether this broker claims the bucket, runs the rounds and deletes objects. For a
-    /// moment, two brokers may think so.
+    /// Returns whether this broker runs the rounds and deletes objects.
+    pub(crate) fn is_in_charge(&self, image: &Image) -> bool {
+        self.era().is_some() && self.is_first_broker(image) && self.state.lock().is_alone
+    }
+
+    /// Returns whether this broker acts for the cluster. For a moment, two brokers may think so.
     pub(crate) fn is_first_broker(&self, image: &Image) -> bool {
         let first = image.live_brokers().find(|it| it.in_service());
         first.is_some_and(|it| it.broker_id == self.broker.broker_id())

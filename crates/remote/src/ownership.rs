@@ -1,18 +1,32 @@
 //! Claims the bucket, and notices when another cluster has taken it over.
 
-use tracing::info;
+mod heartbeats;
 
-use ottla_bucket::Owner;
-use ottla_metadata::{Image, RemoteCommand};
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use ottla_bucket::{Owner, names};
+use ottla_metadata::{Image, ObjectId, RemoteCommand};
 use ottla_types::Level;
 
 use crate::context::{Context, RemoteError, is_drill};
+use heartbeats::{Heartbeats, Verdict};
 
 const INTERVAL_MS: u64 = 10_000;
+const TIMEOUT: Duration = Duration::from_secs(30);
+const IS_COPY: &str = "another running cluster has the same claim on the bucket. If this one runs on \
+    copies of its disks, remove ottla.remote.storage.url; otherwise stop the other, and restart this broker";
 
 pub(crate) async fn run(cx: &Context) {
     cx.broker.wait_live().await;
-    let (mut is_probed, mut failures) = (false, 0_u32);
+    let (mut is_probed, mut failures, mut heartbeats) = (false, 0_u32, Heartbeats::default());
+    let mut is_starting = true;
+    if is_drill(&cx.broker.image()) {
+        warn!(
+            "this cluster is a restore drill and makes no backup: to replace the original, restore on empty disks with ottla.restore.mode=takeover"
+        );
+    }
     while cx.config.is_writable && !is_drill(&cx.broker.image()) {
         let attempt = async {
             is_probed = is_probed || cx.bucket.honors_conditions().await?;
@@ -21,12 +35,22 @@ pub(crate) async fn run(cx: &Context) {
                     "the store ignores conditional writes".to_owned(),
                 ));
             }
-            check(cx).await.map(drop)
+            exchange_heartbeats(cx, check(cx).await?, &mut heartbeats).await
         };
-        let result = attempt.await;
+        let result = cx
+            .broker
+            .clock()
+            .timeout_at(cx.after(TIMEOUT), attempt)
+            .await;
+        let result = result.unwrap_or_else(|_| {
+            Err(RemoteError::Refused(
+                "the store does not respond".to_owned(),
+            ))
+        });
+        is_starting &= result.is_err();
         failures = if result.is_ok() { 0 } else { failures + 1 };
         // The first broker usually claims a new bucket within a moment.
-        if failures == 0 || failures > 5 {
+        if failures == 0 || failures > 5 || !is_starting {
             cx.conclude("ownership", result);
         }
         let interval_ms = cx
@@ -35,11 +59,50 @@ pub(crate) async fn run(cx: &Context) {
             .unwrap_or(INTERVAL_MS)
             .clamp(1_000, INTERVAL_MS);
         cx.sleep_ms(match failures {
-            0 => interval_ms,
-            _ => (20 << failures.min(6)).min(interval_ms),
+            1.. if is_starting => (20 << failures.min(6)).min(interval_ms),
+            _ => interval_ms,
         })
         .await;
     }
+}
+
+async fn exchange_heartbeats(
+    cx: &Context,
+    era: u64,
+    heartbeats: &mut Heartbeats,
+) -> Result<(), RemoteError> {
+    let listed = cx.bucket.heartbeats().await?;
+    if cx.broker.staleness().is_some() {
+        return Ok(());
+    }
+    let (image, newest) = (cx.broker.image(), listed.last().copied());
+    let newest = newest.filter(|it| it.version > names::era_start(era));
+    let is_own = |it: ObjectId| {
+        image
+            .live_brokers()
+            .any(|broker| broker.incarnation == it.unique)
+    };
+    let verdict = heartbeats.observe(newest, newest.is_some_and(is_own));
+    {
+        let mut state = cx.state.lock();
+        state.is_alone = verdict == Verdict::Alone;
+        state.is_copy |= verdict == Verdict::IsCopy;
+        if state.is_copy {
+            return Err(RemoteError::Refused(IS_COPY.to_owned()));
+        }
+    }
+    if let Some(own) = image
+        .broker(cx.broker.broker_id())
+        .filter(|_| cx.is_in_charge(&image))
+    {
+        let last = newest.map_or(0, |it| it.version);
+        let version = names::next_number(last, era, cx.broker.time().timestamp);
+        let unique = own.incarnation;
+        cx.bucket
+            .replace_heartbeats(&listed, ObjectId { version, unique })
+            .await?;
+    }
+    Ok(())
 }
 
 /// Returns the era in which this cluster owns the bucket now.
@@ -47,6 +110,9 @@ pub(crate) async fn run(cx: &Context) {
 /// # Errors
 /// The bucket does not respond, which changes nothing, or it is not this cluster's.
 pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
+    if cx.state.lock().is_copy {
+        return Err(RemoteError::Refused(IS_COPY.to_owned()));
+    }
     let image = cx.broker.image();
     image
         .require_level(Level::V2)

@@ -38,7 +38,7 @@ pub struct Status {
     pub problems: Vec<String>,
     /// Whether the cluster was restored without claiming the bucket, and so writes nothing.
     pub is_drill: bool,
-    /// `None` if backups are off.
+    /// `None` if no interval is set.
     pub backup: Option<BackupStatus>,
     pub size_bytes: u64,
     pub segments: u64,
@@ -115,14 +115,14 @@ impl Remote {
         let is_drill = is_drill(&image) || !cx.config.is_writable;
         let mut status = Status {
             problems: problems.collect(),
-            backup: cx
-                .config
-                .backup_interval_ms
-                .filter(|_| !is_drill)
-                .map(|_| state.backup),
+            backup: cx.config.backup_interval_ms.map(|_| state.backup),
             is_drill,
             ..Status::default()
         };
+        if !cx.config.is_writable && image.restored.is_none() {
+            let problem = "this cluster was not restored: set ottla.restore.url on the controllers too, and empty their disks";
+            status.problems.push(problem.to_owned());
+        }
         if status.problems.is_empty() && era.is_none() && !is_drill {
             status
                 .problems

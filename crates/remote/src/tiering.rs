@@ -50,14 +50,14 @@ struct Progress {
 pub(crate) struct Tiering {
     pub(crate) uploads: Budget,
     /// One pass at a time, because each has a key map.
-    compacting: tokio::sync::Mutex<()>,
+    compactions: Budget,
 }
 
 impl Tiering {
     pub(crate) fn new() -> Tiering {
         Tiering {
             uploads: Budget::new("remote_uploads", UPLOADS_MAX),
-            compacting: Default::default(),
+            compactions: Budget::new("remote_compactions", 1),
         }
     }
 
@@ -165,7 +165,8 @@ impl Tiering {
         edit.drop_expired().await?;
         if let Some(pass) = compaction::plan(cx, &edit, &settings).await? {
             drop(slot);
-            let _turn = self.compacting.lock().await;
+            let tenant = owner_of(&cx.broker.image(), id.topic_id);
+            let _turn = self.compactions.acquire(&tenant, 1).await;
             pass.run(cx, &mut edit).await?;
         }
         edit.commit().await

@@ -1,12 +1,14 @@
 """The rounds of the backup, their cost and expiry, and the `ottla backup` commands."""
 
 import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 
 import pytest
 
 from features.bucket.rig import BACKUP, Rig, on, until
-from features.bucket.topic import PLAIN, TIERED, Topic
+from features.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic
 from features.transactions.partition import EARLIEST
 from features.transactions.producer import Producer
 from features.transactions.protocol import V2
@@ -85,6 +87,55 @@ def test_one_topic_is_restored_into_the_running_cluster(rig: Rig, config: dict[s
     assert topic.keys() == []
     assert not site.attempt(f"backup restore-topic {topic.topic} --as copy")
     assert not site.attempt("backup restore-topic unknown --as other")
+
+
+def test_a_client_that_keeps_deleting_records_spoils_no_point(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    churned = [Topic(site, PLAIN) for _ in range(4)]
+    first, is_done = rig.next_point(), threading.Event()
+
+    def churn(topic: Topic) -> None:
+        while not is_done.is_set():
+            topic.append("k=v")
+            topic.delete_records(topic.offset())
+
+    with ThreadPoolExecutor() as pool:
+        running = [pool.submit(churn, topic) for topic in churned]
+        try:
+            rig.next_point(20)
+        finally:
+            is_done.set()
+    assert [it.result() for it in running] == [None] * 4
+    assert [name for name in rig.store.names("points/") if name > first.name and "incomplete" in name] == []
+    site.destroy()
+    rig.backup("verify")
+
+
+def test_a_long_open_transaction_is_not_uploaded_again_with_every_segment(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    topic, older, newer = Topic(site, PLAIN), Producer(site, V2).start(), Producer(site, V2).start()
+    written = topic.fill(10_000, "older", older)
+    topic.fill(30_000, "newer", newer)
+    rig.next_point()
+    before = site.metric("ottla_remote_written_bytes_total")
+    older.commit()
+    until("the segments", lambda: topic.offset(LATEST_TIERED) >= 8_000)
+    rig.next_point()
+    assert site.metric("ottla_remote_written_bytes_total") - before < 20 << 20
+    site.destroy()
+    topic = topic.at(rig.start(rig.restoring()))
+    topic.wait_stable()
+    assert topic.keys() == written
+
+
+def test_points_last_as_long_as_any_broker_says(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    point = rig.next_point()
+    site.cluster.stop(1)
+    site.cluster.reconfigure(1, {"ottla.backup.retention.ms": "1000"})
+    site.cluster.restart(1)
+    rig.next_point(16)
+    assert point in rig.points()
 
 
 def test_a_topic_that_cannot_be_restored_does_not_spoil_the_backup(rig: Rig) -> None:

@@ -82,6 +82,20 @@ def test_metadata_offsets_and_schemas_come_back(rig: Rig) -> None:
     assert registry.register("payments-value", rest.record(amount="long")) > schema
 
 
+def test_consent_to_end_tiering_deletes_nothing_of_a_topic_that_was_not_tiered(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    topic = Topic(site, PLAIN)
+    written = topic.fill(2500)
+    until("a segment", lambda: site.metric("ottla_remote_segments"))
+    rig.next_point()
+    site.destroy()
+    topic = topic.at(site := rig.start(rig.restoring()))
+    assert topic.offset(EARLIEST_LOCAL) > 0
+    topic.configure({"remote.log.delete.on.disable": "true"})
+    await_retention(site)
+    assert topic.keys() == written
+
+
 def test_a_drill_only_reads_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
     original = rig.start(BACKUP)
     written = _populate(rig, original)

@@ -1,5 +1,6 @@
 """A store that is slow, absent, lying, damaged or owned by another cluster."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -145,3 +146,27 @@ def test_brokers_that_see_two_buckets_use_only_one(rig: Rig, workspace: Path) ->
     assert not other.names("points/")
     site.destroy()
     assert topic.at(rig.start(rig.restoring())).keys() == written
+
+
+def test_a_cluster_on_copies_of_the_disks_leaves_the_bucket_to_the_original(rig: Rig) -> None:
+    settings = BACKUP | {"ottla.backup.retention.ms": "1000"}
+    site, clone = rig.start(settings, brokers=1), rig.define(settings, brokers=1)
+    topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
+    written = topic.fill(1500)
+    topic.settle()
+    site.cluster.stop(1)
+    shutil.copytree(site.cluster.data_dir(1), clone.data_dir(1), dirs_exist_ok=True)
+    site.cluster.start()
+    rig.next_point()
+    written += topic.fill(2500)
+    topic.settle()
+    clone.start()
+    copy = Site(clone)
+    topic.at(copy).fill(2500, "copy")
+    until("the copy to notice", lambda: "has the same claim" in copy.logs())
+    assert not copy.attempt("cluster health")
+    rig.next_point(6)
+    site.operator.run("cluster health --wait 1m")
+    clone.kill(1)
+    site.crash()
+    assert topic.keys() == written

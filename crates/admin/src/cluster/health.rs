@@ -13,6 +13,9 @@ use ottla_wire::messages::{
 
 use crate::Admin;
 
+const NO_BUCKET: &str =
+    "the cluster has records in a bucket, but ottla.remote.storage.url is not set";
+
 pub(crate) async fn describe(
     cx: &RequestContext,
     request: DescribeHealthRequest,
@@ -48,10 +51,13 @@ pub(crate) async fn describe(
                 .with_name(name.to_owned().into())
         })
     });
-    let remote = Admin::of(cx).remote.iter();
-    let bucket_problems = remote.flat_map(|it| it.brief_status().problems);
+    let bucket_problems = match &Admin::of(cx).remote {
+        Some(remote) => remote.brief_status().problems,
+        None if image.has_uploads() => vec![NO_BUCKET.to_owned()],
+        None => Vec::new(),
+    };
     Ok(response
-        .with_bucket_problems(bucket_problems.map(Into::into).collect())
+        .with_bucket_problems(bucket_problems.into_iter().map(Into::into).collect())
         .with_flags(flags.collect())
         .with_directories(broker.log_dirs().iter().filter_map(impaired).collect())
         .with_no_space(image.broker(id).is_some_and(|own| own.no_space) || has_full_disk)

@@ -59,12 +59,13 @@ async fn begin(
     let Ok(result) = ottla_bucket::runtime().spawn(restoring).await else {
         return reject(ErrorCode::UnknownServerError, "the restore was interrupted");
     };
-    result.map_err(|error| {
-        let code = match error {
-            RemoteError::Refused(_) => ErrorCode::InvalidRequest,
-            RemoteError::Interrupted(_) => ErrorCode::RequestTimedOut,
-            RemoteError::Bucket(_) | RemoteError::Local(_) => ErrorCode::KafkaStorageError,
-        };
-        (code, error.to_string())
-    })
+    match result {
+        Ok(point) => Ok(point),
+        Err(RemoteError::Command(error)) => item_result(Err(error)),
+        Err(RemoteError::Refused(reason)) => reject(ErrorCode::InvalidRequest, reason),
+        Err(RemoteError::Interrupted(reason)) => reject(ErrorCode::RequestTimedOut, reason),
+        Err(error @ (RemoteError::Bucket(_) | RemoteError::Local(_))) => {
+            reject(ErrorCode::KafkaStorageError, error.to_string())
+        }
+    }
 }

@@ -142,9 +142,11 @@ impl Parts {
         }
         let resource = ConfigResource::BrokerFile(broker_id);
         if !defaults.is_empty() && image.configs_of(&resource) != Some(defaults) {
-            let ops = defaults.clone().into_iter();
-            let ops = ops
+            let former = image.configs_of(&resource).into_iter().flatten();
+            let dropped = former.filter(|(key, _)| !defaults.contains_key(*key));
+            let ops = (defaults.clone().into_iter())
                 .map(|(key, value)| (key, AlterConfigOp::Set(value)))
+                .chain(dropped.map(|(key, _)| (key.clone(), AlterConfigOp::Delete)))
                 .collect();
             commands.push(Command::AlterConfigs {
                 alterations: vec![ConfigAlteration { resource, ops }],

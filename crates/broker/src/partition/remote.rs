@@ -56,9 +56,8 @@ impl Partition {
             self.changes.readable = true;
         }
         // The bucket is then the longest log. Coordinators cannot read it, and go on with their own.
-        let topic = &self.settings.config;
         if leads
-            && (topic.remote_storage_enable || !topic.remote_log_delete_on_disable)
+            && !self.settings.drops_history(&log)
             && !continues
             && marks.log_end_offset < log.end
             && !self.metadata.is_internal
@@ -118,7 +117,7 @@ impl Partition {
                     Arc::make_mut(remote).expired = expired;
                 }
             }
-            if self.settings.is_tiered && remote.is_verified {
+            if self.settings.is_tiered && remote.log.is_tiered && remote.is_verified {
                 let limits = (topic.local_retention_ms, topic.local_retention_bytes);
                 start = start.max(log.expired_offset(time, below, limits)?.min(remote.log.end));
             }

@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use ottla_broker::{LedLog, ReplicaRole};
 use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
 use ottla_metadata::Image;
-use ottla_types::PartitionId;
+use ottla_storage::LogReader;
+use ottla_types::{MonotonicMs, PartitionId};
 
 use super::{
     protocol::{Call, Report, Step},
@@ -18,6 +19,9 @@ use crate::{context::Context, ownership};
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// How long the decisions that were made before the pause get to commit.
 const COMMIT_WAIT: Duration = Duration::from_millis(100);
+/// A cut that nobody has asked for by then is given up, because it keeps deleted files on the disk.
+const CUT_MS_MAX: u64 = 60_000;
+const PIN_ATTEMPTS: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct Member {
@@ -29,8 +33,9 @@ pub(crate) struct Member {
 struct Cut {
     number: u64,
     pause: Option<Box<dyn Send>>,
-    /// Each with its log generation.
-    logs: Vec<(LedLog, u64)>,
+    /// Each with a pinned reader, so that no deletion or compaction spoils the cut, and the live one.
+    logs: Vec<(LedLog, LogReader)>,
+    began: MonotonicMs,
     unknown: Vec<PartitionId>,
 }
 
@@ -61,6 +66,13 @@ impl Member {
         Ok(Report::default())
     }
 
+    pub(super) fn drop_abandoned_cut(&self, now: MonotonicMs) {
+        let mut cut = self.cut.lock();
+        if now.ms_since(cut.began) > CUT_MS_MAX {
+            *cut = Cut::default();
+        }
+    }
+
     fn current(&self, number: u64) -> Result<parking_lot::MutexGuard<'_, Cut>, String> {
         Some(self.cut.lock())
             .filter(|it| it.number == number)
@@ -73,6 +85,7 @@ impl Member {
         if step == Step::Transactions {
             *self.cut.lock() = Cut {
                 number,
+                began: cx.broker.clock().now(),
                 ..Cut::default()
             };
             if !read(step).is_empty() {
@@ -94,14 +107,12 @@ impl Member {
                 self.current(number)?.pause = Some(pause);
             }
         }
-        let (logs, mut cut) = (read(step), self.current(number)?);
-        cut.logs.extend(logs.into_iter().map(|log| {
-            let generation = log.reader.generation();
-            (log, generation)
-        }));
+        let logs = pin(cx, read(step)).await;
+        let mut cut = self.current(number)?;
+        cut.logs.extend(logs);
         if step == Step::Schemas {
             // All brokers have read the other logs by now. A decision since may have markers in them.
-            let has_changed = |(log, _): &mut (LedLog, u64)| {
+            let has_changed = |(log, _): &mut (LedLog, LogReader)| {
                 let position = |it: &LedLog| (it.leader_epoch, it.high_watermark);
                 &*log.topic == TRANSACTIONS_TOPIC
                     && cx
@@ -122,6 +133,30 @@ impl Member {
         }
         Ok(())
     }
+}
+
+/// Pins the readers. A log that has lost records since its view was published is looked up again.
+async fn pin(cx: &Context, mut logs: Vec<LedLog>) -> Vec<(LedLog, LogReader)> {
+    let mut pinned = Vec::new();
+    for attempt in 1..=PIN_ATTEMPTS {
+        let mut outdated = Vec::new();
+        for mut log in logs {
+            let reader = log.reader.pin();
+            if reader.log_start_offset() > log.local_start && attempt < PIN_ATTEMPTS {
+                outdated.push(log);
+            } else {
+                let live = std::mem::replace(&mut log.reader, reader);
+                pinned.push((log, live));
+            }
+        }
+        if outdated.is_empty() {
+            break;
+        }
+        cx.broker.wait_for_views().await;
+        let renew = |log: LedLog| cx.broker.led_log(log.id).unwrap_or(log);
+        logs = outdated.into_iter().map(renew).collect();
+    }
+    pinned
 }
 
 fn step_of(image: &Image, topic: &str) -> Step {

@@ -7,18 +7,20 @@ use std::collections::BTreeMap;
 
 use ottla_broker::LedLog;
 use ottla_bucket::{DataRef, DataWriter, Part, PartitionPoint, names};
+use ottla_storage::LogReader;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use super::protocol::Report;
 use crate::{
     context::{Context, RemoteError},
+    ownership,
     source::{bytes_in, has_changed, may_miss_tombstones, read_into, remote_log},
 };
 
 /// The most that a round uploads of one partition. Segments catch up with the rest.
-const ROUND_BYTES_MAX: u64 = 256 << 20;
+const ROUND_BYTES_MAX: usize = 256 << 20;
 /// After this many rounds, a chain of up to `SHORT_BYTES` is uploaded again, in one piece.
-const CHAIN_ROUNDS_MAX: u64 = 600;
+pub(super) const CHAIN_ROUNDS_MAX: u64 = 600;
 const SHORT_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Default)]
@@ -32,7 +34,7 @@ pub(super) struct Tails {
     chains: BTreeMap<PartitionId, Chain>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Chain {
     leader_epoch: LeaderEpoch,
     base: Offset,
@@ -43,6 +45,25 @@ struct Chain {
     last: usize,
     round: u64,
     bytes: usize,
+    /// Where the chain can begin instead, about every `SHORT_BYTES`: its end, its size and the object then.
+    steps: Vec<(Offset, usize, usize)>,
+}
+
+impl Chain {
+    /// Drops the objects below a new end of the remote log. `None` if little would be left.
+    fn rebase(mut self, base: Offset) -> Option<Chain> {
+        if base != self.base {
+            let passed = self.steps.partition_point(|it| it.0 <= base);
+            if base < self.base || self.steps.len() - passed < 2 {
+                return None;
+            }
+            if let Some((_, _, first)) = self.steps.drain(..passed).next_back() {
+                self.first = first;
+            }
+            self.base = base;
+        }
+        Some(self)
+    }
 }
 
 impl Tails {
@@ -51,7 +72,7 @@ impl Tails {
         &mut self,
         cx: &Context,
         number: u64,
-        logs: Vec<(LedLog, u64)>,
+        logs: Vec<(LedLog, LogReader)>,
     ) -> Result<Report, RemoteError> {
         let mut next = Tails {
             rounds: self.rounds + 1,
@@ -61,8 +82,8 @@ impl Tails {
         next.chains.retain(|id, _| cx.broker.leads(*id));
         let (mut writer, mut included, mut unknown) =
             (DataWriter::default(), Vec::new(), Vec::new());
-        for (log, generation) in logs {
-            match next.extend(cx, &log, generation, &mut writer).await {
+        for (log, live) in logs {
+            match next.extend(cx, &log, &live, &mut writer).await {
                 Ok(chain) => included.push((log, chain)),
                 Err(RemoteError::Bucket(error)) => return Err(error.into()),
                 Err(error) => {
@@ -72,8 +93,14 @@ impl Tails {
             }
         }
         next.flush(cx, &mut writer).await?;
+        if next.uploaded > self.uploaded {
+            // The objects may have gone to a directory that is no longer mounted.
+            ownership::check(cx).await?;
+        }
         next.chains
-            .extend(included.iter().map(|(log, chain)| (log.id, *chain)));
+            .extend(included.iter().map(|(log, chain)| (log.id, chain.clone())));
+        let behind = included.extract_if(.., |(log, chain)| chain.end < log.high_watermark);
+        unknown.extend(behind.map(|(log, _)| log.id));
         next.drop_unneeded();
         let positions = Vec::from_iter(next.objects.keys().copied());
         let partitions = included.into_iter().map(|(log, chain)| PartitionPoint {
@@ -92,24 +119,24 @@ impl Tails {
         Ok(Report { part, unknown })
     }
 
-    /// Adds a partition's new records to `writer`, and returns its chain as of the cut.
+    /// Adds a partition's new records to `writer`, and returns its chain, which may end before the cut.
     async fn extend(
         &mut self,
         cx: &Context,
         log: &LedLog,
-        generation: u64,
+        live: &LogReader,
         writer: &mut DataWriter,
     ) -> Result<Chain, RemoteError> {
         let (remote, end) = (remote_log(log), log.high_watermark);
         let is_usable = |it: &Chain| {
-            (it.leader_epoch, it.base) == (log.leader_epoch, remote.end)
+            it.leader_epoch == log.leader_epoch
                 && it.base < it.end
                 && (self.rounds - it.round < CHAIN_ROUNDS_MAX || it.bytes > SHORT_BYTES)
         };
         let mut chain = self
             .chains
             .get(&log.id)
-            .copied()
+            .and_then(|it| it.clone().rebase(remote.end))
             .filter(is_usable)
             .unwrap_or(Chain {
                 leader_epoch: log.leader_epoch,
@@ -120,22 +147,29 @@ impl Tails {
                 last: self.uploaded,
                 round: self.rounds,
                 bytes: 0,
+                steps: Vec::new(),
             });
         let is_verified = log.remote.is_some_and(|it| it.is_verified);
         if !log.is_settled || !is_verified || chain.end > end || may_miss_tombstones(log) {
             return Err(RemoteError::Interrupted("the leader is new".to_owned()));
         }
-        let may_be_behind = chain.end < end && log.reader.size_bytes() > ROUND_BYTES_MAX;
-        if may_be_behind && bytes_in(cx, log, chain.end..end).await? > ROUND_BYTES_MAX {
+        // Segments stop at an open transaction.
+        let stable = chain.end..log.last_stable_offset;
+        let may_be_behind = !stable.is_empty() && log.reader.size_bytes() > ROUND_BYTES_MAX as u64;
+        if may_be_behind && bytes_in(cx, log, stable).await? > ROUND_BYTES_MAX as u64 {
             return Err(RemoteError::Interrupted(
                 "its uploads are behind".to_owned(),
             ));
         }
-        while chain.end < end {
+        let limit = chain.bytes + ROUND_BYTES_MAX;
+        while chain.end < end && chain.bytes <= limit {
             let before = writer.bytes();
             chain.end = read_into(cx, log, chain.end..end, writer).await?;
             chain.bytes += writer.bytes() - before;
             chain.last = self.uploaded;
+            if chain.bytes - chain.steps.last().map_or(0, |it| it.1) > SHORT_BYTES {
+                chain.steps.push((chain.end, chain.bytes, chain.last));
+            }
             chain.touched = chain.touched.max(log.reader.cleaner_marks().touched);
             if writer.is_full() {
                 self.flush(cx, writer).await?;
@@ -143,7 +177,7 @@ impl Tails {
         }
         chain.touched = chain.touched.max(remote.touched);
         // Compaction must not have removed a value in favor of a record beyond the cut.
-        if chain.touched > end || log.reader.generation() != generation {
+        if chain.touched > end || log.reader.generation() != live.generation() {
             return Err(has_changed());
         }
         Ok(chain)

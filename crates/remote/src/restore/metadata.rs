@@ -11,7 +11,7 @@ use uuid::Uuid;
 use ottla_bucket::{Bucket, Point};
 use ottla_config::RestoreConfig;
 use ottla_metadata::{
-    BrokerRecord, ConfigResource, DirectoryEpoch, PartitionRecord, Record, Restoration,
+    BrokerRecord, ConfigResource, DirectoryEpoch, PartitionRecord, Record, RemoteLog, Restoration,
     RestoreSource, Restored,
 };
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
@@ -22,8 +22,6 @@ use crate::context::RemoteError;
 const SKIPPED_PRODUCER_IDS: i64 = 1 << 43;
 /// At least this many leader epochs are skipped, which is more than a quorum recovery does.
 const SKIPPED_EPOCHS: i32 = 1_100_000;
-/// In a restored topic, this would drop all records that are not downloaded.
-pub(super) const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 /// Chooses a point, unless a restore has `begun`, and returns the metadata to start with.
 ///
@@ -112,8 +110,9 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
                 ..
             } => {
                 let is_kept = match resource {
-                    ConfigResource::Topic(_) => key != DELETE_ON_DISABLE,
-                    ConfigResource::ClusterDefault | ConfigResource::Group(_) => true,
+                    ConfigResource::Topic(_)
+                    | ConfigResource::ClusterDefault
+                    | ConfigResource::Group(_) => true,
                     // The new disks have other paths.
                     ConfigResource::Broker(id) => {
                         brokers.contains(id) && key != "cordoned.log.dirs"
@@ -149,7 +148,10 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
         .filter(|(_, it)| it.remote.end.get() > 0 || it.remote.version > 0);
     let logs = logs.map(|(_, it)| Record::RemoteLog {
         id: it.id,
-        log: it.remote,
+        log: RemoteLog {
+            is_tiered: false,
+            ..it.remote
+        },
     });
     let next = restored.first_producer_id;
     registered

@@ -19,10 +19,7 @@ use ottla_types::{
     LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, WallClockMs,
 };
 
-use super::{
-    metadata::DELETE_ON_DISABLE,
-    records::{self, Cursor, Sink},
-};
+use super::records::{self, Cursor, Sink};
 use crate::context::{Context, RemoteError, is_drill};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,11 +47,10 @@ pub(crate) async fn begin(
         ))
     };
     let topic = image.topic(source).ok_or_else(lacks)?;
-    let mut configs = image
+    let configs = image
         .configs_of(&ConfigResource::Topic(source.to_owned()))
         .cloned()
         .unwrap_or_default();
-    configs.remove(DELETE_ON_DISABLE);
     let factor = topic
         .partitions
         .values()
@@ -92,11 +88,8 @@ pub(crate) async fn begin(
         .map_err(|error| RemoteError::Interrupted(error.to_string()))?
         .1
     {
-        Outcome::CreatedTopics(mut results) => results
-            .remove(0)
-            .map(|_| id)
-            .map_err(|error| refused(&error)),
-        Outcome::Refused(error) => Err(refused(&error)),
+        Outcome::CreatedTopics(mut results) => Ok(results.remove(0).map(|_| id)?),
+        Outcome::Refused(error) => Err(error.into()),
         other => Err(refused(&format!("unexpected outcome {other:?}"))),
     }
 }

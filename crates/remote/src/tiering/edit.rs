@@ -12,6 +12,7 @@ use ottla_types::Offset;
 
 use crate::{
     context::{Context, RemoteError, owner_of},
+    ownership,
     source::{has_changed, read_into, remote_log},
 };
 
@@ -59,6 +60,10 @@ impl<'a> Edit<'a> {
         edit.manifest.log.version =
             names::next_number(base.version, era, cx.broker.time().timestamp);
         edit.manifest.log.leader_epoch = local.leader_epoch;
+        let settings = cx.broker.topic_settings(&cx.broker.image(), &local.topic);
+        edit.manifest.log.is_tiered = settings.config.remote_storage_enable
+            || (base.is_tiered && base.start < local.local_start);
+        edit.is_changed |= edit.manifest.log.is_tiered != base.is_tiered && base.manifest.is_some();
         if begins_again {
             edit.commit().await?;
             return Err(has_changed());
@@ -163,6 +168,8 @@ impl<'a> Edit<'a> {
         }
         let (id, replaces) = (self.local.id, self.base.version);
         let log = self.cx.bucket.put_manifest(id, self.manifest).await?;
+        // The objects may have gone to a directory that is no longer mounted.
+        ownership::check(self.cx).await?;
         self.cx
             .change(RemoteCommand::Commit { id, replaces, log })
             .await

@@ -11,13 +11,11 @@ use crate::{
 
 /// Returns a higher log start offset, if the local log or the end of tiering calls for one.
 pub(super) fn local_start(log: &LedLog, settings: &TopicSettings) -> Option<Offset> {
-    let topic = &settings.config;
-    let drops_history = !topic.remote_storage_enable && topic.remote_log_delete_on_disable;
-    let start = log.remote?.expired.max(if drops_history {
-        log.local_start
-    } else {
-        Offset::ZERO
-    });
+    let remote = log.remote?;
+    let start = match settings.drops_history(&remote.log) {
+        true => remote.expired.max(log.local_start),
+        false => remote.expired,
+    };
     (start > remote_log(log).start).then_some(start)
 }
 

@@ -88,6 +88,7 @@ impl ottla_console::Node for ConsoleNode {
         let (status, age) = (remote.brief_status(), remote.backup_age());
         Some(BucketState {
             problems: status.problems,
+            is_drill: status.is_drill,
             has_backup: status.backup.is_some(),
             backup_age_ms: age.and_then(|it| it.as_millis().try_into().ok()),
         })
