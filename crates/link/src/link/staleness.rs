@@ -30,8 +30,10 @@ impl Link {
     /// A controller that hangs is noticed after the session timeout; [`Link::barrier`] is exact.
     pub fn staleness(&self) -> Option<Staleness> {
         let session = *self.inner.session.borrow();
-        let has_session = session.connected && self.has_live_session();
-        let is_subscribed = self.inner.is_subscribed.load(Ordering::Relaxed);
+        // The simulator has no streams, and must not depend on the system's clock.
+        let is_simulated = self.inner.transport.get().is_some();
+        let has_session = session.connected && (is_simulated || self.has_live_session());
+        let is_subscribed = is_simulated || self.inner.is_subscribed.load(Ordering::Relaxed);
         // After a pause, the heartbeats can report a fencing before the metadata does.
         let image = self.metadata().load();
         let agrees = image
