@@ -75,6 +75,7 @@ impl World {
                 self.violated("S-7", message);
             }
             self.compare(node, replica.id, &before, &seen, has_refilled);
+            self.check_local_start(node, replica.id, &seen);
             self.fold_transactions(&replica);
             self.check_keys(node, replica.id, &before, &seen);
             self.seen.insert(key, seen);

@@ -75,6 +75,7 @@ impl World {
         self.controllers
             .log
             .push((index, Arc::new(applied.records)));
+        self.check_remote_logs();
         self.check_decision(&before, &after);
         self.controllers.sync(self.instant());
         for node in 0..self.nodes.len() {

@@ -51,7 +51,8 @@ impl World {
         let missing = self
             .missing()
             .or_else(|| self.unfinished_transaction())
-            .or_else(|| self.unfinished_share_record());
+            .or_else(|| self.unfinished_share_record())
+            .or_else(|| self.unfinished_upload());
         self.has_converged |= missing.is_none();
         let missing = missing.or_else(|| self.unfinished_compaction());
         if missing.is_none() {
@@ -137,14 +138,19 @@ impl World {
         self.done = true;
         self.check_all();
         let mut found = Vec::new();
-        self.final_read();
+        let logs = self.final_read();
+        self.check_tiered_keys();
         self.final_committed_read();
         std::mem::take(&mut self.clients.journal).verify(&mut found);
-        for id in self.partitions.clone() {
+        for (id, start, read) in logs {
             let leader = self.leader_of(id);
             if let Some(seen) = leader.and_then(|node| self.seen.get(&(node, id))) {
-                let promises = &mut self.clients.promises;
-                promises.finish(id, seen.log_start, &seen.batches, &mut found);
+                let batches = if self.params.has_bucket() {
+                    &read
+                } else {
+                    &seen.batches
+                };
+                self.clients.promises.finish(id, start, batches, &mut found);
             }
         }
         self.found(found);

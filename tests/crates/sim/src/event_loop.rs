@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::Command;
+use ottla_types::Level;
 
 use crate::{
     event::{ClientMessage, Event, GroupMessage, NodeEvent},
@@ -33,9 +34,13 @@ impl World {
 
     fn begin(&mut self) {
         self.controllers_elected(self.controllers.term);
+        let level = self
+            .params
+            .bucket
+            .map(|_| (Level::FEATURE.to_owned(), Level::V2.0));
         self.commit(Command::Bootstrap {
             cluster_id: "sim".to_owned(),
-            features: BTreeMap::new(),
+            features: BTreeMap::from_iter(level),
             formation_id: uuid::Uuid::from_u128(1),
         });
         for node in 0..self.nodes.len() {

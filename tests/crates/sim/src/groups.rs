@@ -69,7 +69,7 @@ impl World {
         let at = &mut self.nodes[node];
         let Some(groups) = &mut at.groups else { return };
         let mut next = groups.next_step();
-        if let Some(transactions) = &mut at.transactions {
+        if let Some(transactions) = at.running_transactions() {
             next = next.min(transactions.next_step());
         }
         let when = if next <= at.clock.now() {

@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ottla_sim::{Outcome, Params, run};
 
 /// Coverage points that a search over many seeds is expected to reach.
-const COVERAGE_POINTS: [&str; 66] = [
+const COVERAGE_POINTS: [&str; 79] = [
     "a follower served a consumer",
     "a log was truncated",
     "a truncation removed several epochs",
@@ -82,6 +82,19 @@ const COVERAGE_POINTS: [&str; 66] = [
     "a partition rejected a late transactional write",
     "a consumer skipped an aborted transaction",
     "an offset was unstable",
+    "the store was unreachable",
+    "the store was slow",
+    "the store returned an error",
+    "the store dropped a write that it had accepted",
+    "the reply to a write was lost",
+    "a write took effect after its error",
+    "a segment was uploaded",
+    "a fetch waited for the bucket",
+    "a remote log was trimmed",
+    "a remote log was compacted",
+    "objects were deleted",
+    "a restore point was incomplete",
+    "a restore point had a transaction in progress",
 ];
 
 /// Options of a seed search.
@@ -91,6 +104,7 @@ pub(crate) struct Search {
     pub(crate) seeds: Option<u64>,
     pub(crate) compacted: bool,
     pub(crate) transactional: bool,
+    pub(crate) bucket: bool,
     pub(crate) keep_going: bool,
     pub(crate) demand_coverage: bool,
 }
@@ -148,6 +162,7 @@ pub(crate) fn hunt(search: &Search) -> bool {
             let params = Params::of(seed);
             if (search.compacted && !params.is_compacted())
                 || (search.transactional && !params.is_transactional())
+                || (search.bucket && !params.has_bucket())
             {
                 continue;
             }

@@ -1,5 +1,6 @@
 //! Compares what transactional clients requested with what the committed logs contain.
 
+mod cut;
 pub(crate) mod partition;
 
 use std::{
@@ -28,6 +29,13 @@ pub(crate) struct Transaction {
     pub(crate) decision: Option<bool>,
 }
 
+/// A committed record of `__transaction_state`.
+struct StateRecord {
+    id: PartitionId,
+    offset: i64,
+    is_prepared: bool,
+}
+
 /// The reference state of all transactions.
 #[derive(Default)]
 pub(crate) struct Ledger {
@@ -38,6 +46,10 @@ pub(crate) struct Ledger {
     pub(crate) partitions: BTreeMap<PartitionId, PartitionHistory>,
     /// The committed coordinator state of each transactional id.
     pub(crate) states: BTreeMap<String, TxnMetadata>,
+    /// All records of each transactional id.
+    state_log: BTreeMap<String, Vec<StateRecord>>,
+    /// The position of each transaction's decision among those records.
+    decided_at: BTreeMap<usize, usize>,
     /// Each job's input offset after its last committed transaction.
     progress: BTreeMap<String, i64>,
     /// The producer ids and epochs that clients have received.
@@ -50,7 +62,22 @@ impl Ledger {
     }
 
     /// Handles a committed record of `__transaction_state`.
-    pub(crate) fn on_state(&mut self, record: TxnRecord) -> Result<(), Violation> {
+    pub(crate) fn on_state(
+        &mut self,
+        id: PartitionId,
+        offset: i64,
+        record: TxnRecord,
+    ) -> Result<(), Violation> {
+        let is_prepared = record
+            .value
+            .as_ref()
+            .is_some_and(|txn| txn.state.is_prepared());
+        let log = self.state_log.entry(record.transactional_id.clone());
+        log.or_default().push(StateRecord {
+            id,
+            offset,
+            is_prepared,
+        });
         let before = self.states.remove(&record.transactional_id);
         let is_open = record.value.as_ref().is_some_and(|txn| txn.state.is_open());
         if before.is_some_and(|txn| txn.state == TxnState::Ongoing) && !is_open {
@@ -134,6 +161,8 @@ impl Ledger {
 
     fn decide(&mut self, number: usize, commit: bool) -> Result<(), Violation> {
         let transaction = &mut self.transactions[number];
+        let latest = self.state_log[&transaction.job].len() - 1;
+        self.decided_at.entry(number).or_insert(latest);
         let progress = self.progress.entry(transaction.job.clone()).or_default();
         let (rule, problem) = match transaction.decision.replace(commit) {
             Some(earlier) if earlier != commit => {

@@ -16,6 +16,7 @@
 //! Start at [`run`]. See `docs/internals/simulation.md` for usage.
 
 mod admins;
+mod bucket;
 mod check;
 mod clients;
 mod commands;

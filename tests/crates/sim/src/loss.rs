@@ -82,6 +82,9 @@ impl World {
     /// record that any replica had flushed.
     fn lose(&mut self, id: PartitionId, leader: usize, epoch: i32) {
         let end = self.seen.get(&(leader, id)).map_or(0, |seen| seen.log_end);
+        // A leader that has less than the bucket continues at the bucket's end.
+        let remote = self.controllers.image().remote_log(id);
+        let end = end.max(remote.map_or(0, |it| it.end.get()));
         let kept = self.losses.kept.iter().filter(|((of, _), _)| *of == id);
         if let Some(((_, node), (kept, _))) = kept.max_by_key(|(_, (kept, _))| *kept)
             && *kept > end

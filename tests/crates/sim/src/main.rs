@@ -47,6 +47,9 @@ enum Command {
         /// Run only seeds with transactions
         #[arg(long, conflicts_with = "seeds")]
         transactional: bool,
+        /// Run only seeds with an object store
+        #[arg(long, conflicts_with = "seeds")]
+        bucket: bool,
         /// Continue after a seed fails
         #[arg(long)]
         keep_going: bool,
@@ -75,6 +78,7 @@ fn main() -> ExitCode {
             seeds,
             compacted,
             transactional,
+            bucket,
             keep_going,
             demand_coverage,
         } => hunt::hunt(&hunt::Search {
@@ -83,6 +87,7 @@ fn main() -> ExitCode {
             seeds,
             compacted,
             transactional,
+            bucket,
             keep_going,
             demand_coverage,
         }),

@@ -146,7 +146,8 @@ impl World {
             | FaultKind::IsolateFromController
             | FaultKind::CutPair
             | FaultKind::CutOneWay
-            | FaultKind::CutClients => {
+            | FaultKind::CutClients
+            | FaultKind::CutBucket => {
                 for (from, to) in self.cuts_of(fault, node) {
                     self.net.cut(from, to);
                 }
@@ -201,6 +202,12 @@ impl World {
                 all
             }
             FaultKind::IsolateFromController => both(Place::Controllers).to_vec(),
+            FaultKind::CutBucket => {
+                let cut = others
+                    .into_iter()
+                    .filter(|_| fault.choice.is_multiple_of(2));
+                cut.chain([me]).map(|it| (it, Place::Bucket)).collect()
+            }
             FaultKind::CutPair => both(one).to_vec(),
             FaultKind::CutOneWay => {
                 let with = if rng.chance(300) {

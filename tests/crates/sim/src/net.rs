@@ -15,6 +15,7 @@ pub(crate) enum Place {
     Broker(usize),
     Controllers,
     Clients,
+    Bucket,
 }
 
 /// Connectivity of the simulated network.

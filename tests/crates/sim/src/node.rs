@@ -13,6 +13,7 @@ use ottla_broker::{
     BrokerConfig, LogConfig,
     driven::{DrivenBroker, DrivenClock, Job},
 };
+use ottla_bucket::{Bucket, testing::MemoryStore};
 use ottla_coordinator::{Coordinator, transaction::TxnCoordinator};
 use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
 use ottla_link::{RequestId, Subject};
@@ -24,7 +25,12 @@ use crate::{
     commands::Commands,
     coordinator::DrivenCoordinator,
     params::{MS, Micros, Params, true_time},
-    state::{clients::PendingRequest, faults::CorruptBatch, transactions::SimShares},
+    state::{
+        bucket::{Client, SimRemote},
+        clients::PendingRequest,
+        faults::CorruptBatch,
+        transactions::SimShares,
+    },
 };
 
 /// Transport state of a broker's controller link.
@@ -57,6 +63,8 @@ pub(crate) struct Node {
     pub(crate) transactions: Option<DrivenCoordinator<TxnCoordinator>>,
     /// The share partitions, while the broker runs in a simulation with a share group.
     pub(crate) shares: Option<SimShares>,
+    /// The uploads and backups, while the broker runs in a simulation with a bucket.
+    pub(crate) remote: Option<SimRemote>,
     pub(crate) clock: Arc<DrivenClock>,
     started: Micros,
     /// Drift of the node's monotonic clock, in parts per million.
@@ -114,6 +122,7 @@ impl Node {
             groups: None,
             transactions: None,
             shares: None,
+            remote: None,
             clock: Arc::new(DrivenClock::default()),
             started: 0,
             drift,
@@ -162,7 +171,7 @@ impl Node {
     }
 
     /// Starts the broker process. Returns `false` if the log directory cannot be opened.
-    pub(crate) fn start(&mut self, now: Micros, params: &Params) -> bool {
+    pub(crate) fn start(&mut self, now: Micros, params: &Params, store: &MemoryStore) -> bool {
         self.incarnation += 1;
         self.started = now;
         self.powered_off = false;
@@ -182,7 +191,11 @@ impl Node {
         self.files = self.files.after_kill();
         self.files.set_faults(self.faults.clone());
         self.pump_at = None;
-        let config = config(self.id, &self.files, params);
+        let mut config = config(self.id, &self.files, params);
+        let (client, work) = Client::new(store.clone());
+        let open = |bytes| Bucket::new(Arc::new(client.clone()), bytes);
+        config.bucket = params.bucket.map(|it| open(it.cache_bytes));
+        let remote = config.bucket.clone().map(|it| (it, config.server.clone()));
         self.step_at = vec![[None; 2]; config.shard_count()];
         let Ok(broker) = DrivenBroker::open(config, Arc::clone(&self.clock), self.incarnation)
         else {
@@ -205,6 +218,7 @@ impl Node {
         let groups = self.groups.as_ref().filter(|_| params.has_share_group());
         self.shares =
             groups.map(|groups| SimShares::new(broker.handle(), groups.runtime.topic().clone()));
+        self.remote = remote.and_then(|it| SimRemote::start(broker.handle(), it, (client, work)));
         self.broker = Some(broker);
         true
     }
@@ -213,6 +227,16 @@ impl Node {
     pub(crate) fn deadline(&self, timeout: Micros) -> Instant {
         self.clock
             .instant_at(self.clock.now().plus_ms(timeout / MS))
+    }
+
+    /// Returns the transaction coordinator, unless a backup round has paused it.
+    pub(crate) fn running_transactions(
+        &mut self,
+    ) -> Option<&mut DrivenCoordinator<TxnCoordinator>> {
+        let pause = self.remote.as_ref().and_then(|it| it.pause.as_ref());
+        let is_paused = pause
+            .is_some_and(|(until, guard)| guard.strong_count() > 0 && self.deadline(0) < *until);
+        self.transactions.as_mut().filter(|_| !is_paused)
     }
 
     /// Takes the next disk job that the broker or a coordinator has queued.
@@ -224,7 +248,14 @@ impl Node {
 }
 
 fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
-    let mut config = BrokerConfig::for_tests(id, PathBuf::from("/data"), &[]);
+    let mut overrides = params.bucket.map_or_else(Vec::new, |it| it.configs());
+    if let Some(compaction) = params.compaction.filter(|_| params.has_bucket()) {
+        // A pass over a remote log ignores `config.cleaner`.
+        let bytes = compaction.cleaner.dedupe_buffer_bytes;
+        overrides.push(format!("log.cleaner.dedupe.buffer.size={bytes}"));
+    }
+    let overrides = Vec::from_iter(overrides.iter().map(String::as_str));
+    let mut config = BrokerConfig::for_tests(id, PathBuf::from("/data"), &overrides);
     config.replication_address = format!("broker-{id}");
     config.log_dirs[0].files = Arc::new(files.clone());
     config.server.threads.shards = params.shards;
@@ -242,7 +273,8 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
         .server
         .storage
         .replica_high_watermark_checkpoint_interval_ms = 1_000;
-    config.server.storage.log_retention_check_interval_ms = 2_000;
+    config.server.storage.log_retention_check_interval_ms =
+        params.bucket.map_or(2_000, |it| it.maintenance_ms);
     config.server.replication.replication_window_bytes = params.window_bytes;
     config.catch_up_window_bytes = params.window_bytes;
     config.server.storage.produce_free_bytes_min = 40_000;
@@ -252,7 +284,9 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     config.scrub_buffer_bytes = 3_000;
 
     let settings = LogConfig {
-        segment_bytes: params.segment_bytes,
+        segment_bytes: params
+            .bucket
+            .map_or(params.segment_bytes, |it| it.segment_bytes),
         index_interval_bytes: 512,
         flush_messages: if params.page { u64::MAX } else { 1 },
         flush_ms: if params.page { 3_000 } else { u64::MAX },

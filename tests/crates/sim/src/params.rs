@@ -1,5 +1,6 @@
 //! The cluster parameters and the fault plan, both derived from the seed.
 
+mod bucket;
 mod compaction;
 mod groups;
 mod operators;
@@ -10,6 +11,7 @@ use ottla_types::WallClockMs;
 use crate::rng::Rng;
 
 pub(crate) use self::{
+    bucket::BucketParams,
     compaction::{CompactionParams, NEVER_MS},
     groups::GroupParams,
     transactions::TransactionParams,
@@ -63,6 +65,8 @@ pub struct Params {
     pub(crate) compaction: Option<CompactionParams>,
     /// Transaction settings; `None` in runs without transactions.
     pub(crate) transactions: Option<TransactionParams>,
+    /// Settings of the object store; `None` in runs without one.
+    pub(crate) bucket: Option<BucketParams>,
 }
 
 /// A kind of injected fault or administrative operation.
@@ -114,6 +118,8 @@ pub(crate) enum FaultKind {
     Unmount,
     /// Registers a copy of a running broker.
     StartCopy,
+    /// Makes the object store unreachable for one broker, or for all.
+    CutBucket,
 }
 
 /// The fault kinds that are drawn at random, with their names in reports.
@@ -146,7 +152,7 @@ pub(crate) const KINDS: [(FaultKind, &str); 25] = [
 ];
 
 /// The fault kinds that are added to some plans after the random draw.
-const ADDED: [(FaultKind, &str); 9] = [
+const ADDED: [(FaultKind, &str); 10] = [
     (FaultKind::RemoveFiles, "remove-files"),
     (FaultKind::WrongClockAtStart, "wrong-clock-at-start"),
     (FaultKind::PowerCutAfterTruncation, "power-cut-truncated"),
@@ -156,6 +162,7 @@ const ADDED: [(FaultKind, &str); 9] = [
     (FaultKind::RestoreSnapshot, "restore-snapshot"),
     (FaultKind::Unmount, "unmount"),
     (FaultKind::StartCopy, "start-copy"),
+    (FaultKind::CutBucket, "cut-bucket"),
 ];
 
 impl FaultKind {
@@ -245,6 +252,7 @@ impl Params {
             groups,
             transactions,
             compaction: CompactionParams::of(seed),
+            bucket: BucketParams::of(seed, transactions.is_some()),
         }
     }
 
@@ -252,6 +260,12 @@ impl Params {
     #[must_use]
     pub fn is_compacted(&self) -> bool {
         self.compaction.is_some()
+    }
+
+    /// Returns whether the run has an object store.
+    #[must_use]
+    pub fn has_bucket(&self) -> bool {
+        self.bucket.is_some()
     }
 
     /// Returns whether the run has a share group.
@@ -296,6 +310,7 @@ impl Params {
                 operators::add_restore(self, &mut plan);
                 operators::add_mistakes(self, &mut plan);
                 operators::add_identity_fault(self, &mut plan);
+                bucket::add_outages(self, &mut plan);
                 plan.sort_by_key(|fault| fault.at);
                 return plan;
             }

@@ -73,6 +73,7 @@ impl World {
         self.collect_responses(node);
         self.poll_tasks(node);
         self.pump_shares(node);
+        self.pump_bucket(node);
         self.pump_groups(node);
         self.poll_outbox(node);
         self.send_commands(node);
@@ -131,7 +132,7 @@ impl World {
             return;
         }
         let (id, now) = (self.nodes[node].id, self.now);
-        if !self.nodes[node].start(now, &self.params) {
+        if !self.nodes[node].start(now, &self.params, &self.objects.store) {
             self.trace
                 .line(now, || format!("broker {id} does not start"));
             self.end(node, End::Kill, 500 * MS);

@@ -2,6 +2,7 @@
 //!
 //! Nothing here knows the `World`. The modules that act on this state are above it.
 
+pub(crate) mod bucket;
 pub(crate) mod clients;
 pub(crate) mod compaction;
 pub(crate) mod controllers;

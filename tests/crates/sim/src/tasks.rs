@@ -155,6 +155,7 @@ impl World {
     /// Drops the tasks of a broker that has crashed or stopped.
     pub(crate) fn drop_tasks(&mut self, node: usize) {
         self.nodes[node].shares = None;
+        self.nodes[node].remote = None;
         self.tasks
             .retain(|(place, _), _| *place != Place::Broker(node));
     }
@@ -179,7 +180,13 @@ impl World {
         }
     }
 
-    fn after(&mut self, place: Place, delay: Micros, action: impl FnOnce(&mut World) + 'static) {
+    /// Runs `action` after `delay`. At a paused broker it waits for the end of the pause.
+    pub(crate) fn after(
+        &mut self,
+        place: Place,
+        delay: Micros,
+        action: impl FnOnce(&mut World) + 'static,
+    ) {
         self.queue
             .put(self.now + delay, Event::Action(place, Box::new(action)));
     }

@@ -128,3 +128,22 @@ fn p53_copy_jobs_survive_a_cluster_crash_and_the_run_is_repeatable() {
     );
     assert_eq!(run_plan(params, vec![crash], false).hash, outcome.hash);
 }
+
+#[test]
+fn p62_uploads_and_backups_catch_up_after_an_outage_and_the_run_is_repeatable() {
+    let outage = Fault {
+        at: SECOND,
+        kind: FaultKind::CutBucket,
+        lasts: 2 * SECOND,
+        choice: 2,
+    };
+    let has_backups = |params: &Params| params.bucket.is_some_and(|it| it.backup_ms > 0);
+    let mut params = (1..).map(Params::of).find(has_backups).unwrap();
+    params.faults_until = 6 * SECOND;
+    let outcome = run_plan(params.clone(), vec![outage], false);
+    assert_eq!(outcome.violations, []);
+    for point in ["the store was unreachable", "a fetch waited for the bucket"] {
+        assert!(outcome.reached.contains_key(point), "{point}");
+    }
+    assert_eq!(run_plan(params, vec![outage], false).hash, outcome.hash);
+}

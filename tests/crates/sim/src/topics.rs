@@ -11,7 +11,10 @@ use crate::{
     event::{ClientMessage, Event},
     params::MS,
     rng::Rng,
-    state::clients::{Producer, Topics},
+    state::{
+        clients::{Producer, Topics},
+        transactions::OUTPUT_TOPIC,
+    },
     world::World,
 };
 
@@ -49,6 +52,7 @@ impl World {
             .collect();
         if first {
             self.start_clients();
+            self.start_bucket_reader();
             self.start_groups();
             self.start_transactions();
         }
@@ -73,7 +77,7 @@ impl World {
     }
 
     fn create_topic(&mut self, topic_id: TopicId) {
-        let mut configs = BTreeMap::new();
+        let mut configs = self.tiering_configs();
         let flush = if self.params.page { "1000000" } else { "1" };
         configs.insert("flush.messages".to_owned(), flush.to_owned());
         let min_isr = self.params.min_isr.to_string();
@@ -104,6 +108,9 @@ impl World {
         let Some(topic_id) = TopicId::new(uuid::Uuid::from_u64_pair(8, number)) else {
             return Vec::new();
         };
+        // The checks of the share group know only the local log.
+        let is_tiered = name == OUTPUT_TOPIC && !self.params.has_share_group();
+        let configs = is_tiered.then(|| self.tiering_configs());
         self.commit(Command::CreateTopics {
             topics: vec![CreateTopic {
                 name: name.to_owned(),
@@ -111,7 +118,7 @@ impl World {
                 partitions: Some(partitions),
                 replication_factor: Some(3),
                 assignments: BTreeMap::new(),
-                configs: BTreeMap::new(),
+                configs: configs.unwrap_or_default(),
                 seed: self.params.seed,
                 owner: String::new(),
             }],

@@ -15,6 +15,7 @@ use crate::{
     params::{Fault, Micros, Params},
     rng::Rng,
     state::{
+        bucket::Objects,
         clients::{Clients, Topics},
         compaction::Compaction,
         controllers::Controllers,
@@ -51,6 +52,7 @@ pub(crate) struct World {
     /// All running tasks, by the place where they run and their id.
     pub(crate) tasks: BTreeMap<(Place, u64), Task>,
     pub(crate) compaction: Option<Compaction>,
+    pub(crate) objects: Objects,
     pub(crate) partitions: Vec<PartitionId>,
     pub(crate) seen: ReplicaStates,
     pub(crate) watch: Watch,
@@ -97,6 +99,7 @@ impl World {
             transactions: Transactions::default(),
             tasks: BTreeMap::new(),
             compaction: Compaction::new(&params, &plan),
+            objects: Objects::new(params.seed),
             partitions: Vec::new(),
             seen: ReplicaStates::new(),
             watch: Watch::default(),

@@ -47,10 +47,11 @@ impl World {
                 before.flushed
             } else if had_corruption
                 || committed <= self.clients.promises.deleted(id)
+                || committed <= self.objects.confirmed(id)
                 || self.may_refill(node, id, before)
             {
-                // The interrupted step may have reset the log: for corruption, DeleteRecords or a
-                // refill.
+                // The interrupted step may have reset the log: for corruption, DeleteRecords, local
+                // retention or a refill.
                 0
             } else {
                 committed

@@ -1,5 +1,7 @@
 //! The final read: a new consumer reads each log from start to end.
 
+use std::sync::atomic::Ordering;
+
 use ottla_broker::{FetchPartition, FetchedRecords};
 use ottla_invariants::BatchFacts;
 use ottla_types::{Offset, PartitionId};
@@ -7,19 +9,29 @@ use ottla_types::{Offset, PartitionId};
 use crate::world::World;
 
 impl World {
-    /// Reads every partition from its leader. The cluster is idle by now, so no retries are needed.
-    pub(crate) fn final_read(&mut self) {
+    /// Reads every partition from its leader, and returns its start and its batches.
+    pub(crate) fn final_read(&mut self) -> Vec<(PartitionId, i64, Vec<BatchFacts>)> {
+        for remote in self.nodes.iter().filter_map(|it| it.remote.as_ref()) {
+            remote.client.is_instant.store(true, Ordering::Relaxed);
+        }
         let mut logs = Vec::new();
         for id in self.partitions.clone() {
             let leader = self.leader_of(id);
             if let Some((node, seen)) =
                 leader.and_then(|node| Some((node, self.seen.get(&(node, id))?)))
             {
-                let start = seen.log_start;
+                let start = self.first_offset(id, seen.log_start);
                 logs.push((id, start, self.read_all(node, id, start)));
             }
         }
         self.clients.journal.final_read(self.now, &logs);
+        logs
+    }
+
+    /// Returns the log start offset that clients see, given that of a local log.
+    pub(crate) fn first_offset(&self, id: PartitionId, local_start: i64) -> i64 {
+        let remote = self.controllers.image().remote_log(id);
+        remote.map_or(local_start, |it| it.start.get())
     }
 
     fn read_all(&mut self, node: usize, id: PartitionId, start: i64) -> Vec<BatchFacts> {
@@ -34,7 +46,8 @@ impl World {
                 last_fetched_epoch: None,
             };
             if let Some(broker) = &self.nodes[node].broker
-                && let Ok(found) = broker.fetch(&partition)
+                // The cache returns the error of each earlier download once.
+                && let Some(found) = (0..4).find_map(|_| broker.fetch(&partition).ok())
                 && let FetchedRecords::Memory(bytes) = &found.records
                 && self
                     .fetched_facts(node, id, partition.offset.get(), bytes, &mut batches)

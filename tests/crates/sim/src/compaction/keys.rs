@@ -22,7 +22,9 @@ impl World {
         else {
             return;
         };
-        if compaction.params.retention_bytes.is_some() {
+        // The log start offset of an uploaded log is in the metadata.
+        let is_local = self.controllers.image().remote_log(id).is_none();
+        if compaction.params.retention_bytes.is_some() && is_local {
             self.clients.promises.deleting(id, seen.log_start);
         }
         let (broker, marks) = (self.nodes[node].id, seen.stored.marks);
@@ -82,6 +84,13 @@ impl World {
         bytes: &[u8],
         into: &mut Vec<BatchFacts>,
     ) -> Result<(), BatchError> {
+        if self.is_remote(node, id, from) {
+            let (end, _) = self.check_uploaded("P-40", id, from, bytes);
+            let committed = self.committed.batches(id);
+            let position = |offset| committed.partition_point(|it| it.next <= offset);
+            into.extend(&committed[position(from)..position(end).max(position(from))]);
+            return Ok(());
+        }
         let Some(compaction) = &mut self.compaction else {
             return batch_facts(bytes, into);
         };
@@ -107,10 +116,10 @@ impl World {
 
     /// Describes a replica that is not fully compacted yet. With `max.compaction.lag.ms`, all must
     /// get there without further writes (L-6).
-    pub(crate) fn unfinished_compaction(&self) -> Option<String> {
+    pub(crate) fn unfinished_compaction(&mut self) -> Option<String> {
         let compaction = self.compaction.as_ref().filter(|it| !it.clocks_jump)?;
         compaction.params.config.max_lag_ms?;
-        self.seen.iter().find_map(|((node, id), seen)| {
+        let local = self.seen.iter().find_map(|((node, id), seen)| {
             // Consumer groups keep writing to the offsets topic, so ignore its recent records.
             let until = if self.partitions.contains(id) {
                 Micros::MAX
@@ -122,6 +131,18 @@ impl World {
                 "broker {} {id} keeps the obsolete record at {offset} (L-6)",
                 node + 1
             ))
+        });
+        local.or_else(|| {
+            self.partitions.clone().into_iter().find_map(|id| {
+                let whole = self.both_tiers(id)?;
+                let offset = self
+                    .compaction
+                    .as_ref()?
+                    .uncleaned(id, &whole, Micros::MAX)?;
+                Some(format!(
+                    "the bucket keeps the obsolete record at {offset} of {id} (L-6)"
+                ))
+            })
         })
     }
 }

@@ -73,6 +73,12 @@ impl PartitionHistory {
         Ok(Some(self.ended.entry(batch.base).or_insert(span)))
     }
 
+    /// Returns all transactions, each with the offset of its marker if it has one.
+    pub(crate) fn spans(&self) -> impl Iterator<Item = (Option<i64>, &Span)> {
+        let ended = self.ended.iter().map(|(at, span)| (Some(*at), span));
+        ended.chain(self.open.values().map(|span| (None, span)))
+    }
+
     /// Returns the valid last stable offsets of a replica (T-8). There can be several: the replica
     /// lacks batches below `log_start`, compaction may have resolved a batch that starts below
     /// `compacted`, and after a restart it may remember that markers above its checkpointed high

@@ -52,7 +52,7 @@ impl World {
         batch: &[u8],
     ) -> Result<(), Violation> {
         if self.transactions.state.contains(&id) {
-            return self.fold_states(batch);
+            return self.fold_states(id, header.base_offset, batch);
         }
         let Some(producer) = Producer::new(header.producer_id, header.producer_epoch) else {
             return Ok(());
@@ -89,7 +89,7 @@ impl World {
         ledger.check_open_transactions()
     }
 
-    fn fold_states(&mut self, batch: &[u8]) -> Result<(), Violation> {
+    fn fold_states(&mut self, id: PartitionId, offset: i64, batch: &[u8]) -> Result<(), Violation> {
         for record in decode_records(batch, 1 << 20).unwrap_or_default() {
             let decoded = TxnRecord::decode(
                 record.key.as_deref().unwrap_or_default(),
@@ -109,7 +109,7 @@ impl World {
                 }
                 Some(_) => {}
             }
-            self.transactions.ledger.on_state(record)?;
+            self.transactions.ledger.on_state(id, offset, record)?;
         }
         Ok(())
     }

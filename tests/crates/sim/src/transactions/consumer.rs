@@ -40,10 +40,13 @@ impl World {
             for replica in replicas.unwrap_or_default() {
                 self.check_aborted_index(node, &replica);
                 let (id, mut position) = (replica.id, replica.log_start_offset.get());
+                position = self.first_offset(id, position);
                 if !replica.leads || !self.transactions.output.contains(&id) {
                     continue;
                 }
-                while let Some(next) = self.read_committed(node, id, position) {
+                // The cache returns the error of each earlier download once.
+                while let Some(next) = (0..4).find_map(|_| self.read_committed(node, id, position))
+                {
                     position = next;
                 }
                 if position < self.committed.end(id) {
@@ -89,7 +92,7 @@ impl World {
     /// Fetches and checks batches. Returns the consumer's next position, if it advanced.
     fn read_committed(&mut self, node: usize, id: PartitionId, from: i64) -> Option<i64> {
         let seen = self.seen.get(&(node, id))?;
-        let from = from.max(seen.log_start);
+        let from = from.max(self.first_offset(id, seen.log_start));
 
         let partition = FetchPartition {
             id,

@@ -257,7 +257,7 @@ impl Handler {
 impl World {
     /// Runs one step of a node's transaction coordinator and starts its outbound requests.
     pub(crate) fn step_transactions(&mut self, node: usize) {
-        let Some(coordinator) = &mut self.nodes[node].transactions else {
+        let Some(coordinator) = self.nodes[node].running_transactions() else {
             return;
         };
         coordinator.step();

@@ -1,0 +1,251 @@
+//! Checks the remote logs against the committed records, and the replicas against them (P-62).
+
+use std::collections::BTreeSet;
+
+use futures::FutureExt as _;
+
+use ottla_bucket::{BucketError, Segment, names};
+use ottla_invariants::BatchFacts;
+use ottla_metadata::RemoteLog;
+use ottla_records::{batches, check_crc};
+use ottla_storage::CleanerMarks;
+use ottla_types::{Offset, PartitionId};
+
+use crate::{state::replicas::ReplicaState, world::World};
+
+/// Returns the result of a direct request to the store.
+pub(super) fn direct<T>(request: impl Future<Output = T>) -> T {
+    request.now_or_never().expect("the store responds at once")
+}
+
+impl World {
+    /// Checks the remote logs that a controller command has changed.
+    pub(crate) fn check_remote_logs(&mut self) {
+        let image = self.controllers.image();
+        let logs = Vec::from_iter(image.all_remote_logs());
+        (self.objects.logs).retain(|id, _| image.remote_log(*id).is_some());
+        for (id, log) in logs {
+            if self.objects.logs.get(&id).is_none_or(|it| it.0 != log)
+                && let Err(error) = self.check_remote_log(id, log)
+            {
+                self.violated("P-62", format!("{log:?} is committed, but {error}"));
+            }
+        }
+    }
+
+    fn check_remote_log(&mut self, id: PartitionId, log: RemoteLog) -> Result<(), BucketError> {
+        let (before, known) = self.objects.logs.remove(&id).unwrap_or_default();
+        let (start, promises) = (log.start.get(), &mut self.clients.promises);
+        if (self.params.compaction).is_some_and(|it| it.retention_bytes.is_some()) {
+            promises.deleting(id, start);
+        }
+        if start > promises.deleted(id) {
+            self.violated("P-2", format!("{id}: nobody deleted up to {start}"));
+        } else if log.start < before.start {
+            let message = format!("{id}: the log start fell from {} to {start}", before.start);
+            self.violated("R-17", message);
+        }
+        for (is_reached, point) in [
+            (log.start > before.start, "a remote log was trimmed"),
+            (log.end < before.end, "a remote log was cut back"),
+            (log.clean > before.clean, "a remote log was compacted"),
+        ] {
+            is_reached.then(|| self.trace.reach(point));
+        }
+        let (segments, needed) = self.segments_of(id, &log)?;
+        let mut next = log.start;
+        for segment in segments.into_iter().filter(|it| it.end > log.start) {
+            if segment.start > next {
+                self.violated("P-62", format!("{id}: the bucket lacks offset {next}"));
+            }
+            next = segment.end;
+            if !known.contains(&names::segment(id, segment.data.id)) {
+                self.trace.reach("a segment was uploaded");
+                self.check_segment(id, segment)?;
+            }
+        }
+        if next != log.end {
+            self.violated("P-62", format!("{id}: {log:?} ends at {next}"));
+        }
+        let confirmed = self.objects.confirmed(id).max(log.end.get());
+        self.objects.confirmed.insert(id, confirmed);
+        self.objects.logs.insert(id, (log, needed));
+        self.check_needed_objects();
+        Ok(())
+    }
+
+    /// Returns the segments of a remote log, and the names of its objects.
+    pub(super) fn segments_of(
+        &self,
+        id: PartitionId,
+        log: &RemoteLog,
+    ) -> Result<(Vec<Segment>, BTreeSet<String>), BucketError> {
+        let bucket = &self.objects.direct;
+        let segments = direct(bucket.get_segments(id, &direct(bucket.get_manifest(id, log))?))?;
+        let needed = segments.iter().map(|it| names::segment(id, it.data.id));
+        let needed = needed.chain(log.manifest.map(|it| names::manifest(id, it)));
+        let needed = needed.collect();
+        Ok((segments, needed))
+    }
+
+    /// Checks the batches of a segment. Returns the offsets of their records, in a compacted log.
+    fn check_segment(&mut self, id: PartitionId, it: Segment) -> Result<Vec<i64>, BucketError> {
+        let (bucket, name) = (&self.objects.direct, names::segment(id, it.data.id));
+        let index = direct(bucket.get_index(&name, it.data))?;
+        let bytes = direct(bucket.get_chunks(&name, &index.chunks))?.concat();
+        let valid = batches(&bytes).map_while(Result::ok);
+        let valid = valid.take_while(|(header, _)| header.next_offset() <= it.end);
+        let bytes = &bytes[..valid.map(|(_, batch)| batch.len()).sum()];
+        Ok(self.check_uploaded("P-62", id, it.start.get(), bytes).1)
+    }
+
+    /// Checks that `bytes` are the committed batches from offset `next` on, or what compaction has
+    /// left of them. Returns their end and, in a compacted log, the offsets of their records.
+    pub(crate) fn check_uploaded(
+        &mut self,
+        rule: &'static str,
+        id: PartitionId,
+        mut next: i64,
+        bytes: &[u8],
+    ) -> (i64, Vec<i64>) {
+        let mut offsets = Vec::new();
+        for (header, batch) in batches(bytes).map_while(Result::ok) {
+            let (facts, committed) = (BatchFacts::of(&header), self.committed.batches(id));
+            let expected = committed.get(committed.partition_point(|it| it.next < facts.next));
+            let is_valid = match &mut self.compaction {
+                None => expected == Some(&facts) && facts.base <= next,
+                Some(_) if header.record_count == 0 => expected.is_some(),
+                Some(compaction) => {
+                    let (originals, restored) = (&mut compaction.originals, &mut Vec::new());
+                    let parsed = originals.restore(id, facts.base, batch, restored, &mut offsets);
+                    parsed.is_ok() && expected == restored.last()
+                }
+            };
+            if !is_valid || !check_crc(batch) {
+                let message =
+                    format!("{id}: the bucket has {facts:?} after {next}, not {expected:?}");
+                self.violated(rule, message);
+            }
+            next = facts.next;
+        }
+        (next, offsets)
+    }
+
+    /// Checks that a replica has deleted only records that were in the bucket, or below the log
+    /// start offset. For the current leader they must still be there.
+    pub(crate) fn check_local_start(&mut self, node: usize, id: PartitionId, seen: &ReplicaState) {
+        let image = self.controllers.image();
+        let Some(record) = image.partition(id).filter(|_| self.is_uploaded(id)) else {
+            return;
+        };
+        let (log, start) = (image.remote_log(id).unwrap_or_default(), seen.log_start);
+        let leads = seen.leads && seen.leader_epoch == record.leader_epoch.get();
+        if start > self.objects.confirmed(id) || (leads && start > log.end.get()) {
+            let message = format!("broker {} {id} starts at {start}, after {log:?}", node + 1);
+            self.violated("P-62", message);
+        }
+    }
+
+    fn is_uploaded(&self, id: PartitionId) -> bool {
+        let configs = || {
+            self.controllers
+                .image()
+                .topic_configs(&self.topic_name(id)?)
+        };
+        self.params.bucket.is_some_and(|params| {
+            params.backup_ms > 0
+                || configs().is_some_and(|it| it.contains_key("remote.storage.enable"))
+        })
+    }
+
+    pub(super) fn check_deletion(&mut self) {
+        self.trace.reach("objects were deleted");
+        let contents = self.objects.store.contents.lock();
+        (self.objects.points).retain(|id, _| contents.objects.contains_key(&names::point(*id)));
+        drop(contents);
+        self.check_needed_objects();
+    }
+
+    /// Checks that the objects of all remote logs and listed restore points exist.
+    pub(super) fn check_needed_objects(&mut self) {
+        let contents = self.objects.store.contents.lock();
+        let logs = self.objects.logs.values().map(|it| ("P-62", None, &it.1));
+        let points = self.objects.points.iter();
+        let mut all = logs.chain(points.map(|(id, needed)| ("P-63", Some(*id), needed)));
+        let missing = all.find_map(|(rule, point, needed)| {
+            let name = needed
+                .iter()
+                .find(|it| !contents.objects.contains_key(*it))?;
+            let user = point.map_or("its remote log".to_owned(), names::point);
+            Some((rule, format!("{name} is missing, and {user} needs it")))
+        });
+        drop(contents);
+        if let Some((rule, message)) = missing {
+            self.violated(rule, message);
+        }
+    }
+
+    /// Describes what the uploads or backups have yet to do after the faults.
+    pub(crate) fn unfinished_upload(&self) -> Option<String> {
+        if self.params.bucket?.backup_ms > 0 && self.objects.backed_up_at <= self.faults_ended_at {
+            return Some("no complete restore point was published".to_owned());
+        }
+        self.nodes.iter().find_map(|at| {
+            let (broker, remote) = (at.broker.as_ref()?.handle(), at.remote.as_ref()?);
+            let problem = remote.remote.brief_status().problems.pop();
+            let download = || {
+                remote
+                    .client
+                    .is_downloading()
+                    .then(|| "a download".to_owned())
+            };
+            let upload = || {
+                let mut logs = self.partitions.iter().filter_map(|id| broker.led_log(*id));
+                let end = |log: &ottla_broker::LedLog| log.remote.unwrap_or_default().log.end;
+                let log = logs.find(|it| end(it) < it.reader.closed_offset())?;
+                Some(format!("the upload of {} from {}", log.id, end(&log)))
+            };
+            let missing = problem.or_else(download).or_else(upload)?;
+            Some(format!("broker {} waits for {missing}", at.id))
+        })
+    }
+
+    /// Returns a compacted partition as one log: the bucket's records, and then the leader's.
+    pub(crate) fn both_tiers(&mut self, id: PartitionId) -> Option<ReplicaState> {
+        let log = self.controllers.image().remote_log(id)?;
+        let mut whole = self.seen.get(&(self.leader_of(id)?, id))?.clone();
+        let (mut offsets, local_start) = (Vec::new(), whole.log_start);
+        for segment in self.segments_of(id, &log).ok()?.0 {
+            offsets.extend(self.check_segment(id, segment).ok()?);
+        }
+        offsets.retain(|offset| *offset < local_start);
+        whole.stored.offsets.retain(|offset| *offset >= local_start);
+        whole.stored.offsets.splice(..0, offsets);
+        (whole.log_start, whole.batches) = (log.start.get(), self.committed.batches(id).to_vec());
+        // The tiers have different marks. These turn L-5 off.
+        whole.stored.marks = CleanerMarks {
+            purged: Offset::MAX,
+            clean: Offset::ZERO,
+            touched: Offset::MAX,
+        };
+        Some(whole)
+    }
+
+    /// Checks L-2 to L-4 across both tiers of each compacted partition.
+    pub(crate) fn check_tiered_keys(&mut self) -> Option<()> {
+        self.compaction.as_ref()?;
+        for id in [&self.partitions[..], &self.transactions.output].concat() {
+            let (whole, compaction) = (self.both_tiers(id), self.compaction.as_ref()?);
+            let highest = compaction.originals.highest.get(&id);
+            if let Some(whole) = whole.filter(|_| highest.is_some_and(|it| !it.lost_replacements))
+                && let Some((rule, offset, what)) = compaction.find_violation(id, &whole, self.now)
+            {
+                self.violated(
+                    rule,
+                    format!("{id}, both tiers: the record at {offset} {what}"),
+                );
+            }
+        }
+        Some(())
+    }
+}
