@@ -150,23 +150,24 @@ def test_brokers_that_see_two_buckets_use_only_one(rig: Rig, workspace: Path) ->
 
 def test_a_cluster_on_copies_of_the_disks_leaves_the_bucket_to_the_original(rig: Rig) -> None:
     settings = BACKUP | {"ottla.backup.retention.ms": "1000"}
-    site, clone = rig.start(settings, brokers=1), rig.define(settings, brokers=1)
-    topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
+    copy, moved = rig.start(settings, brokers=1), rig.define(settings, brokers=1)
+    topic = Topic(copy, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
     written = topic.fill(1500)
     topic.settle()
-    site.cluster.stop(1)
-    shutil.copytree(site.cluster.data_dir(1), clone.data_dir(1), dirs_exist_ok=True)
-    site.cluster.start()
+    copy.cluster.stop(1)
+    # The original goes on at an address that the copy does not know, as if in another network.
+    shutil.copytree(copy.cluster.data_dir(1), moved.data_dir(1), dirs_exist_ok=True)
+    moved.start()
+    topic = topic.at(site := Site(moved))
     rig.next_point()
     written += topic.fill(2500)
     topic.settle()
-    clone.start()
-    copy = Site(clone)
+    copy.cluster.start()
     topic.at(copy).fill(2500, "copy")
     until("the copy to notice", lambda: "has the same claim" in copy.logs())
     assert not copy.attempt("cluster health")
     rig.next_point(6)
     site.operator.run("cluster health --wait 1m")
-    clone.kill(1)
+    copy.kill()
     site.crash()
     assert topic.keys() == written
