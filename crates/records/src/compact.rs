@@ -74,7 +74,8 @@ impl<'a> OpenBatch<'a> {
     }
 
     /// Encodes the batch with the records whose entry in `retained` is true. A `delete_horizon`,
-    /// in milliseconds since 1970, becomes the base timestamp (KIP-534).
+    /// in milliseconds since 1970, becomes the base timestamp (KIP-534), unless the longer timestamp
+    /// deltas would make the batch too large to be opened again.
     ///
     /// # Errors
     /// A record is malformed, or the codec fails.
@@ -83,9 +84,20 @@ impl<'a> OpenBatch<'a> {
         retained: &[bool],
         delete_horizon: Option<i64>,
     ) -> Result<Vec<u8>, BatchError> {
+        let base = (delete_horizon, delete_horizon.is_some());
+        self.encode(retained, base, DECOMPRESSED_BYTES_MAX)
+    }
+
+    /// Without a `base_timestamp`, takes that of the first retained record.
+    fn encode(
+        &self,
+        retained: &[bool],
+        (mut base_timestamp, is_horizon): (Option<i64>, bool),
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, BatchError> {
         let mut header = self.header;
         let mut records = Vec::with_capacity(self.records.len());
-        let (mut base_timestamp, mut max_timestamp) = (delete_horizon, i64::MIN);
+        let mut max_timestamp = i64::MIN;
         header.record_count = 0;
         for (record, _) in self.records().zip(retained).filter(|(_, keep)| **keep) {
             let record = record?;
@@ -95,14 +107,21 @@ impl<'a> OpenBatch<'a> {
             );
             max_timestamp = max_timestamp.max(record.create_time);
             header.record_count += 1;
+            if records.len() > bytes_max {
+                drop(records);
+                let is_horizon = header.attributes.has_delete_horizon();
+                return self.encode(
+                    retained,
+                    (Some(header.base_timestamp), is_horizon),
+                    usize::MAX,
+                );
+            }
         }
         let Some(base_timestamp) = base_timestamp.filter(|_| header.record_count > 0) else {
             return Ok(emptied_batch(&header));
         };
         header.base_timestamp = base_timestamp;
-        header.attributes = header
-            .attributes
-            .with_delete_horizon(delete_horizon.is_some());
+        header.attributes = header.attributes.with_delete_horizon(is_horizon);
         if header.attributes.timestamp_type() == TimestampType::CreateTime {
             header.max_timestamp = max_timestamp;
         }
@@ -187,6 +206,16 @@ mod tests {
 
     use super::*;
     use crate::{BatchBuilder, check_crc, decode_records};
+
+    #[test]
+    fn a_batch_gets_no_delete_horizon_that_would_make_it_too_large() {
+        let mut builder = BatchBuilder::new(100);
+        builder.push(100, Some(b"key"), None, &[]);
+        let batch = builder.build();
+        let open = OpenBatch::new(&BatchHeader::parse(&batch).unwrap(), &batch).unwrap();
+        let encoded = open.encode(&[true], (Some(i64::MAX), true), open.records.len());
+        assert_eq!(encoded.unwrap(), batch);
+    }
 
     /// The expected header values match those of Apache Kafka 4.3.1 after compaction.
     #[test]
