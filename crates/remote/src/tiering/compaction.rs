@@ -100,16 +100,24 @@ struct Output {
     aborted: BTreeSet<Aborted>,
     /// The first and the last input.
     inputs: Option<(Segment, Segment)>,
+    /// The segments before it.
+    written: Vec<Segment>,
 }
 
 impl Pass {
     pub(super) async fn run(self, cx: &Context, edit: &mut Edit<'_>) -> Result<(), RemoteError> {
         let (version, mut compactor) = (edit.manifest.log.version, self.map(cx).await?);
-        let (end, mut output, mut written) = (compactor.end(), Output::default(), Vec::new());
+        let (end, mut output) = (compactor.end(), Output::default());
         let mut replaced = self.segments[0].start..self.segments[0].start;
         for &segment in self.segments.iter().take_while(|it| it.start < end) {
-            let (chunks, aborted) = self.index(cx, segment).await?;
-            let (mut pieces, mut is_changed) = (Vec::new(), false);
+            let (chunks, mut aborted) = self.index(cx, segment).await?;
+            // Below the clean offset no batch is transactional, and markers may be gone.
+            aborted.retain(|it| it.last_offset >= self.dirty.start);
+            if !self.may_merge(&output, segment) {
+                self.flush(cx, version, &mut output).await?;
+            }
+            let (mut pieces, mut next) = (Vec::new(), segment.start);
+            let mut is_kept = segment.data.batch_bytes >= KEPT_BYTES_MIN;
             for part in chunks.chunks(CHUNKS_PER_REQUEST) {
                 for input in cx.bucket.get_chunks(&self.name(segment), part).await? {
                     let (offsets, batches) = (self.start..segment.end, input.clone());
@@ -119,35 +127,31 @@ impl Pass {
                             filter(it, &batches, offsets)
                         })
                         .await?;
-                    is_changed |= piece != input;
+                    is_kept &= piece == input;
                     pieces.push(piece);
+                    // Batches that are compressed again can grow, so they are not collected.
+                    for piece in pieces.drain(..if is_kept { 0 } else { pieces.len() }) {
+                        next = output.writer.push(self.id, next, piece);
+                        output.aborted.extend(&aborted);
+                        output.inputs = Some((output.inputs.map_or(segment, |it| it.0), segment));
+                        if output.writer.bytes() >= 2 * OBJECT_BYTES {
+                            self.flush(cx, version, &mut output).await?;
+                        }
+                    }
                 }
-            }
-            let is_kept = !is_changed && segment.data.batch_bytes >= KEPT_BYTES_MIN;
-            if is_kept || !self.may_merge(&output, segment) {
-                written.extend(self.flush(cx, version, &mut output).await?);
             }
             replaced.end = segment.end;
             if is_kept {
-                written.push(segment);
-                continue;
+                self.flush(cx, version, &mut output).await?;
+                output.written.push(segment);
             }
-            let push = |start, piece| output.writer.push(self.id, start, piece);
-            pieces.into_iter().fold(segment.start, push);
-            // Below the clean offset no batch is transactional, and markers may be gone.
-            output.aborted.extend(
-                aborted
-                    .into_iter()
-                    .filter(|it| it.last_offset >= self.dirty.start),
-            );
-            output.inputs = Some((output.inputs.map_or(segment, |it| it.0), segment));
         }
-        written.extend(self.flush(cx, version, &mut output).await?);
+        self.flush(cx, version, &mut output).await?;
         info!(topic = %edit.local.topic, partition = %self.id.partition, clean_offset = %end, "remote log compacted");
         let manifest = &mut edit.manifest;
         (manifest.log.clean, manifest.log.touched) = (end, manifest.log.touched.max(end));
         manifest.next_horizon = compactor.next_horizon();
-        edit.replace(replaced, written).await
+        edit.replace(replaced, output.written).await
     }
 
     /// Reads the keys of the dirty range, as far as they fit.
@@ -234,21 +238,16 @@ impl Pass {
         cx: &Context,
         version: u64,
         output: &mut Output,
-    ) -> Result<Option<Segment>, RemoteError> {
-        let Output {
-            writer,
-            aborted,
-            inputs,
-        } = std::mem::take(output);
-        let Some((_, last)) = inputs.filter(|_| writer.bytes() > 0) else {
-            return Ok(None);
-        };
-        let aborted = Vec::from_iter(aborted);
-        Ok(Some(
-            cx.bucket
-                .put_segment((self.id, version), writer, aborted, last.uploaded)
-                .await?,
-        ))
+    ) -> Result<(), RemoteError> {
+        let writer = std::mem::take(&mut output.writer);
+        let aborted = Vec::from_iter(std::mem::take(&mut output.aborted));
+        if let Some((_, last)) = output.inputs.take().filter(|_| writer.bytes() > 0) {
+            let put = cx
+                .bucket
+                .put_segment((self.id, version), writer, aborted, last.uploaded);
+            output.written.push(put.await?);
+        }
+        Ok(())
     }
 }
 
