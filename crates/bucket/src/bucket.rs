@@ -112,6 +112,13 @@ impl Bucket {
         Ok(names.iter().filter_map(id).collect())
     }
 
+    pub async fn exists(&self, name: &str) -> Result<bool, BucketError> {
+        match self.get(name, Some(0..1)).await {
+            Err(BucketError::Missing(_)) => Ok(false),
+            found => found.map(|_| true),
+        }
+    }
+
     pub async fn delete(&self, names: &[String]) -> Result<(), BucketError> {
         for part in names.chunks(1_000) {
             self.count(Operation::Delete, self.store.delete(part).await)?;

@@ -89,10 +89,7 @@ impl Cache {
                 self.begin(key, lease, 0, load())
             }
         };
-        let value = download
-            .await
-            .inspect_err(|_| self.state.lock().remove(key))?;
-        value
+        (download.await?)
             .downcast()
             .map_err(|_| BucketError::corrupt("a manifest", "it names an object twice"))
     }
@@ -175,6 +172,10 @@ impl Cache {
                 && state.logged.replace(error.clone()).as_ref() != Some(error)
             {
                 tracing::warn!(%error, "read from the bucket failed");
+            }
+            // The next reader tries again.
+            if loaded.is_err() {
+                state.remove(key);
             }
             drop((state, lease));
             drop(sender.send(loaded.map(|(value, _)| Arc::new(value) as Value)));

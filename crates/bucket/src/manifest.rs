@@ -188,7 +188,7 @@ impl Bucket {
         Ok(all)
     }
 
-    /// Returns the ids of all objects that belong to `log`.
+    /// Returns the ids of the objects that belong to `log`, except segments below its start.
     pub async fn objects_of(
         &self,
         id: PartitionId,
@@ -199,6 +199,7 @@ impl Bucket {
         let pages = manifest.pages.iter().map(|it| it.id);
         Ok(segments
             .iter()
+            .filter(|it| it.end > log.start)
             .map(|it| it.data.id)
             .chain(pages)
             .chain(log.manifest)

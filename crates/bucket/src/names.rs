@@ -1,6 +1,6 @@
 //! The names of objects, and the numbers in them.
 
-use ottla_metadata::{ObjectId, PointId};
+use ottla_metadata::{ObjectId, PointId, Position};
 use ottla_types::{PartitionId, TopicId, WallClockMs};
 
 pub const HEARTBEATS: &str = "heartbeats";
@@ -60,8 +60,20 @@ pub fn tail(object: ObjectId) -> String {
     named(TAILS, object, "")
 }
 
-pub fn heartbeat(object: ObjectId) -> String {
-    named(HEARTBEATS, object, "")
+pub fn heartbeat(object: ObjectId, position: Position) -> String {
+    let (activation, index) = (position.activation.simple(), position.changed_index);
+    named(HEARTBEATS, object, &format!(".{activation}-{index}"))
+}
+
+pub fn parse_heartbeat(name: &str) -> Option<(ObjectId, Position)> {
+    let (activation, index) = name.rsplit_once('.')?.1.split_once('-')?;
+    let index = index.parse().ok()?;
+    let position = Position {
+        activation: activation.parse().ok()?,
+        changed_index: index,
+        index,
+    };
+    Some((parse_object(name)?, position))
 }
 
 pub fn segment(id: PartitionId, object: ObjectId) -> String {

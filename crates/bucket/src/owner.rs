@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use ottla_format::BUCKET_OWNER;
-use ottla_metadata::ObjectId;
+use ottla_metadata::{ObjectId, Position};
 
 use crate::{
     bucket::{Bucket, encode},
@@ -51,24 +51,24 @@ impl Bucket {
         }
     }
 
-    /// Lists the owner's heartbeats, oldest first. `unique` is the incarnation of the broker that wrote one.
-    pub async fn heartbeats(&self) -> Result<Vec<ObjectId>, BucketError> {
+    /// Lists the owner's heartbeats, oldest first: in `unique` the incarnation of the broker that wrote
+    /// one, and how far its metadata was.
+    pub async fn heartbeats(&self) -> Result<Vec<(ObjectId, Position)>, BucketError> {
         let names = self.list(names::HEARTBEATS).await?;
         Ok(names
             .iter()
-            .filter_map(|name| names::parse_object(name))
+            .filter_map(|name| names::parse_heartbeat(name))
             .collect())
     }
 
     pub async fn replace_heartbeats(
         &self,
-        old: &[ObjectId],
-        new: ObjectId,
+        old: &[(ObjectId, Position)],
+        new: (ObjectId, Position),
     ) -> Result<(), BucketError> {
-        self.put_unconfirmed(&names::heartbeat(new), Vec::new(), false)
-            .await?;
-        self.delete(&Vec::from_iter(old.iter().copied().map(names::heartbeat)))
-            .await
+        let name = |&(object, position): &_| names::heartbeat(object, position);
+        self.put_unconfirmed(&name(&new), Vec::new(), false).await?;
+        self.delete(&Vec::from_iter(old.iter().map(name))).await
     }
 
     /// Tests whether the store refuses to create an object that exists. A claim depends on that.

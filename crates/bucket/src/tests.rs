@@ -6,7 +6,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use ottla_budget::Tenant;
-use ottla_metadata::{ObjectId, PointId, RemoteLog};
+use ottla_metadata::{ObjectId, PointId, Position, RemoteLog};
 use ottla_records::{BatchBuilder, stamp};
 use ottla_types::{LeaderEpoch, Level, Offset, PartitionId, PartitionIndex, TopicId, WallClockMs};
 
@@ -221,7 +221,14 @@ fn golden_names() {
             .all(|name| names::parse_object(name) == Some(object))
     );
     assert_eq!(names::parse_point(&names::point(point)), Some(point));
+    let position = Position {
+        activation: Uuid::from_u128(7),
+        changed_index: 8,
+        index: 8,
+    };
+    let heartbeat = names::heartbeat(object, position);
+    assert_eq!(names::parse_heartbeat(&heartbeat), Some((object, position)));
     let others = [names::tail(object), names::owner(2), names::point(point)];
-    let all = [of_log, others].concat().join("\n");
+    let all = [&of_log[..], &others, &[heartbeat]].concat().join("\n");
     ottla_golden::check_bytes(Level::V2, "bucket-names", all.as_bytes());
 }

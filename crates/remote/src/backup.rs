@@ -10,6 +10,7 @@ use futures::future::join_all;
 use tracing::warn;
 
 use ottla_bucket::{Part, Point, names};
+use ottla_config::BACKUP_RETENTION_MS;
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
 use ottla_metadata::{Image, PartitionRecord, PointId, Record, codec};
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
@@ -46,7 +47,7 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
         let image = cx.broker.image();
         if !cx.is_in_charge(&image) || is_being_restored(&image) {
             rounds = None;
-            cx.conclude("backup", check_restore(&image));
+            cx.conclude("backup", check_intervals(&image).and(check_restore(&image)));
             cx.sleep_ms(interval_ms.min(200)).await;
             continue;
         }
@@ -61,6 +62,19 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
         cx.conclude("backup", round.await);
         cx.sleep_ms(interval_ms.saturating_sub(cx.broker.clock().now().ms_since(began)))
             .await;
+    }
+}
+
+/// Fails if a broker takes no part in rounds. If it is the first, there are none that could fail.
+fn check_intervals(image: &Image) -> Result<(), RemoteError> {
+    let is_live = |id: BrokerId| image.live_brokers().any(|it| it.broker_id == id);
+    // A broker registers its retention only if it has an interval.
+    let mut files = image.broker_files();
+    match files.find(|(id, file)| !file.contains_key(BACKUP_RETENTION_MS) && is_live(*id)) {
+        Some((id, _)) => Err(RemoteError::Refused(format!(
+            "broker {id}: ottla.backup.interval.ms is not set"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -3,7 +3,8 @@
 //! # Invariants
 //! * It judges by a *basis*: the oldest point that is kept or, without backups, the metadata of its
 //!   previous run. An object that is older than the basis and not part of it is part of nothing later.
-//! * The objects of a topic that the basis does not know stay, unless it shows the topic's deletion (S-20).
+//! * The objects of a topic that the basis does not know stay, unless it shows the topic's deletion (S-20),
+//!   or a takeover has abandoned them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,18 +13,23 @@ use std::{
 
 use ottla_bucket::names;
 use ottla_metadata::{Image, ObjectId, PointId, RemoteLog};
-use ottla_types::PartitionId;
+use ottla_types::{Offset, PartitionId, TimeBounds, TopicId};
 
 use crate::{
     context::{Context, RemoteError},
     ownership,
 };
 
+const POINTS_ARE_LEFT: &str = "expired records stay in the bucket, because it has restore points that do \
+    not expire: set ottla.backup.interval.ms, or delete points/";
+
 #[derive(Default)]
 struct Collector {
     previous_image: Option<Arc<Image>>,
-    /// The version of each remote log as of which its objects were last deleted.
-    swept: BTreeMap<PartitionId, u64>,
+    /// The version and start of each remote log as of which its objects were last deleted.
+    swept: BTreeMap<PartitionId, (u64, Offset)>,
+    /// The era before which no abandoned log is left.
+    swept_era: u64,
 }
 
 pub(crate) async fn run(cx: &Context) {
@@ -51,13 +57,21 @@ impl Collector {
         let previous = self.previous_image.replace(image);
         let points = cx.bucket.points().await?;
         let era = ownership::check(cx).await?;
-        if points.is_empty() && cx.config.backup_interval_ms.is_none() {
+        ownership::check_history(cx, era, &cx.bucket.heartbeats().await?).await?;
+        if cx.config.backup_interval_ms.is_none() {
             let Some(basis) = previous else { return Ok(()) };
-            return self
-                .sweep_logs(cx, era, &basis, basis.all_remote_logs().collect())
-                .await;
+            if points.is_empty() {
+                sweep(cx, names::TAILS, u64::MAX, &BTreeSet::new()).await?;
+                let logs = basis.all_remote_logs().collect();
+                return self.sweep_logs(cx, era, &basis, logs).await;
+            }
+            return match basis.has_uploads() {
+                true => Err(RemoteError::Refused(POINTS_ARE_LEFT.to_owned())),
+                false => Ok(()),
+            };
         }
-        let Some(oldest) = oldest_to_keep(cx, &points, era) else {
+        let now = cx.broker.time().bounds;
+        let Some(oldest) = oldest_to_keep(&points, era, now, cx.backup_retention_ms()) else {
             return Ok(());
         };
         let basis = cx.bucket.get_point(oldest).await?;
@@ -90,11 +104,15 @@ impl Collector {
                 && current.deleted_topics.contains(&topic_id)
             {
                 sweep(cx, &names::topic(topic_id), u64::MAX, &BTreeSet::new()).await?;
+            } else if self.swept_era < era {
+                sweep_abandoned(cx, era, topic_id, &logs).await?;
             }
         }
+        self.swept_era = era;
         let mut result = Ok(());
         for (id, log) in logs {
-            if log.version == 0 || self.swept.get(&id) == Some(&log.version) {
+            let state = (log.version, log.start);
+            if log.version == 0 || self.swept.get(&id) == Some(&state) {
                 continue;
             }
             let attempt = async {
@@ -102,7 +120,7 @@ impl Collector {
                 // Restored controllers may have gone back to a version before the basis.
                 if let Some(own) = current
                     .remote_log(id)
-                    .filter(|it| it.version != log.version)
+                    .filter(|it| it.version != log.version || it.start < log.start)
                 {
                     needed.extend(cx.bucket.objects_of(id, &own).await?);
                 }
@@ -115,7 +133,7 @@ impl Collector {
                 .await
             };
             match attempt.await {
-                Ok(()) => drop(self.swept.insert(id, log.version)),
+                Ok(()) => drop(self.swept.insert(id, state)),
                 failed => result = failed,
             }
         }
@@ -123,13 +141,38 @@ impl Collector {
     }
 }
 
+/// Deletes what earlier eras uploaded of the partitions that had no remote log at the restored point.
+async fn sweep_abandoned(
+    cx: &Context,
+    era: u64,
+    topic_id: TopicId,
+    logs: &[(PartitionId, RemoteLog)],
+) -> Result<(), RemoteError> {
+    let current = cx.broker.image();
+    let known = logs.iter().copied().chain(current.all_remote_logs());
+    let known = known.filter(|(id, log)| id.topic_id == topic_id && log.version > 0);
+    let known = BTreeSet::from_iter(known.map(|(id, _)| names::log(id)));
+    let mut listed = cx.bucket.list(&names::topic(topic_id)).await?;
+    listed.retain(|name| {
+        name.rsplit_once('/')
+            .is_some_and(|it| !known.contains(it.0))
+            && names::parse_object(name).is_some_and(|it| it.version <= names::era_start(era))
+    });
+    Ok(cx.bucket.delete(&listed).await?)
+}
+
 /// Returns the newest complete point that has reached the retention. One of an earlier era does not
-/// qualify, because the cluster may descend from an older one. None expires while backups are off.
-fn oldest_to_keep(cx: &Context, points: &[PointId], era: u64) -> Option<PointId> {
-    cx.config.backup_interval_ms?;
-    let now = cx.broker.time().bounds.latest;
-    let cutoff =
-        (cx.broker.time().bounds.earliest.0).saturating_sub_unsigned(cx.backup_retention_ms());
+/// qualify, because the cluster may descend from an older one.
+fn oldest_to_keep(
+    points: &[PointId],
+    era: u64,
+    time: TimeBounds,
+    retention_ms: u64,
+) -> Option<PointId> {
+    let (now, cutoff) = (
+        time.latest,
+        time.earliest.0.saturating_sub_unsigned(retention_ms),
+    );
     let own = points.iter().filter(|it| it.number > names::era_start(era));
     // A point from a clock that was behind must not make those before it expire.
     let expired = own.take_while(|it| it.time.0 <= cutoff || it.time > now);
@@ -151,4 +194,29 @@ async fn sweep(
         names::parse_object(name).is_some_and(|it| it.version <= version && !needed.contains(&it))
     });
     Ok(cx.bucket.delete(&listed).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::WallClockMs;
+
+    use super::*;
+
+    #[test]
+    fn a_point_from_a_wrong_clock_makes_no_other_expire() {
+        let time = TimeBounds::from(WallClockMs(1_000));
+        let oldest = |times: &[i64]| {
+            let point = |(number, &time)| PointId {
+                number,
+                time: WallClockMs(time),
+                is_complete: true,
+            };
+            let points = Vec::from_iter((1..).zip(times).map(point));
+            oldest_to_keep(&points, 0, time, 100).map(|it| it.number)
+        };
+        assert_eq!(oldest(&[800, 900, 950]), Some(2));
+        assert_eq!(oldest(&[800, 950, 5, 960]), Some(1));
+        assert_eq!(oldest(&[950, 5]), None);
+        assert_eq!(oldest(&[800, 9_000, 850, 9_000, 950]), Some(3));
+    }
 }

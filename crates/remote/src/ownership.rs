@@ -7,7 +7,7 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use ottla_bucket::{Owner, names};
-use ottla_metadata::{Image, ObjectId, RemoteCommand};
+use ottla_metadata::{Image, ObjectId, Position, RemoteCommand};
 use ottla_types::Level;
 
 use crate::context::{Context, RemoteError, is_drill};
@@ -29,11 +29,19 @@ pub(crate) async fn run(cx: &Context) {
     }
     while cx.config.is_writable && !is_drill(&cx.broker.image()) {
         let attempt = async {
-            is_probed = is_probed || cx.bucket.honors_conditions().await?;
-            if !is_probed {
+            let probe = match is_probed {
+                true => Ok(true),
+                false => cx.bucket.honors_conditions().await,
+            };
+            is_probed = probe == Ok(true);
+            if probe == Ok(false) {
                 return Err(RemoteError::Refused(
                     "the store ignores conditional writes".to_owned(),
                 ));
+            }
+            // A bucket that is full fails the probe, and its owner must still delete objects.
+            if cx.broker.image().bucket.is_none() {
+                probe?;
             }
             exchange_heartbeats(cx, check(cx).await?, &mut heartbeats).await
         };
@@ -75,7 +83,7 @@ async fn exchange_heartbeats(
     if cx.broker.staleness().is_some() {
         return Ok(());
     }
-    let (image, newest) = (cx.broker.image(), listed.last().copied());
+    let (image, newest) = (cx.broker.image(), listed.last().map(|it| it.0));
     let newest = newest.filter(|it| it.version > names::era_start(era));
     let is_own = |it: ObjectId| {
         image
@@ -91,18 +99,47 @@ async fn exchange_heartbeats(
             return Err(RemoteError::Refused(IS_COPY.to_owned()));
         }
     }
-    if let Some(own) = image
-        .broker(cx.broker.broker_id())
-        .filter(|_| cx.is_in_charge(&image))
-    {
-        let last = newest.map_or(0, |it| it.version);
-        let version = names::next_number(last, era, cx.broker.time().timestamp);
-        let unique = own.incarnation;
-        cx.bucket
-            .replace_heartbeats(&listed, ObjectId { version, unique })
-            .await?;
+    let own = image.broker(cx.broker.broker_id());
+    let own = own.zip(image.history.position(image.index));
+    let Some((own, position)) = own.filter(|_| cx.is_in_charge(&image)) else {
+        return Ok(());
+    };
+    let last = newest.map_or(0, |it| it.version);
+    let id = ObjectId {
+        version: names::next_number(last, era, cx.broker.time().timestamp),
+        unique: own.incarnation,
+    };
+    let (foreign, old): (Vec<_>, Vec<_>) =
+        (listed.into_iter()).partition(|it| is_foreign(&image, era, it));
+    cx.bucket.replace_heartbeats(&old, (id, position)).await?;
+    check_history(cx, era, &foreign).await
+}
+
+/// Returns whether a heartbeat comes from metadata that `image` does not descend from.
+fn is_foreign(image: &Image, era: u64, (id, position): &(ObjectId, Position)) -> bool {
+    id.version > names::era_start(era) && !image.history.contains(*position, image.index)
+}
+
+/// Fails if the cluster went back to older disks, or has come back from them (P-64). The other disks
+/// may need objects that these know nothing of, so their heartbeat stays until an operator removes it.
+pub(crate) async fn check_history(
+    cx: &Context,
+    era: u64,
+    heartbeats: &[(ObjectId, Position)],
+) -> Result<(), RemoteError> {
+    let find = || (heartbeats.iter()).find(|it| is_foreign(&cx.broker.image(), era, it));
+    if find().is_some() {
+        // Another broker may merely have been ahead.
+        let barrier = cx.broker.barrier(cx.after(TIMEOUT / 3)).await;
+        barrier.map_err(|error| RemoteError::Interrupted(error.to_string()))?;
     }
-    Ok(())
+    find().map_or(Ok(()), |&(id, position)| {
+        Err(RemoteError::Refused(format!(
+            "the bucket was also used with another copy of the controllers' disks, so nothing in it is \
+             deleted. If the present disks are the right ones, delete the object {}",
+            names::heartbeat(id, position)
+        )))
+    })
 }
 
 /// Returns the era in which this cluster owns the bucket now.

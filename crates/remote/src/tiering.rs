@@ -31,6 +31,8 @@ use edit::{Edit, may_be_forgotten};
 const UPLOADS_MAX: usize = 4;
 /// After this many backup intervals, a chunk's worth of records becomes a segment, which ends its tail.
 const TAIL_INTERVALS_MAX: u64 = 300;
+/// The objects of a remote log are listed in one of this many maintenance passes.
+const PASSES_PER_AUDIT: u32 = 12;
 
 /// What is remembered of a partition between its jobs.
 #[derive(Clone, Default)]
@@ -43,6 +45,8 @@ struct Progress {
     pending_bytes: u64,
     uploaded_at: MonotonicMs,
     maintained_at: Option<MonotonicMs>,
+    /// The maintenance passes that have worked in a row.
+    passes: u32,
     uploads: Attempts,
     maintenance: Attempts,
 }
@@ -129,7 +133,11 @@ impl Tiering {
         mut progress: Progress,
     ) -> (PartitionId, Progress) {
         if current(cx, id).is_ok_and(|(log, _)| progress.needs_maintenance(cx, &log)) {
-            let result = self.maintain(cx, id).await;
+            let audits = progress.passes.is_multiple_of(PASSES_PER_AUDIT);
+            let result = self.maintain(cx, id, audits).await;
+            progress.passes = result
+                .as_ref()
+                .map_or(0, |()| progress.passes.wrapping_add(1));
             // An interrupted pass is repeated at once, but only once.
             let repeats = matches!(result, Err(RemoteError::Interrupted(_)))
                 && progress.maintenance.is_clean();
@@ -151,13 +159,24 @@ impl Tiering {
     }
 
     /// Applies retention and compaction.
-    async fn maintain(&self, cx: &Context, id: PartitionId) -> Result<(), RemoteError> {
+    async fn maintain(
+        &self,
+        cx: &Context,
+        id: PartitionId,
+        audits: bool,
+    ) -> Result<(), RemoteError> {
         let slot = self.slot(cx, id).await;
         let ((log, settings), era) = (current(cx, id)?, cx.era());
+        let mut lost = None;
         if let Some(era) = era {
             // This replaces a manifest that is lost or outdated.
-            Edit::begin(cx, era, &log).await?;
+            let mut edit = Edit::begin(cx, era, &log).await?;
+            if audits {
+                lost = edit.audit().await?;
+                edit.commit().await?;
+            }
         }
+        let (log, _) = current(cx, id)?;
         retention::expire(cx, &log, &settings).await?;
         let Some(era) = era else { return Ok(()) };
         let (log, _) = current(cx, id)?;
@@ -169,7 +188,8 @@ impl Tiering {
             let _turn = self.compactions.acquire(&tenant, 1).await;
             pass.run(cx, &mut edit).await?;
         }
-        edit.commit().await
+        edit.commit().await?;
+        lost.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Uploads at most one segment. Returns whether there may be another.

@@ -1,6 +1,7 @@
 """Clusters that share one store: starting, destroying and restoring them, and the store's restore points."""
 
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Callable, Mapping
@@ -56,6 +57,12 @@ class Site(Brokers):
         """Runs `ottla LINE` and returns whether it succeeded."""
         command = [self.cluster.binary, *line.split(), "-b", self.bootstrap]
         return subprocess.run(command, capture_output=True, timeout=120, check=False).returncode == 0
+
+    def health(self) -> str:
+        """Returns the output of `ottla cluster health`."""
+        command = [self.cluster.binary, "cluster", "health", "-b", self.bootstrap]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+        return done.stdout + done.stderr
 
     def metric(self, name: str) -> float:
         """Returns the sum of a metric over the running nodes."""
@@ -132,3 +139,10 @@ class Rig:
     def _create(self, extra: Mapping[str, str | None] | None, **layout: Any) -> OttlaProcesses:
         settings = SETTINGS | self.store.settings | dict(extra or {})
         return OttlaProcesses(self._binary, extra={k: v for k, v in settings.items() if v is not None}, **layout)
+
+
+def accept_disks(rig: Rig, site: Site) -> None:
+    """Deletes the heartbeat of other disks that the cluster complains of, and waits for its health."""
+    name = until("the complaint", lambda: re.search(r"heartbeats/[\w.-]+", site.health()))[0]
+    rig.store.delete(name)
+    site.operator.run("cluster health --wait 1m")

@@ -7,7 +7,7 @@ from datetime import datetime
 
 import pytest
 
-from features.bucket.rig import BACKUP, Rig, on, until
+from features.bucket.rig import BACKUP, Rig, Site, on, until
 from features.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic
 from features.transactions.partition import EARLIEST
 from features.transactions.producer import Producer
@@ -170,3 +170,42 @@ def test_old_points_and_what_only_they_need_are_deleted(rig: Rig) -> None:
     rig.backup("verify")
     site = rig.start(rig.restoring())
     assert {topic: topic.at(site).keys() for topic in written} == written
+
+
+def test_with_backups_off_no_point_expires_until_all_are_removed(rig: Rig) -> None:
+    site = rig.start(BACKUP | {"ottla.backup.retention.ms": "3000"}, brokers=1)
+    topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
+    written = topic.fill(1500)
+    topic.settle()
+    rig.next_point()
+    site.cluster.stop(1)
+    points = rig.points()
+    site.cluster.reconfigure(1, {"ottla.backup.interval.ms": "0"})
+    site.cluster.start()
+    until("the report", lambda: "delete points/" in site.health())
+    assert rig.points() == points
+    for name in rig.store.names("points/"):
+        rig.store.delete(name)
+    until("the deletion of the tails", lambda: not rig.store.names("tails/"))
+    assert topic.keys() == written
+
+
+def test_a_first_broker_without_an_interval_fails_the_health_check(rig: Rig) -> None:
+    cluster = rig.define(BACKUP)
+    cluster.reconfigure(1, {"ottla.backup.interval.ms": "0"})
+    cluster.start()
+    until("the report", lambda: "broker 1: ottla.backup.interval.ms is not set" in Site(cluster).health())
+
+
+def test_a_takeover_erases_the_topics_that_were_created_after_its_point(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    kept = Topic(site, TIERED)
+    written = kept.fill(1500)
+    kept.settle()
+    point, later = rig.next_point(), Topic(site, TIERED)
+    later.fill(1500, "abandoned")
+    later.settle()
+    site.destroy()
+    site = rig.start(rig.restoring(point=point) | {"ottla.backup.retention.ms": "2000"})
+    until("the erasure", lambda: not rig.store.holds(b"abandoned"))
+    assert kept.at(site).keys() == written

@@ -1,13 +1,14 @@
 """A store that is slow, absent, lying, damaged or owned by another cluster."""
 
+import re
 import shutil
 from pathlib import Path
 
 import pytest
 
-from features.bucket.rig import BACKUP, Rig, Site, until
-from features.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
-from harness import http
+from features.bucket.rig import BACKUP, Rig, Site, accept_disks, until
+from features.bucket.topic import EARLIEST_LOCAL, LATEST_TIERED, PLAIN, TIERED, Topic, await_retention
+from harness import http, waiting
 from harness.codes import Code
 from harness.store_proxy import Fault, StoreProxy
 from harness.stores import SECRET_KEY, Directory
@@ -171,3 +172,105 @@ def test_a_cluster_on_copies_of_the_disks_leaves_the_bucket_to_the_original(rig:
     copy.kill()
     site.crash()
     assert topic.keys() == written
+
+
+def test_a_start_on_older_disks_deletes_nothing_that_the_right_ones_need(rig: Rig) -> None:
+    site = rig.start(brokers=1)
+    topic, cluster = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1]), site.cluster
+    disk, old, right = cluster.data_dir(1), cluster.directory / "old", cluster.directory / "right"
+    written = topic.fill(1500)
+    topic.settle()
+    cluster.stop(1)
+    shutil.copytree(disk, old)
+    cluster.start()
+    written += topic.fill(3500)
+    topic.settle()
+    heartbeats = rig.store.names("heartbeats/")
+    until("a heartbeat", lambda: set(rig.store.names("heartbeats/")) - set(heartbeats))
+    cluster.stop(1)
+    disk.rename(right)
+    old.rename(disk)
+    cluster.start()
+    topic.fill(2500, "wrong")
+    topic.settle()
+    until("the refusal to delete", lambda: re.search('task="?deletion.*another copy', site.logs()))
+    assert not site.attempt("cluster health")
+
+    cluster.stop(1)
+    shutil.rmtree(disk)
+    right.rename(disk)
+    cluster.start()
+    assert topic.keys() == written
+    accept_disks(rig, site)
+    written += topic.fill(1500)
+    until("the deletion of the other records", lambda: not rig.store.holds(b"wrong"))
+    site.crash()
+    assert topic.keys() == written
+
+
+@pytest.mark.parametrize("lost", ["tails/", ".segment", ".manifest"])
+def test_lost_objects_are_uploaded_again_while_the_brokers_have_their_records(rig: Rig, lost: str) -> None:
+    site = rig.start(BACKUP)
+    topic = Topic(site, PLAIN)
+    written = topic.fill(2500)
+    until("the segments", lambda: topic.offset(LATEST_TIERED) >= 1_999)
+    rig.next_point()
+    for name in rig.store.names():
+        if lost in name:
+            rig.store.delete(name)
+    until("new objects", lambda: any(lost in name for name in rig.store.names()))
+    until("the segments", lambda: topic.offset(LATEST_TIERED) >= 1_999)
+    rig.next_point()
+    site.destroy()
+    assert topic.at(rig.start(rig.restoring())).keys() == written
+
+
+def test_a_lost_segment_that_nobody_reads_is_reported(rig: Rig) -> None:
+    site = rig.start()
+    topic = Topic(site, TIERED)
+    topic.fill(2500)
+    topic.settle()
+    rig.store.delete(name := topic.objects(rig.store, ".segment")[0])
+    until("the object's name in a log", lambda: name in site.logs())
+    assert not site.attempt("cluster health")
+
+
+def test_retention_frees_a_bucket_that_takes_no_writes(rig: Rig, proxy: StoreProxy) -> None:
+    site = rig.start(brokers=1)
+    topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
+    topic.fill(2500, "expired")
+    topic.settle()
+    proxy.inject(Fault.UNAVAILABLE, "^PUT")
+    site.crash()
+    topic.configure({"retention.ms": "1"})
+    waiting.until("the deletion", 300, lambda: not topic.objects(rig.store, ".segment"), poll_s=0.5)
+
+
+def test_nothing_is_committed_to_a_directory_that_is_no_longer_mounted(rig: Rig, workspace: Path) -> None:
+    site = rig.start()
+    topic, path = Topic(site, TIERED), workspace / "bucket"
+    written = topic.fill(1500)
+    seam = topic.settle()
+    path.rename(workspace / "unmounted")
+    path.mkdir()
+    written += topic.fill(2500)
+    until("an upload", lambda: "lacks this cluster's objects" in site.logs())
+    await_retention(site)
+    assert topic.offset(EARLIEST_LOCAL) == seam
+    site.kill()
+    shutil.rmtree(path)
+    (workspace / "unmounted").rename(path)
+    site.cluster.start()
+    topic.settle()
+    assert topic.keys() == written
+
+
+def test_a_broker_without_the_url_fails_the_health_check(rig: Rig) -> None:
+    site = rig.start(brokers=1)
+    topic = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1])
+    topic.fill(1500)
+    topic.settle()
+    site.cluster.stop(1)
+    site.cluster.reconfigure(1, {"ottla.remote.storage.url": ""})
+    site.cluster.start()
+    assert "ottla.remote.storage.url" in site.health()

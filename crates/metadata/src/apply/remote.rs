@@ -45,7 +45,9 @@ impl Draft<'_> {
 
     fn use_bucket(&mut self, claim: Uuid) -> Result<(), CommandError> {
         if self.image.bucket.is_some_and(|it| it != claim) && self.image.has_uploads() {
-            return Err(invalid("the cluster has segments in another bucket"));
+            return Err(invalid(
+                "the cluster has segments in another bucket, perhaps of a deleted topic that is not purged",
+            ));
         }
         self.emit(Record::Bucket(claim));
         Ok(())

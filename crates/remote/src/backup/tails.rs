@@ -79,7 +79,9 @@ impl Tails {
             number: self.number.max(number),
             ..self.clone()
         };
-        next.chains.retain(|id, _| cx.broker.leads(*id));
+        let is_intact = self.is_intact(cx).await?;
+        next.chains
+            .retain(|id, _| is_intact && cx.broker.leads(*id));
         let (mut writer, mut included, mut unknown) =
             (DataWriter::default(), Vec::new(), Vec::new());
         for (log, live) in logs {
@@ -117,6 +119,20 @@ impl Tails {
         };
         *self = next;
         Ok(Report { part, unknown })
+    }
+
+    /// Checks the newest object, which a bucket that went back in time lacks, and the others in turn.
+    async fn is_intact(&self, cx: &Context) -> Result<bool, RemoteError> {
+        let turn = usize::try_from(self.rounds).unwrap_or(0) % self.objects.len().max(1);
+        let mut objects = self.objects.values();
+        for data in objects.next_back().into_iter().chain(objects.nth(turn)) {
+            let name = names::tail(data.id);
+            if !cx.bucket.exists(&name).await? {
+                tracing::warn!(name, "an object is missing, uploading the tails again");
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Adds a partition's new records to `writer`, and returns its chain, which may end before the cut.

@@ -1,6 +1,6 @@
 //! One change of a remote log: new objects, a new manifest, and its commit.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use tracing::warn;
 
@@ -107,6 +107,37 @@ impl<'a> Edit<'a> {
             self.replace(Offset::ZERO..start, Vec::new()).await?;
         }
         Ok(())
+    }
+
+    /// Looks for objects that the bucket has lost, and has those uploaded again whose records are local.
+    /// Returns the first of the others.
+    pub(super) async fn audit(&mut self) -> Result<Option<BucketError>, RemoteError> {
+        let (bucket, id, local_start) = (&self.cx.bucket, self.local.id, self.local.local_start);
+        let Some(manifest) = self.base.manifest else {
+            return Ok(None);
+        };
+        let listed = bucket.list(&names::log(id)).await?;
+        let listed = BTreeSet::from_iter(listed.iter().filter_map(|it| names::parse_object(it)));
+        // It may have come from the cache.
+        self.is_changed |= !listed.contains(&manifest);
+        let start = self.base.start;
+        let mut lost = match bucket.get_segments(id, &self.manifest).await {
+            Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) if start >= local_start => {
+                return self.replace_all().await.map(|()| None);
+            }
+            segments => segments?,
+        };
+        lost.retain(|it| it.end > start && !listed.contains(&it.data.id));
+        if lost.last().is_some_and(|it| it.end > local_start) {
+            self.drop_foreign().await?;
+        }
+        let first = lost.first().filter(|it| it.start.max(start) < local_start);
+        Ok(first.map(|it| BucketError::Missing(names::segment(id, it.data.id))))
+    }
+
+    async fn replace_all(&mut self) -> Result<(), RemoteError> {
+        self.replace(Offset::ZERO..Offset::MAX, Vec::new()).await?;
+        self.drop_foreign().await
     }
 
     /// Removes what the local log has too, so that this leader's version of it is uploaded.
