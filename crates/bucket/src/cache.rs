@@ -29,6 +29,9 @@ pub(crate) type Download = Shared<BoxFuture<'static, Result<Value, BucketError>>
 
 /// The least that an entry is charged, which also bounds the number of requests in flight.
 const ENTRY_BYTES: usize = 64 << 10;
+/// What one read needs: a manifest, a page, an index and a chunk. If the last of them fills the cache,
+/// they must not evict each other.
+const ENTRIES_KEPT: usize = 4;
 
 struct Entry {
     download: Download,
@@ -206,7 +209,8 @@ impl State {
             self.bytes = self.bytes + bytes - std::mem::replace(&mut entry.bytes, bytes);
         }
         while self.bytes > capacity {
-            let mut oldest = self.entries.iter().rev();
+            let evictable = self.entries.len().saturating_sub(ENTRIES_KEPT);
+            let mut oldest = self.entries.iter().rev().take(evictable);
             let evicted = oldest.find(|(other, entry)| entry.bytes > 0 && **other != key);
             let Some(evicted) = evicted.map(|(key, _)| *key) else {
                 return;
