@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures::future::join_all;
 use tracing::warn;
 
-use ottla_bucket::{Part, Point, names};
+use ottla_bucket::{BucketError, Part, Point, names};
 use ottla_config::BACKUP_RETENTION_MS;
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
 use ottla_metadata::{Image, PartitionRecord, PointId, Record, codec};
@@ -216,6 +216,9 @@ impl<'a> Rounds<'a> {
             .call_all(&brokers, Call::Upload { number }, UPLOAD_TIMEOUT)
             .await?;
         let (mut parts, missing) = check(&image, brokers.into_iter().zip(reports).collect());
+        if !missing.is_empty() {
+            self.catch_up().await?;
+        }
         let is_missing = BTreeSet::from_iter(missing.iter().copied());
         let earlier = self
             .previous
@@ -243,6 +246,27 @@ impl<'a> Rounds<'a> {
             parts,
             missing,
         })
+    }
+
+    /// Takes over the last point if another broker has published it meanwhile. The objects of earlier
+    /// ones may be gone.
+    async fn catch_up(&mut self) -> Result<(), RemoteError> {
+        let (bucket, floor) = (
+            &self.cx.bucket,
+            names::era_start(self.cx.era().unwrap_or(0)),
+        );
+        let known = self
+            .previous
+            .as_ref()
+            .map_or(0, |it| it.id.number)
+            .max(floor);
+        if let Some(last) = bucket.points().await?.pop().filter(|it| it.number > known) {
+            self.previous = match bucket.get_point(last).await {
+                Err(BucketError::Corrupt { .. }) => None,
+                point => Some(point?),
+            };
+        }
+        Ok(())
     }
 
     async fn call_all(

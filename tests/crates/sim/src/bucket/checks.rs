@@ -54,7 +54,7 @@ impl World {
         }
         let (segments, needed) = self.segments_of(id, &log)?;
         let mut next = log.start;
-        for segment in segments.into_iter().filter(|it| it.end > log.start) {
+        for segment in segments {
             if segment.start > next {
                 self.violated("P-62", format!("{id}: the bucket lacks offset {next}"));
             }
@@ -74,14 +74,15 @@ impl World {
         Ok(())
     }
 
-    /// Returns the segments of a remote log, and the names of its objects.
+    /// Returns the segments of a remote log from its start on, and the names of its objects.
     pub(super) fn segments_of(
         &self,
         id: PartitionId,
         log: &RemoteLog,
     ) -> Result<(Vec<Segment>, BTreeSet<String>), BucketError> {
         let bucket = &self.objects.direct;
-        let segments = direct(bucket.get_segments(id, &direct(bucket.get_manifest(id, log))?))?;
+        let mut segments = direct(bucket.get_segments(id, &direct(bucket.get_manifest(id, log))?))?;
+        segments.retain(|it| it.end > log.start);
         let needed = segments.iter().map(|it| names::segment(id, it.data.id));
         let needed = needed.chain(log.manifest.map(|it| names::manifest(id, it)));
         let needed = needed.collect();
