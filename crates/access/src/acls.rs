@@ -57,6 +57,12 @@ impl Acls {
             .filter(|acl| filter.matches(acl))
     }
 
+    pub fn contains(&self, acl: &Acl) -> bool {
+        let names = self.index.get(&(acl.resource_type, acl.pattern_type));
+        let pattern = names.and_then(|it| it.get(acl.resource_name.as_str()));
+        (pattern.and_then(|it| it.get(&acl.principal))).is_some_and(|it| it.contains(acl))
+    }
+
     /// Adds an ACL, unless it is already present.
     pub fn insert(&mut self, acl: Acl) {
         let names = self

@@ -110,6 +110,38 @@ pub enum QuotaEntity {
 }
 
 impl QuotaEntity {
+    /// The inverse of [`QuotaEntity::components`].
+    ///
+    /// # Errors
+    /// Why these parts name no entity.
+    pub fn from_components(parts: &[(&str, Option<&str>)]) -> Result<QuotaEntity, &'static str> {
+        if parts.is_empty() {
+            return Err("the entity is empty");
+        }
+        let (mut user, mut client_id) = (EntityName::Absent, EntityName::Absent);
+        for &(kind, name) in parts {
+            let slot = match kind {
+                "user" => &mut user,
+                "client-id" => &mut client_id,
+                "ip" if parts.len() == 1 => {
+                    let address = name.map(str::parse::<IpAddr>).transpose();
+                    let address = address.map_err(|_| "the entity name is not an IP address")?;
+                    return Ok(QuotaEntity::Ip(address.map(|it| it.to_canonical())));
+                }
+                _ => return Err("the entity must be a user, a client-id, both, or an ip"),
+            };
+            if *slot != EntityName::Absent {
+                return Err("duplicate entity type");
+            }
+            *slot = match name {
+                None => EntityName::Default,
+                Some("") => return Err("the entity name is empty"),
+                Some(name) => EntityName::Named(name.into()),
+            };
+        }
+        Ok(QuotaEntity::Client { user, client_id })
+    }
+
     /// Returns the entity types and names as in the Kafka protocol. `None` is the default entity.
     pub fn components(&self) -> Vec<(&'static str, Option<String>)> {
         let component = |(kind, name): (&'static str, &EntityName)| match name {
@@ -156,6 +188,10 @@ impl Quotas {
     /// Iterates over the entities that have at least one quota.
     pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<QuotaKind, QuotaValue>)> {
         self.0.iter()
+    }
+
+    pub fn get(&self, entity: &QuotaEntity, kind: QuotaKind) -> Option<QuotaValue> {
+        self.0.get(entity)?.get(&kind).copied()
     }
 
     /// Sets one quota of an entity, or removes it if `value` is `None`.

@@ -1,8 +1,8 @@
 //! AlterClientQuotas: sets or removes the quotas of users, client ids and addresses (KIP-546).
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::collections::BTreeMap;
 
-use ottla_access::{EntityName, QuotaEntity, QuotaKind};
+use ottla_access::{QuotaEntity, QuotaKind};
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, Outcome, QuotaAlteration};
 use ottla_translate::{Rejection, denial, find_duplicates, reject};
@@ -74,34 +74,8 @@ fn parse(entry: &EntryData) -> Result<QuotaAlteration, String> {
 }
 
 fn parse_entity(parts: &[EntityData]) -> Result<QuotaEntity, &'static str> {
-    if parts.is_empty() {
-        return Err("the entity is empty");
-    }
-    let (mut user, mut client_id) = (EntityName::Absent, EntityName::Absent);
-    for part in parts {
-        let name = part.entity_name.as_deref();
-        let slot = match part.entity_type.as_str() {
-            "user" => &mut user,
-            "client-id" => &mut client_id,
-            "ip" if parts.len() == 1 => {
-                let address = name.map(str::parse::<IpAddr>).transpose();
-                let address = address.map_err(|_| "the entity name is not an IP address")?;
-                return Ok(QuotaEntity::Ip(
-                    address.map(|address| address.to_canonical()),
-                ));
-            }
-            _ => return Err("the entity must be a user, a client-id, both, or an ip"),
-        };
-        if *slot != EntityName::Absent {
-            return Err("duplicate entity type");
-        }
-        *slot = match name {
-            None => EntityName::Default,
-            Some("") => return Err("the entity name is empty"),
-            Some(name) => EntityName::Named(name.into()),
-        };
-    }
-    Ok(QuotaEntity::Client { user, client_id })
+    let parts = (parts.iter()).map(|it| (it.entity_type.as_str(), it.entity_name.as_deref()));
+    QuotaEntity::from_components(&Vec::from_iter(parts))
 }
 
 fn row(entry: EntryData, error: Option<Rejection>) -> response::EntryData {
