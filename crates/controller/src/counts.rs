@@ -63,6 +63,9 @@ impl PartitionCounts {
             | Record::Quotas(_)
             | Record::History(_)
             | Record::RemoteLog { .. }
+            | Record::Mirror(..)
+            | Record::MirrorCut(..)
+            | Record::MirroredTopic(..)
             | Record::Restored(_)
             | Record::Bucket(_)
             | Record::ProducerIds { .. }

@@ -19,6 +19,8 @@ mod election_requests;
 pub(crate) mod group_configs;
 mod imports;
 mod internal_topics;
+mod mirror;
+mod mirror_settings;
 mod partition_limit;
 mod partitions;
 mod quorum;
@@ -221,6 +223,7 @@ impl<'a> Draft<'a> {
             } => self.alter_partitions(*broker_id, *broker_epoch, partitions, live),
             Command::Quorum(command) => self.change_quorum(index, command),
             Command::Remote(command) => self.change_remote(command, live),
+            Command::Mirror(command) => self.change_mirror(index, command, live),
             Command::CreateAcls(acls) => self.create_acls(acls),
             Command::DeleteAcls(filters) => self.delete_acls(filters),
             Command::AlterQuotas(alterations) => self.alter_quotas(alterations),

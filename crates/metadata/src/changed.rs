@@ -1,6 +1,6 @@
 //! The difference between two metadata images, so that a broker need not scan every partition.
 
-use ottla_types::{PartitionId, TopicId};
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use crate::Record;
 
@@ -23,6 +23,13 @@ impl Changed {
                 Record::Partition { id, .. } | Record::RemoteLog { id, .. } => {
                     changed.partitions.push(*id)
                 }
+                &Record::MirroredTopic(topic_id, Some(ref topic)) => {
+                    let all = (0..).map(PartitionIndex).take(topic.bounds.len());
+                    (changed.partitions).extend(all.map(|partition| PartitionId {
+                        topic_id,
+                        partition,
+                    }));
+                }
                 Record::RemoveTopic { topic_id } => changed.removed_topics.push(*topic_id),
                 Record::RetainTopic(topic) => changed.removed_topics.push(topic.deletion.topic_id),
                 Record::Broker(_) => changed.brokers = true,
@@ -32,6 +39,9 @@ impl Changed {
                 Record::Cluster { .. }
                 | Record::Decommissioned { .. }
                 | Record::History(_)
+                | Record::Mirror(..)
+                | Record::MirrorCut(..)
+                | Record::MirroredTopic(_, None)
                 | Record::Restored(_)
                 | Record::Bucket(_)
                 | Record::Quorum(_)

@@ -5,6 +5,7 @@
 
 mod balance;
 mod imports;
+mod mirror;
 mod remote;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use crate::{
 };
 pub use balance::{BalanceCommand, PlannedMove};
 pub use imports::{ImportTarget, StraySource};
+pub use mirror::{MirrorChange, MirrorCommand, SourceTopic};
 pub use remote::{RemoteCommand, Restoration};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -186,6 +188,7 @@ pub enum Command {
     Quorum(crate::QuorumCommand),
     Balance(BalanceCommand),
     Remote(RemoteCommand),
+    Mirror(MirrorCommand),
     /// Creates ACLs. Each succeeds or fails independently.
     CreateAcls(Vec<Acl>),
     /// Deletes the ACLs that any of the filters selects.

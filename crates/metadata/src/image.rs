@@ -81,6 +81,13 @@ pub struct Image {
     /// The id of this cluster's claim in its bucket. A broker that sees another bucket writes nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<Uuid>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirrors: Arc<BTreeMap<String, Arc<crate::Mirror>>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirror_cuts: BTreeMap<String, crate::MirrorCut>,
+    /// The topics that only their mirror writes to.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirrored: Arc<BTreeMap<TopicId, Arc<crate::MirroredTopic>>>,
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
     /// The log directories of decommissioned brokers, with their last registrations (P-57).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -177,6 +184,21 @@ impl Image {
             }
             Record::Restored(restored) => self.restored = Some(*restored),
             Record::Bucket(claim) => self.bucket = Some(*claim),
+            Record::Mirror(name, Some(mirror)) => {
+                Arc::make_mut(&mut self.mirrors).insert(name.clone(), Arc::from(mirror.clone()));
+            }
+            Record::Mirror(name, None) => {
+                Arc::make_mut(&mut self.mirrors).remove(name);
+                self.mirror_cuts.remove(name);
+            }
+            Record::MirrorCut(name, cut) => drop(self.mirror_cuts.insert(name.clone(), *cut)),
+            Record::MirroredTopic(topic_id, topic) => {
+                let all = Arc::make_mut(&mut self.mirrored);
+                match topic {
+                    Some(topic) => all.insert(*topic_id, Arc::new(topic.clone())),
+                    None => all.remove(topic_id),
+                };
+            }
             Record::Acl(acl) => self.acls.insert(acl.clone()),
             Record::RemoveAcl(acl) => drop(self.acls.remove(acl)),
             Record::Quotas(alteration) => {
@@ -226,6 +248,12 @@ impl Image {
     }
 
     fn remove_topic(&mut self, topic_id: &TopicId) {
+        if let Some(topic) = self.mirrored.get(topic_id) {
+            // The mirror copies it again, and has no consistent cut until then.
+            let cut = self.mirror_cuts.entry(topic.mirror.clone()).or_default();
+            (cut.version, cut.time) = (cut.version + 1, None);
+            Arc::make_mut(&mut self.mirrored).remove(topic_id);
+        }
         if let Some(topic) = self.topics.remove(topic_id) {
             if self.topic_ids.get(&topic.name) == Some(topic_id) {
                 self.topic_ids.remove(&topic.name);

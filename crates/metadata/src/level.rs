@@ -66,7 +66,7 @@ impl Command {
     pub fn since(&self) -> Level {
         match self {
             Command::Quorum(command) => command.since(),
-            Command::Balance(..) | Command::Remote(..) => Level::V2,
+            Command::Balance(..) | Command::Remote(..) | Command::Mirror(..) => Level::V2,
             Command::ReportReplicas { .. } => Level::V2,
             Command::RegisterBroker(it) if !it.directory_epochs.is_empty() => Level::V2,
             Command::Barrier
@@ -122,9 +122,16 @@ impl Record {
         match self {
             Record::Decommissioned { .. }
             | Record::RemoteLog { .. }
+            | Record::Mirror(..)
+            | Record::MirrorCut(..)
+            | Record::MirroredTopic(..)
             | Record::Restored(_)
             | Record::Bucket(_) => Level::V2,
-            Record::Partition { state, .. } if state.restoring.is_some() => Level::V2,
+            Record::Partition { state, .. }
+                if state.restoring.is_some() || state.promotion.is_some() =>
+            {
+                Level::V2
+            }
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.former_directory_ids.is_empty() => Level::V2,
             Record::Partition { state, .. } if state.has_balancer_fields() => Level::V2,

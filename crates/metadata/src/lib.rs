@@ -26,6 +26,7 @@ mod image;
 mod internal;
 mod invariants;
 mod level;
+mod mirror;
 mod queries;
 mod quorum;
 mod reassignment;
@@ -47,8 +48,8 @@ pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{
     AlterConfigOp, AlterPartition, BalanceCommand, Command, ConfigAlteration, CreatePartitions,
     CreateTopic, CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, ImportTarget, LogReport,
-    Outcome, PlannedMove, Reassignment, Registration, RemoteCommand, Restoration, StraySource,
-    TopicRef,
+    MirrorChange, MirrorCommand, Outcome, PlannedMove, Reassignment, Registration, RemoteCommand,
+    Restoration, SourceTopic, StraySource, TopicRef,
 };
 pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
 pub use error::{AlterPartitionError, CommandError};
@@ -56,6 +57,10 @@ pub use history::{History, Position};
 pub use image::{Image, TopicImage};
 pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
+pub use mirror::{
+    Bounds, MIRROR_TOPIC_PREFIX, Mirror, MirrorCut, MirrorOptions, MirrorState, MirroredTopic,
+    Promotion, PromotionMode, Setting, SettingValue, Settings,
+};
 pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
 pub use record::{
     AbsentLog, BrokerFlag, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, InternalTopic,

@@ -1,5 +1,6 @@
 //! Lookups and statistics over a metadata [`Image`].
 
+mod mirror;
 mod remote;
 
 use std::collections::BTreeSet;
@@ -155,6 +156,18 @@ impl Image {
         );
         records.extend(self.restored.map(Record::Restored));
         records.extend(self.bucket.map(Record::Bucket));
+        for (name, mirror) in self.mirrors.iter() {
+            let mirror = Box::new(mirror.as_ref().clone());
+            records.push(Record::Mirror(name.clone(), Some(mirror)));
+        }
+        let cuts = self.mirror_cuts.iter();
+        records.extend(cuts.map(|(name, cut)| Record::MirrorCut(name.clone(), *cut)));
+        for (topic_id, topic) in self.mirrored.iter() {
+            records.push(Record::MirroredTopic(
+                *topic_id,
+                Some(topic.as_ref().clone()),
+            ));
+        }
         for (resource, values) in self.all_configs() {
             for (key, value) in values {
                 let (resource, key, value) = (resource.clone(), key.clone(), Some(value.clone()));

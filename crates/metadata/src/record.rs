@@ -64,6 +64,11 @@ pub enum Record {
     Restored(crate::Restored),
     /// The id of the claim in the bucket that the brokers use.
     Bucket(uuid::Uuid),
+    /// The mirror of this name; `None` removes it, and its cut.
+    Mirror(String, Option<Box<crate::Mirror>>),
+    MirrorCut(String, crate::MirrorCut),
+    /// `None` makes the topic writable.
+    MirroredTopic(TopicId, Option<crate::MirroredTopic>),
     Acl(Acl),
     RemoveAcl(Acl),
     Quotas(QuotaAlteration),
@@ -175,6 +180,9 @@ pub struct PartitionRecord {
     /// Set until a replica has downloaded the records of a restored partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restoring: Option<Box<crate::RestoreSource>>,
+    /// Set for good if the partition was mirrored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promotion: Option<Box<crate::Promotion>>,
     /// The current leader; `None` if the partition is offline.
     pub leader: Option<BrokerId>,
     /// The leader epoch, which increases when the leader changes or a replica is removed.

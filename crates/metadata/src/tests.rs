@@ -10,6 +10,7 @@ mod disks;
 mod histories;
 mod internal;
 mod levels;
+mod mirrors;
 mod missing_logs;
 mod quorum;
 mod rare_commands;

@@ -8,7 +8,8 @@ use std::time::Duration;
 use tonic::Status;
 
 use ottla_metadata::{
-    BalanceCommand, Command, CommandError, ConfigResource, Outcome, RemoteCommand,
+    BalanceCommand, Command, CommandError, ConfigResource, MirrorChange, MirrorCommand, Outcome,
+    RemoteCommand,
 };
 use ottla_rpc::controller::{Applied, execute_reply};
 use ottla_types::Level;
@@ -147,6 +148,14 @@ fn is_admin_change(command: &Command) -> bool {
             | Command::CreatePartitions { .. }
             | Command::ImportStrays { .. }
             | Command::Remote(RemoteCommand::RestoreTopic { .. })
+            | Command::Mirror(MirrorCommand {
+                change: MirrorChange::Create(_)
+                    | MirrorChange::SetOptions(_)
+                    | MirrorChange::SetState(_)
+                    | MirrorChange::Delete(_)
+                    | MirrorChange::Promote { .. },
+                ..
+            })
             | Command::AlterConfigs { .. }
             | Command::ElectLeaders { .. }
             | Command::AlterPartitionReassignments { .. }

@@ -62,8 +62,9 @@ impl Draft<'_> {
     }
 
     pub(super) fn activate(&mut self, index: u64, activation: Uuid) -> Outcome {
-        // A new cluster's producer ids start at zero, as in Kafka.
-        if !self.image.history.is_empty() || self.image.next_producer_id.get() > 0 {
+        // Kafka's producer ids start at zero, and a mirror may bring them here (C-19).
+        let is_used = !self.image.history.is_empty() || self.image.next_producer_id.get() > 0;
+        if is_used || self.image.level() >= ottla_types::Level::V2 {
             self.skip_producer_ids(activation);
         }
         let history = self.image.history.with(activation, index);

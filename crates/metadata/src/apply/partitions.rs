@@ -129,12 +129,17 @@ impl Draft<'_> {
                 &format_args!("topic {:?}", topic.name),
             )?;
             total.clone()?;
+            let id = self.image.topic_ids.get(&topic.name);
+            if id.is_some_and(|id| self.image.mirrored.contains_key(id)) {
+                let reason = "a mirrored topic gets its partitions from its source".to_owned();
+                return Err(CommandError::PolicyViolation(reason));
+            }
             self.add_partitions(topic, live)
         };
         Outcome::CreatedPartitions(topics.iter().map(add).collect())
     }
 
-    fn add_partitions(
+    pub(super) fn add_partitions(
         &mut self,
         request: &CreatePartitions,
         live: &BTreeSet<BrokerId>,

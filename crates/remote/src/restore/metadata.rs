@@ -11,8 +11,8 @@ use uuid::Uuid;
 use ottla_bucket::{Bucket, Point};
 use ottla_config::RestoreConfig;
 use ottla_metadata::{
-    BrokerRecord, ConfigResource, DirectoryEpoch, PartitionRecord, Record, RemoteLog, Restoration,
-    RestoreSource, Restored,
+    BrokerRecord, ConfigResource, DirectoryEpoch, MirrorCut, MirrorState, PartitionRecord, Record,
+    RemoteLog, Restoration, RestoreSource, Restored,
 };
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
 
@@ -121,8 +121,23 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
                 };
                 is_kept.then_some(record)
             }
+            // The original may still be running it.
+            Record::Mirror(name, mut mirror) => {
+                if let Some(it) = mirror
+                    .as_mut()
+                    .filter(|it| it.state != MirrorState::Promoted)
+                {
+                    (it.state, it.has_blocked_writers) = (MirrorState::Paused, false);
+                }
+                Some(Record::Mirror(name, mirror))
+            }
+            // The metadata is newer than the records, so its cut may be beyond them.
+            Record::MirrorCut(name, cut) => {
+                Some(Record::MirrorCut(name, MirrorCut { time: None, ..cut }))
+            }
             Record::Topic { .. }
             | Record::RemoveTopic { .. }
+            | Record::MirroredTopic(..)
             | Record::Acl(_)
             | Record::Quotas(_)
             | Record::ScramUser(..)
@@ -217,6 +232,7 @@ fn partition(
             topic_id: id.topic_id,
         })),
         imported_epoch: former.imported_epoch,
+        promotion: former.promotion.clone(),
         former_topic_id: former.former_topic_id,
         missed_markers: former.missed_markers.clone(),
         replicas_pinned: former.replicas_pinned,

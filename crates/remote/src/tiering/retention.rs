@@ -26,7 +26,7 @@ pub(super) async fn expire(
     settings: &TopicSettings,
 ) -> Result<(), RemoteError> {
     let (remote, limits) = (remote_log(log), &settings.log);
-    if !limits.cleanup_delete || remote.start >= log.local_start {
+    if !limits.cleanup_delete || log.is_mirrored || remote.start >= log.local_start {
         return Ok(());
     }
     let local = remote.end.max(log.local_start)..log.log_end_offset;

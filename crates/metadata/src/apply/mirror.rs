@@ -1,0 +1,439 @@
+//! The life of a mirror, from its creation to its promotion (ADR 50).
+//!
+//! # Invariants
+//! * A mirrored partition's leader epoch is above that of every batch which it may copy.
+//! * A change that makes replicas cut their logs skips a leader epoch, in which the leader steps down.
+//! * A mirror changes no topic that it has not created.
+
+use std::{collections::BTreeSet, slice};
+
+use ottla_types::{
+    BrokerId, LeaderEpoch, Offset, PartitionId, PartitionIndex, ProducerId, TopicId, WallClockMs,
+    validate_topic_name,
+};
+
+use super::{Draft, imports::LAST_EPOCH_MAX};
+use crate::{
+    Bounds, CommandError, ConfigResource, CreatePartitions, CreateTopic, DeleteDelay, Deletion,
+    MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, MirrorCommand, MirrorCut, MirrorOptions,
+    MirrorState, MirroredTopic, Outcome, PartitionRecord, Promotion, PromotionMode, Record,
+    Setting, SettingValue, SourceTopic,
+};
+
+const MIRRORS_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 64;
+/// How far leader epochs start above the source's, which goes on electing leaders.
+const SKIPPED_EPOCHS: i32 = 1_000_000;
+
+impl Draft<'_> {
+    pub(super) fn change_mirror(
+        &mut self,
+        index: u64,
+        MirrorCommand { name, id, change }: &MirrorCommand,
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
+        let known = self.image.mirrors.get(name).map(|it| Mirror::clone(it));
+        let applied = match (known, change) {
+            (None, MirrorChange::Create(options)) => self.create_mirror(name, *id, options),
+            (Some(it), MirrorChange::Create(_)) if it.id != *id => {
+                Err(invalid(format!("mirror {name} exists")))
+            }
+            (Some(it), MirrorChange::AddTopics(topics)) if it.id == *id && !is_promoted(&it) => {
+                return self.add_mirrored_topics(name, it, topics, live);
+            }
+            (Some(it), _) if it.id == *id => self.change_existing(index, name, it, change),
+            _ => Err(invalid(format!("there is no mirror {name}"))),
+        };
+        applied.map_or_else(Outcome::Refused, |()| Outcome::Done)
+    }
+
+    fn create_mirror(
+        &mut self,
+        name: &str,
+        id: uuid::Uuid,
+        options: &MirrorOptions,
+    ) -> Result<(), CommandError> {
+        if validate_topic_name(name).is_err() || name.len() > NAME_BYTES_MAX {
+            return Err(invalid(format!(
+                "a mirror's name has up to {NAME_BYTES_MAX} letters, digits, '.', '_' and '-'"
+            )));
+        }
+        if self.image.mirrors.len() >= MIRRORS_MAX {
+            let reason = format!("a cluster can have {MIRRORS_MAX} mirrors");
+            return Err(CommandError::PolicyViolation(reason));
+        }
+        let mirror = Mirror {
+            id,
+            options: options.clone(),
+            state: MirrorState::Copying,
+            has_blocked_writers: false,
+            copied: Default::default(),
+            promoted: Vec::new(),
+        };
+        self.store_mirror(name, mirror);
+        // From now on, no producer gets an id that the source may have issued too (C-19).
+        self.skip_producer_ids(id);
+        Ok(())
+    }
+
+    fn change_existing(
+        &mut self,
+        index: u64,
+        name: &str,
+        mut mirror: Mirror,
+        change: &MirrorChange,
+    ) -> Result<(), CommandError> {
+        match change {
+            MirrorChange::Create(_) => {}
+            MirrorChange::SetOptions(options) => mirror.options = options.clone(),
+            MirrorChange::Delete(delay) => return self.delete_mirror(index, name, &mirror, *delay),
+            MirrorChange::Promote { .. } if is_promoted(&mirror) => {}
+            _ if is_promoted(&mirror) => {
+                return Err(invalid(format!("mirror {name} has been promoted")));
+            }
+            MirrorChange::AddTopics(_) | MirrorChange::SetState(MirrorState::Promoted) => {
+                return Err(invalid("not a change of this state".to_owned()));
+            }
+            MirrorChange::SetState(state) => {
+                if *state == MirrorState::Promoting(PromotionMode::Forced) {
+                    self.require_cut(name)?;
+                }
+                mirror.state = *state;
+                mirror.has_blocked_writers |= blocks_writers(&mirror);
+            }
+            MirrorChange::WritersUnblocked => mirror.has_blocked_writers = blocks_writers(&mirror),
+            MirrorChange::Advance(partitions) => self.advance_mirrored(name, partitions)?,
+            MirrorChange::Sync(settings) => self.sync_settings(name, &mut mirror.copied, settings),
+            MirrorChange::Cut {
+                replaces,
+                time,
+                bounds,
+            } => self.cut_mirror(name, (*replaces, *time), bounds)?,
+            MirrorChange::Promote {
+                state,
+                version,
+                committed,
+                producer_id,
+            } => {
+                let is_due = matches!(state, MirrorState::Promoting(_)) && mirror.state == *state;
+                if !is_due || self.image.mirror_cut(name).version != *version {
+                    return Err(has_changed());
+                }
+                if *state != MirrorState::Promoting(PromotionMode::Incomplete) {
+                    self.require_cut(name)?;
+                }
+                mirror.promoted = self.promote(name, committed);
+                (mirror.state, mirror.copied) = (MirrorState::Promoted, Default::default());
+                self.advance_counters(*producer_id, &[]);
+                self.skip_producer_ids(mirror.id);
+            }
+        }
+        self.store_mirror(name, mirror);
+        Ok(())
+    }
+
+    fn require_cut(&self, name: &str) -> Result<(), CommandError> {
+        match self.image.mirror_cut(name).time {
+            Some(_) => Ok(()),
+            None => Err(invalid(format!(
+                "mirror {name} has no consistent cut, because it has not caught up with the source"
+            ))),
+        }
+    }
+
+    fn store_mirror(&mut self, name: &str, mirror: Mirror) {
+        if self.image.mirrors.get(name).is_none_or(|it| **it != mirror) {
+            self.emit(Record::Mirror(name.to_owned(), Some(Box::new(mirror))));
+        }
+    }
+
+    fn next_cut(&mut self, name: &str, time: Option<WallClockMs>) {
+        let last = self.image.mirror_cut(name);
+        let cut = MirrorCut {
+            version: last.version + 1,
+            time,
+            copied_at: time.or(last.copied_at),
+        };
+        self.emit(Record::MirrorCut(name.to_owned(), cut));
+    }
+
+    fn delete_mirror(
+        &mut self,
+        index: u64,
+        name: &str,
+        mirror: &Mirror,
+        delay: Option<DeleteDelay>,
+    ) -> Result<(), CommandError> {
+        if matches!(mirror.state, MirrorState::Promoting(_)) {
+            return Err(invalid(format!(
+                "mirror {name} is being promoted: resume it first"
+            )));
+        }
+        for topic_id in Vec::from_iter(self.image.topics_of_mirror(name).map(|it| it.0)) {
+            match delay.filter(|_| !self.holds_source_state(topic_id)) {
+                Some(delay) => self.retain_topic(Deletion { index, topic_id }, delay),
+                None => self.emit(Record::RemoveTopic { topic_id }),
+            }
+        }
+        self.emit(Record::Mirror(name.to_owned(), None));
+        Ok(())
+    }
+
+    fn holds_source_state(&self, topic_id: TopicId) -> bool {
+        (self.image.topic_name(topic_id)).is_some_and(|it| it.starts_with(MIRROR_TOPIC_PREFIX))
+    }
+
+    fn add_mirrored_topics(
+        &mut self,
+        name: &str,
+        mut mirror: Mirror,
+        topics: &[SourceTopic],
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
+        let first = self.records.len();
+        let add = |topic| self.add_mirrored_topic(name, &mut mirror, topic, live);
+        let results = topics.iter().map(add).collect();
+        if self.records.len() > first {
+            // The last cut stays valid, with the new partitions empty.
+            self.next_cut(name, self.image.mirror_cut(name).time);
+            self.store_mirror(name, mirror);
+        }
+        Outcome::CreatedPartitions(results)
+    }
+
+    fn add_mirrored_topic(
+        &mut self,
+        name: &str,
+        mirror: &mut Mirror,
+        source: &SourceTopic,
+        live: &BTreeSet<BrokerId>,
+    ) -> Result<(), CommandError> {
+        source
+            .partitions
+            .iter()
+            .try_for_each(|it| check_epoch(it.2))?;
+        let count = i32::try_from(source.partitions.len()).unwrap_or(i32::MAX);
+        let known = self.image.topic_ids.get(&source.topic.name).copied();
+        let known = known.and_then(|id| Some((id, self.image.mirrored.get(&id)?.as_ref().clone())));
+        let (topic_id, mut topic) = match known {
+            Some((id, it)) if it.mirror == name && it.source_id == source.source_id => {
+                if it.bounds.len() >= source.partitions.len() {
+                    return Ok(());
+                }
+                let growth = CreatePartitions {
+                    name: source.topic.name.clone(),
+                    count,
+                    assignments: Vec::new(),
+                    seed: source.topic.seed,
+                };
+                self.add_partitions(&growth, live)?;
+                (id, it)
+            }
+            _ => {
+                let topic = MirroredTopic {
+                    mirror: name.to_owned(),
+                    source_name: source.source_name.clone(),
+                    source_id: source.source_id,
+                    bounds: Vec::new(),
+                };
+                (self.create_copy(mirror, source, count, live)?, topic)
+            }
+        };
+        let has_cut = self.image.mirror_cut(name).time.is_some();
+        let added = (0..).zip(&source.partitions).skip(topic.bounds.len());
+        for (partition, &(start, stable, epoch)) in added {
+            let partition = PartitionIndex(partition);
+            self.skip_epoch(
+                PartitionId {
+                    topic_id,
+                    partition,
+                },
+                Some(epoch),
+                |_| {},
+            );
+            topic.bounds.push(Bounds {
+                start,
+                stable: if has_cut { start } else { stable },
+                end: start,
+            });
+        }
+        self.emit(Record::MirroredTopic(topic_id, Some(topic)));
+        Ok(())
+    }
+
+    fn create_copy(
+        &mut self,
+        mirror: &mut Mirror,
+        source: &SourceTopic,
+        count: i32,
+        live: &BTreeSet<BrokerId>,
+    ) -> Result<TopicId, CommandError> {
+        let is_unused = |id: &TopicId| {
+            !self.image.topics.contains_key(id)
+                && !self.image.retained_topics.contains_key(id)
+                && !self.image.deleted_topics.contains(id)
+        };
+        let own = (source.source_id).filter(|_| source.source_name == source.topic.name);
+        let topic_id = own
+            .into_iter()
+            .chain([source.topic.topic_id])
+            .find(is_unused);
+        let topic = CreateTopic {
+            topic_id: topic_id.ok_or_else(has_changed)?,
+            partitions: Some(count),
+            ..source.topic.clone()
+        };
+        if let Outcome::CreatedTopics(results) = self.create_topics(slice::from_ref(&topic), live) {
+            results.into_iter().try_for_each(|it| it.map(drop))?;
+        }
+        let resource = ConfigResource::Topic(topic.name);
+        (mirror.copied).retain(|it, _| !matches!(it, Setting::Config(own, _) if *own == resource));
+        if source.source_name == source.topic.name {
+            mirror
+                .copied
+                .extend(topic.configs.into_iter().map(|(key, value)| {
+                    (
+                        Setting::Config(resource.clone(), key),
+                        SettingValue::Config(value),
+                    )
+                }));
+        }
+        Ok(topic.topic_id)
+    }
+
+    /// Raises a leader epoch by two or more, and far above the source's.
+    fn skip_epoch(
+        &mut self,
+        id: PartitionId,
+        source: Option<LeaderEpoch>,
+        change: impl FnOnce(&mut PartitionRecord),
+    ) {
+        let Some(mut state) = self.image.partition(id).cloned() else {
+            return;
+        };
+        change(&mut state);
+        let least = source.map(|it| LeaderEpoch::saturating(it.get() + SKIPPED_EPOCHS));
+        state.leader_epoch = state
+            .leader_epoch
+            .next()
+            .next()
+            .max(least.unwrap_or_default());
+        state.partition_epoch = state.partition_epoch.next();
+        self.emit(Record::Partition { id, state });
+    }
+
+    fn own_topic(&self, name: &str, topic_id: TopicId) -> Result<MirroredTopic, CommandError> {
+        let topic = self.image.mirrored.get(&topic_id);
+        let own = topic.filter(|it| it.mirror == name);
+        own.map(|it| it.as_ref().clone()).ok_or_else(has_changed)
+    }
+
+    fn advance_mirrored(
+        &mut self,
+        name: &str,
+        partitions: &[(PartitionId, Option<Offset>, LeaderEpoch)],
+    ) -> Result<(), CommandError> {
+        for &(id, _, epoch) in partitions {
+            check_epoch(epoch).and(self.own_topic(name, id.topic_id))?;
+        }
+        let mut time = self.image.mirror_cut(name).time;
+        for &(id, start, epoch) in partitions {
+            let mut topic = self.own_topic(name, id.topic_id)?;
+            let bounds = topic
+                .bounds
+                .get_mut(id.partition.get().unsigned_abs() as usize);
+            if let Some((bounds, start)) = bounds.zip(start).filter(|(it, to)| it.end < *to) {
+                (bounds.start, bounds.stable, bounds.end) =
+                    (start, start.max(bounds.stable), start);
+                self.emit(Record::MirroredTopic(id.topic_id, Some(topic)));
+                time = None;
+            }
+            self.skip_epoch(id, Some(epoch), |_| {});
+        }
+        self.next_cut(name, time);
+        Ok(())
+    }
+
+    fn cut_mirror(
+        &mut self,
+        name: &str,
+        (replaces, time): (u64, Option<WallClockMs>),
+        bounds: &[(TopicId, Vec<Bounds>)],
+    ) -> Result<(), CommandError> {
+        let mut records = Vec::new();
+        for (topic_id, new) in bounds {
+            let mut topic = self.own_topic(name, *topic_id)?;
+            let follows = |(old, new): (&Bounds, &Bounds)| {
+                // A restore may have lowered the ends.
+                let is_later = old.end <= new.end || time.is_none();
+                is_later && old.start <= new.start && new.start <= new.end
+            };
+            if topic.bounds.len() != new.len() || !topic.bounds.iter().zip(new).all(follows) {
+                return Err(has_changed());
+            }
+            topic.bounds.clone_from(new);
+            records.push(Record::MirroredTopic(*topic_id, Some(topic)));
+        }
+        if self.image.mirror_cut(name).version != replaces {
+            return Err(has_changed());
+        }
+        records.into_iter().for_each(|record| self.emit(record));
+        self.next_cut(name, time);
+        Ok(())
+    }
+
+    /// Returns the topics that have become writable.
+    fn promote(&mut self, name: &str, committed: &[(PartitionId, ProducerId)]) -> Vec<TopicId> {
+        let committed = BTreeSet::from_iter(committed.iter().copied());
+        let topics = self.image.topics_of_mirror(name);
+        let topics = Vec::from_iter(topics.map(|(id, it)| (id, it.bounds.clone())));
+        let (state, topics): (Vec<_>, Vec<_>) =
+            (topics.into_iter()).partition(|it| self.holds_source_state(it.0));
+        for &(topic_id, ref all) in &topics {
+            for (partition, &bounds) in (0..).map(PartitionIndex).zip(all) {
+                let id = PartitionId {
+                    topic_id,
+                    partition,
+                };
+                let own = committed.range((id, ProducerId(0))..=(id, ProducerId(i64::MAX)));
+                self.skip_epoch(id, None, |state| {
+                    state.promotion = Some(Box::new(Promotion {
+                        bounds,
+                        last_epoch: state.leader_epoch,
+                        committed: own.map(|it| it.1).collect(),
+                    }));
+                });
+            }
+            self.emit(Record::MirroredTopic(topic_id, None));
+        }
+        let cut = self.image.mirror_cut(name);
+        for (topic_id, _) in state {
+            self.emit(Record::RemoveTopic { topic_id });
+        }
+        self.next_cut(name, cut.time);
+        topics.into_iter().map(|it| it.0).collect()
+    }
+}
+
+fn is_promoted(mirror: &Mirror) -> bool {
+    mirror.state == MirrorState::Promoted
+}
+
+fn blocks_writers(mirror: &Mirror) -> bool {
+    mirror.state == MirrorState::Promoting(PromotionMode::BlockWriters)
+}
+
+fn check_epoch(epoch: LeaderEpoch) -> Result<(), CommandError> {
+    match epoch.get() <= LAST_EPOCH_MAX {
+        true => Ok(()),
+        false => Err(invalid(format!("leader epoch {epoch} is too large"))),
+    }
+}
+
+fn has_changed() -> CommandError {
+    invalid("the mirror has changed".to_owned())
+}
+
+fn invalid(reason: String) -> CommandError {
+    CommandError::InvalidRequest(reason)
+}

@@ -1,0 +1,85 @@
+//! Applies the changes of a source's configs, ACLs, quotas and users.
+//!
+//! # Invariant
+//! A setting changes only if it has the value that the mirror gave it, or never had one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Draft;
+use crate::{
+    AlterConfigOp, ConfigAlteration, ConfigResource, Outcome, QuotaAlteration, Record, Setting,
+    SettingValue, Settings,
+};
+
+impl Draft<'_> {
+    pub(super) fn sync_settings(&mut self, name: &str, copied: &mut Settings, source: &Settings) {
+        let keys = BTreeSet::from_iter(copied.keys().chain(source.keys()).cloned());
+        let mut configs = BTreeMap::<ConfigResource, Vec<_>>::new();
+        for key in keys {
+            let (old, new) = (copied.get(&key), source.get(&key));
+            if old == new || !self.may_copy(name, &key) {
+                continue;
+            }
+            if self.image.setting(&key).as_ref() != old {
+                if new.is_none() {
+                    copied.remove(&key);
+                }
+                continue;
+            }
+            match (&key, new) {
+                (Setting::Config(resource, config), _) => {
+                    let op = match new {
+                        Some(SettingValue::Config(value)) => AlterConfigOp::Set(value.clone()),
+                        _ => AlterConfigOp::Delete,
+                    };
+                    let ops = configs.entry(resource.clone()).or_default();
+                    ops.push((config.clone(), op));
+                    continue;
+                }
+                (Setting::Acl(acl), Some(_)) => drop(self.create_acls(std::slice::from_ref(acl))),
+                (Setting::Acl(acl), None) => self.emit(Record::RemoveAcl(acl.clone())),
+                (Setting::Quota(entity, kind), _) => {
+                    let value = match new {
+                        Some(SettingValue::Quota(value)) => Some(*value),
+                        _ => None,
+                    };
+                    let (entity, values) = (entity.clone(), [(*kind, value)].into());
+                    self.emit(Record::Quotas(QuotaAlteration { entity, values }));
+                }
+                (Setting::User(user), Some(SettingValue::User(value))) => {
+                    self.emit(Record::ScramUser(user.clone(), Some(value.clone())));
+                }
+                (Setting::User(user), _) => self.emit(Record::ScramUser(user.clone(), None)),
+            }
+            self.note_copied(copied, key);
+        }
+        let alteration = |(resource, ops)| ConfigAlteration { resource, ops };
+        let alterations = Vec::from_iter(configs.into_iter().map(alteration));
+        let Outcome::AlteredConfigs(results) = self.alter_configs(&alterations) else {
+            return;
+        };
+        for (alteration, _) in (alterations.into_iter().zip(results)).filter(|it| it.1.is_ok()) {
+            for (config, _) in alteration.ops {
+                self.note_copied(copied, Setting::Config(alteration.resource.clone(), config));
+            }
+        }
+    }
+
+    fn may_copy(&self, name: &str, key: &Setting) -> bool {
+        match key {
+            Setting::Config(ConfigResource::Topic(topic), _) => {
+                let id = self.image.topic_ids.get(topic);
+                (id.and_then(|id| self.image.mirrored.get(id))).is_some_and(|it| it.mirror == name)
+            }
+            Setting::Config(resource, _) => matches!(resource, ConfigResource::Group(_)),
+            Setting::Acl(_) | Setting::Quota(..) | Setting::User(_) => true,
+        }
+    }
+
+    fn note_copied(&self, copied: &mut Settings, key: Setting) {
+        match self.image.setting(&key) {
+            Some(value) => copied.insert(key, value),
+            None => copied.remove(&key),
+        };
+    }
+}

@@ -1,0 +1,62 @@
+//! The commands of mirrors.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use ottla_types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, WallClockMs};
+
+use super::CreateTopic;
+use crate::{Bounds, DeleteDelay, MirrorOptions, MirrorState, Settings};
+
+/// Each changes the mirror with this name and id, and can be repeated.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MirrorCommand {
+    pub name: String,
+    pub id: Uuid,
+    pub change: MirrorChange,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum MirrorChange {
+    Create(MirrorOptions),
+    SetOptions(MirrorOptions),
+    /// Any state but `Promoted`, and only before it.
+    SetState(MirrorState),
+    /// The source no longer has the ACLs of a cancelled promotion.
+    WritersUnblocked,
+    /// Also deletes the topics, unless they were promoted.
+    Delete(Option<DeleteDelay>),
+    /// Creates or grows topics. The outcome is that of [`crate::Command::CreatePartitions`].
+    AddTopics(Vec<SourceTopic>),
+    /// Moves partitions past records that the source has deleted, or leader epochs that it has reached.
+    Advance(Vec<(PartitionId, Option<Offset>, LeaderEpoch)>),
+    /// Takes all of the source's settings, and applies those that have changed.
+    Sync(Settings),
+    /// Refused unless the cut still has the version `replaces`. Unlisted topics keep their bounds.
+    Cut {
+        replaces: u64,
+        time: Option<WallClockMs>,
+        bounds: Vec<(TopicId, Vec<Bounds>)>,
+    },
+    /// Makes all topics writable, if the mirror is in this state and its cut has this version.
+    Promote {
+        state: MirrorState,
+        version: u64,
+        committed: Vec<(PartitionId, ProducerId)>,
+        /// The highest that the source is known to have issued.
+        producer_id: Option<ProducerId>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SourceTopic {
+    /// Its id is used only if the source has none, or this cluster has had the source's before.
+    pub topic: CreateTopic,
+    pub source_name: String,
+    pub source_id: Option<TopicId>,
+    /// The log start offset, last stable offset and leader epoch of each partition.
+    pub partitions: Vec<(Offset, Offset, LeaderEpoch)>,
+}

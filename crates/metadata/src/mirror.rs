@@ -1,0 +1,151 @@
+//! Mirrors: read-only copies of another cluster's topics, which a promotion makes writable (ADR 50).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use ottla_access::{Acl, QuotaEntity, QuotaKind, QuotaValue};
+use ottla_types::{LeaderEpoch, Offset, ProducerId, ScramUser, SecretBytes, TopicId, WallClockMs};
+
+use crate::ConfigResource;
+
+/// The start of the names under which a mirror keeps the topics of the source's coordinators.
+pub const MIRROR_TOPIC_PREFIX: &str = "__mirror.";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Mirror {
+    /// Tells it from an earlier mirror of the same name.
+    pub id: Uuid,
+    pub options: MirrorOptions,
+    pub state: MirrorState,
+    /// Whether the source may have ACLs that a promotion created.
+    pub has_blocked_writers: bool,
+    /// The settings that came from the source. Only these follow its changes.
+    pub copied: Settings,
+    /// The topics that the promotion made writable.
+    pub promoted: Vec<TopicId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MirrorOptions {
+    /// Each is `host:port`, like `controllers`.
+    pub bootstrap: Vec<String>,
+    /// The controller listeners of a Kafka source, which alone give out SCRAM credentials.
+    pub controllers: Vec<String>,
+    /// The client properties for TLS and SASL.
+    pub properties: BTreeMap<String, SecretBytes>,
+    /// The source's, so that another cluster at its address is not copied.
+    pub cluster_id: Option<String>,
+    /// A regular expression for whole topic names; `None` selects all.
+    pub topics: Option<String>,
+    /// Bytes per second, for all brokers together.
+    pub throttle: Option<u64>,
+    /// Whether ACLs, quotas and users are left out.
+    pub skips_access: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorState {
+    Copying,
+    Paused,
+    Promoting(PromotionMode),
+    Promoted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PromotionMode {
+    /// Waits until the source is quiet.
+    Planned,
+    /// Like `Planned`, after denying all writes to the source's topics.
+    BlockWriters,
+    /// Takes the last cut, without the source.
+    Forced,
+    /// Like `Forced`, but without a cut it takes whatever has been copied.
+    Incomplete,
+}
+
+impl MirrorState {
+    /// Returns whether the brokers fetch from the source.
+    pub fn is_pulling(self) -> bool {
+        use PromotionMode::{BlockWriters, Planned};
+        matches!(
+            self,
+            Self::Copying | Self::Promoting(Planned | BlockWriters)
+        )
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Copying => "copying",
+            Self::Paused => "paused",
+            Self::Promoting(_) => "promoting",
+            Self::Promoted => "promoted",
+        }
+    }
+}
+
+/// Describes the [`Bounds`] of all topics of a mirror.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MirrorCut {
+    /// Rises with every change of the topics or their bounds.
+    pub version: u64,
+    /// When the source was in this state; `None` if the ends are not known to be consistent (P-65).
+    pub time: Option<WallClockMs>,
+    /// The last `time` that was set. The copy has all that the source had then.
+    pub copied_at: Option<WallClockMs>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MirroredTopic {
+    pub mirror: String,
+    pub source_name: String,
+    /// `None` if the source has no topic ids.
+    pub source_id: Option<TopicId>,
+    /// By partition index.
+    pub bounds: Vec<Bounds>,
+}
+
+/// The source's offsets of one partition at the last cut.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Bounds {
+    pub start: Offset,
+    /// No promotion removes a record below it, or the marker of one. Compaction and uploads stop here.
+    pub stable: Offset,
+    /// The records below it are committed here, and a promotion removes all others.
+    pub end: Offset,
+}
+
+/// How the copied part of a promoted partition ends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Promotion {
+    pub bounds: Bounds,
+    /// Copied batches have this leader epoch or a lower one, and all later ones a higher.
+    pub last_epoch: LeaderEpoch,
+    /// The producers whose open transaction the source had decided to commit. All others are aborted.
+    pub committed: Vec<ProducerId>,
+}
+
+pub type Settings = BTreeMap<Setting, SettingValue>;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Setting {
+    Config(ConfigResource, String),
+    Acl(Acl),
+    Quota(QuotaEntity, QuotaKind),
+    User(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SettingValue {
+    Config(String),
+    Acl,
+    Quota(QuotaValue),
+    User(ScramUser),
+}

@@ -1,0 +1,39 @@
+//! What an image says of mirrors.
+
+use ottla_types::{PartitionId, TopicId};
+
+use crate::{Bounds, Image, MirrorCut, MirroredTopic, Setting, SettingValue};
+
+impl Image {
+    pub fn mirror_cut(&self, name: &str) -> MirrorCut {
+        self.mirror_cuts.get(name).copied().unwrap_or_default()
+    }
+
+    pub fn topics_of_mirror<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = (TopicId, &'a MirroredTopic)> {
+        let own = self.mirrored.iter().filter(move |it| it.1.mirror == name);
+        own.map(|(id, topic)| (*id, &**topic))
+    }
+
+    /// Returns `None` unless the partition is read-only, because it is mirrored.
+    pub fn mirror_bounds(&self, id: PartitionId) -> Option<Bounds> {
+        let bounds = &self.mirrored.get(&id.topic_id)?.bounds;
+        bounds
+            .get(usize::try_from(id.partition.get()).ok()?)
+            .copied()
+    }
+
+    /// Returns this cluster's value.
+    pub fn setting(&self, key: &Setting) -> Option<SettingValue> {
+        Some(match key {
+            Setting::Config(resource, key) => {
+                SettingValue::Config(self.configs_of(resource)?.get(key)?.clone())
+            }
+            Setting::Acl(acl) => self.acls.contains(acl).then_some(SettingValue::Acl)?,
+            Setting::Quota(entity, kind) => SettingValue::Quota(self.quotas.get(entity, *kind)?),
+            Setting::User(name) => SettingValue::User(self.scram.users.get(name)?.clone()),
+        })
+    }
+}

@@ -1,0 +1,146 @@
+//! Mirrors: their topics, cuts, settings and promotion.
+
+use uuid::Uuid;
+
+use ottla_types::{LeaderEpoch, Offset, ProducerId, WallClockMs};
+
+use super::balancer::finalize;
+use super::world::{World, new_topic, part, topic_id};
+use crate::{
+    Bounds, Command, ConfigResource, DeleteTopic, Image, MirrorChange, MirrorCommand, MirrorState,
+    Outcome, PromotionMode, Setting, SettingValue, SourceTopic, TopicRef,
+};
+
+const FORCED: MirrorState = MirrorState::Promoting(PromotionMode::Forced);
+
+fn accepts(world: &mut World, change: MirrorChange) -> bool {
+    let (name, id) = ("m".to_owned(), Uuid::from_u128(1));
+    match world.apply(Command::Mirror(MirrorCommand { name, id, change })) {
+        Outcome::CreatedPartitions(results) => results.iter().all(Result::is_ok),
+        outcome => outcome == Outcome::Done,
+    }
+}
+
+/// Adds the source's topic 7, under the name of topic 1.
+fn add(fresh: u128) -> MirrorChange {
+    let mut topic = new_topic(1);
+    topic.topic_id = topic_id(fresh);
+    MirrorChange::AddTopics(vec![SourceTopic {
+        source_name: topic.name.clone(),
+        topic,
+        source_id: Some(topic_id(7)),
+        partitions: vec![(Offset::ZERO, Offset::ZERO, LeaderEpoch::saturating(5))],
+    }])
+}
+
+fn mirroring() -> World {
+    let mut world = World::with_brokers(1);
+    finalize(&mut world);
+    assert!(accepts(
+        &mut world,
+        MirrorChange::Create(Default::default())
+    ));
+    assert!(accepts(&mut world, add(2)));
+    world
+}
+
+fn cut(world: &World, end: i64) -> MirrorChange {
+    let end = Offset::saturating(end);
+    MirrorChange::Cut {
+        replaces: world.folded.mirror_cut("m").version,
+        time: Some(WallClockMs(1)),
+        bounds: vec![(
+            topic_id(7),
+            vec![Bounds {
+                end,
+                ..Bounds::default()
+            }],
+        )],
+    }
+}
+
+#[test]
+fn p65_a_promotion_takes_the_last_cut_and_needs_one() {
+    let (mut world, id) = (mirroring(), part(7, 0));
+    assert!(!accepts(&mut world, MirrorChange::SetState(FORCED)));
+    let (first, stale) = (cut(&world, 10), cut(&world, 11));
+    assert!(accepts(&mut world, first) && !accepts(&mut world, stale));
+    let promote = |version| MirrorChange::Promote {
+        state: FORCED,
+        version,
+        committed: vec![(id, ProducerId(3))],
+        producer_id: Some(ProducerId(1 << 50)),
+    };
+    let (version, epoch) = (
+        world.folded.mirror_cut("m").version,
+        world.record(id).leader_epoch,
+    );
+    assert!(
+        !accepts(&mut world, promote(version)),
+        "nobody has asked for it"
+    );
+    assert!(accepts(&mut world, MirrorChange::SetState(FORCED)));
+    assert!(!accepts(&mut world, promote(version - 1)));
+    let mut rebuilt = Image::default();
+    rebuilt.fold(world.folded.index, &world.state.to_records());
+    assert_eq!(rebuilt, world.folded);
+
+    assert!(accepts(&mut world, promote(version)) && accepts(&mut world, promote(version)));
+    let record = world.record(id);
+    let promotion = record.promotion.unwrap();
+    assert_eq!(
+        (promotion.bounds.end.get(), promotion.last_epoch),
+        (10, epoch)
+    );
+    assert_eq!(
+        (promotion.committed, record.leader_epoch),
+        (vec![ProducerId(3)], epoch.next().next())
+    );
+    assert!(world.folded.next_producer_id > ProducerId(1 << 50));
+    assert!(accepts(&mut world, MirrorChange::Delete(None)));
+    assert!(world.folded.mirrored.is_empty() && world.folded.partition(id).is_some());
+}
+
+#[test]
+fn a_deleted_copy_ends_the_cut_and_comes_back_with_another_id() {
+    let mut world = mirroring();
+    let first = cut(&world, 10);
+    assert!(accepts(&mut world, first));
+    let (topic, delay) = (TopicRef::Id(topic_id(7)), None);
+    let topics = vec![DeleteTopic { topic, delay }];
+    world.apply(Command::DeleteTopics { topics });
+    assert_eq!(world.folded.mirror_cut("m").time, None);
+    assert!(accepts(&mut world, add(3)));
+    assert!(world.folded.mirror_bounds(part(3, 0)).is_some());
+}
+
+#[test]
+fn a_mirror_leaves_alone_what_it_has_not_created() {
+    let mut world = World::with_brokers(1);
+    finalize(&mut world);
+    world.create_on(1, &[1]);
+    assert!(accepts(
+        &mut world,
+        MirrorChange::Create(Default::default())
+    ));
+    assert!(!accepts(&mut world, add(2)));
+
+    let (mut world, name) = (mirroring(), new_topic(1).name);
+    let key = Setting::Config(
+        ConfigResource::Topic(name.clone()),
+        "retention.ms".to_owned(),
+    );
+    let value = |it: &str| SettingValue::Config(it.to_owned());
+    let sync = |world: &mut World, theirs: Option<&str>| {
+        let settings = theirs.map(|it| (key.clone(), value(it))).into_iter();
+        assert!(accepts(world, MirrorChange::Sync(settings.collect())));
+        world.folded.setting(&key)
+    };
+    for theirs in [Some("1"), Some("2"), None, Some("3")] {
+        assert_eq!(sync(&mut world, theirs), theirs.map(value));
+    }
+    world.set_topic_config(&name, "retention.ms", "9");
+    for theirs in [Some("4"), None, Some("5")] {
+        assert_eq!(sync(&mut world, theirs), Some(value("9")));
+    }
+}
