@@ -158,6 +158,9 @@ pub enum ProduceError {
     /// verified, or the batch is not transactional but its producer has an open transaction.
     #[error("transaction state does not allow this batch")]
     InvalidTxnState,
+    /// Nothing was written.
+    #[error("the topic is read-only until its mirror is promoted")]
+    ReadOnly,
     /// Nothing was written: the disk is full.
     #[error("no space on the log directory")]
     NoSpace,
@@ -324,7 +327,7 @@ pub enum FetchError {
     ShuttingDown,
 }
 
-/// A step in filling the log of a partition that is being restored.
+/// A step in filling the log of a partition that is being restored or mirrored.
 #[derive(Clone, Debug)]
 pub enum Download {
     /// Empties the log. Compaction may have left gaps below `touched`.
@@ -334,6 +337,21 @@ pub enum Download {
     },
     Append(Bytes),
     Flush,
+    /// Only for the leader of a mirrored partition. It returns the log end offset.
+    Pulled(Box<Pulled>),
+}
+
+/// Whole batches that a mirror has fetched from its source.
+#[derive(Clone, Debug)]
+pub struct Pulled {
+    /// The local leader epoch and log end offset at the time of the fetch.
+    pub leader_epoch: LeaderEpoch,
+    pub from: Offset,
+    pub batches: Bytes,
+    pub batch_count: usize,
+    pub records: u64,
+    /// The source's high watermark if compaction has changed these batches, otherwise zero.
+    pub touched: Offset,
 }
 
 /// The offset that a ListOffsets request looks up.
@@ -381,6 +399,8 @@ pub enum DeleteRecordsError {
     /// Nothing was deleted: the offset is above the high watermark.
     #[error("the offset is above the high watermark {high_watermark}")]
     OffsetOutOfRange { high_watermark: Offset },
+    #[error("the topic is read-only until its mirror is promoted")]
+    ReadOnly,
     /// Not every live replica confirmed the deletion before the deadline.
     #[error("timed out")]
     TimedOut,

@@ -23,6 +23,9 @@ impl BrokerHandle {
         if !self.shared.registry.contains(id) {
             return Err(self.not_hosted(id).into());
         }
+        if self.image().mirrored.contains_key(&id.topic_id) {
+            return Err(DeleteRecordsError::ReadOnly);
+        }
         let trimmed = self.trim_remote(id, before, deadline).await?;
         let (reply, response) = oneshot::channel();
         let input = DeleteRecordsInput {

@@ -338,7 +338,9 @@ impl BrokerHandle {
     /// Fails if a new id block is needed and no controller allocates one in time.
     pub async fn next_producer_id(&self) -> Result<ProducerId, ControllerError> {
         let mut block = self.shared.producer_ids.lock().await;
-        if block.next >= block.end {
+        // A Kafka cluster that is mirrored may have issued the same low ids (C-19).
+        let is_low = block.next >> 32 == 0 && self.image().next_producer_id.get() >> 32 > 0;
+        if block.next >= block.end || is_low {
             let (next, end) = self.allocate_producer_ids().await?;
             *block = ProducerIdBlock { next, end };
         }

@@ -67,7 +67,7 @@ pub use api::{
     Acks, BrokerState, ClientRack, DeleteRecordsError, DescribeProducersError, Download,
     FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition,
     FetchedRecords, FoundOffset, Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed,
-    OffsetQuery, ProduceEntry, ProduceError, Produced, Reader, ReplicaRole, ReplicaStatus,
+    OffsetQuery, ProduceEntry, ProduceError, Produced, Pulled, Reader, ReplicaRole, ReplicaStatus,
 };
 pub use append_condition::{AppendCondition, VerificationGuard};
 pub use assembly::StartError;

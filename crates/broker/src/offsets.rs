@@ -134,6 +134,9 @@ impl BrokerHandle {
     ) -> Result<Option<(LeaderEpoch, Offset)>, ListOffsetsError> {
         let view = self.leader_view(id, current_leader_epoch)?;
         let end = lineage::end_offset_for_epoch(&view.epochs, view.log_end_offset, requested);
+        // The leader of a mirrored partition has no epoch of its own in the log.
+        let end =
+            end.or((requested <= view.leader_epoch).then_some((requested, view.log_end_offset)));
         let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
         if end.is_none() {
             self.confirm_view(id, &view, deadline).await?;

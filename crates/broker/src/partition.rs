@@ -15,6 +15,7 @@ mod follow;
 mod idle;
 mod lead;
 mod log_start;
+mod mirror;
 mod moving;
 mod produce;
 mod publish;
@@ -24,6 +25,7 @@ mod teardown;
 mod throttling;
 mod transactions;
 mod unwritten;
+mod written;
 
 mod session;
 mod stale_leader;
@@ -34,7 +36,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use ottla_metadata::Image;
+use ottla_metadata::{Bounds, Image, Promotion};
 use ottla_replication::{
     Assignment, BrokerMap, Effect, IsrProposal, IsrResponse, LogMarks, Registered, Replica,
     Settings, lineage::EpochStart,
@@ -135,6 +137,9 @@ struct Metadata {
     is_internal: bool,
     /// Whether the partition waits for a replica to download it from a restore point.
     is_restoring: bool,
+    /// Set while only a mirror appends to the log.
+    mirror: Option<Box<Bounds>>,
+    promotion: Option<Box<Promotion>>,
 }
 
 /// Changes in the current shard round that [`Partition::finish_round`] must announce.
@@ -301,6 +306,7 @@ impl Partition {
         self.metadata.may_serve = read_replica::may_serve(image, record, env.config.broker_id);
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
+        self.on_mirror((env, now), (image, record), &assignment);
         self.on_remote_log(env, now, image, record);
         let quarantine_damage = self.may_quarantine_damage(env, record);
         self.replica
@@ -311,6 +317,7 @@ impl Partition {
         self.changes.view = true;
         self.perform(env, now);
         self.follow_remote_start(env, now);
+        self.follow_source_start(env, now);
         self.append_missed_markers(env, now);
         self.report_log(env, image, record);
     }

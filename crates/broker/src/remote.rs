@@ -4,7 +4,8 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 
-use ottla_metadata::{Command, Outcome, RemoteCommand};
+use ottla_metadata::{Command, Image, Outcome, RemoteCommand};
+use ottla_replication::lineage;
 use ottla_storage::{AbortedTransaction, LogReader, ReadError};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
@@ -24,7 +25,11 @@ pub struct LedLog {
     /// `None` if nothing is in the bucket or is to go there.
     pub remote: Option<RemoteState>,
     pub local_start: Offset,
+    /// For a mirrored partition, at most the offset below which its promotion removes nothing.
     pub last_stable_offset: Offset,
+    pub is_mirrored: bool,
+    /// That of the last local record.
+    pub last_epoch: Option<LeaderEpoch>,
     pub high_watermark: Offset,
     /// Whether the high watermark is at least that of every earlier leader (P-42).
     pub is_settled: bool,
@@ -34,16 +39,24 @@ pub struct LedLog {
 }
 
 impl LedLog {
-    fn of(handle: &PartitionHandle) -> Option<LedLog> {
+    fn of(handle: &PartitionHandle, image: &Image) -> Option<LedLog> {
         let view = handle.view.load();
         (view.role == ReplicaRole::Leader && !view.failed).then_some(())?;
+        let mirror = image.mirror_bounds(handle.id);
         Some(LedLog {
             id: handle.id,
             topic: Arc::clone(&handle.topic),
             leader_epoch: view.leader_epoch,
             remote: view.remote.as_deref().copied(),
             local_start: view.log_start_offset,
-            last_stable_offset: view.last_stable_offset(),
+            last_stable_offset: (view.last_stable_offset())
+                .min(mirror.map_or(Offset::MAX, |it| it.stable)),
+            is_mirrored: mirror.is_some(),
+            last_epoch: lineage::last_record_epoch(
+                &view.epochs,
+                view.log_start_offset,
+                view.log_end_offset,
+            ),
             high_watermark: view.high_watermark,
             is_settled: Some(view.high_watermark) >= view.epoch_start_offset,
             log_end_offset: view.log_end_offset,
@@ -64,14 +77,14 @@ impl LedLog {
 
 impl BrokerHandle {
     pub fn led_log(&self, id: PartitionId) -> Option<LedLog> {
-        LedLog::of(&*self.shared.registry.get(id)?)
+        LedLog::of(&*self.shared.registry.get(id)?, &self.image())
     }
 
     /// Returns the partitions that this broker leads, of the topics that `selects`, in id order.
     pub fn led_logs(&self, selects: impl Fn(&str) -> bool) -> Vec<LedLog> {
-        let all = self.shared.registry.all();
+        let (all, image) = (self.shared.registry.all(), self.image());
         let selected = all.values().filter(|it| selects(&it.topic));
-        let mut logs = Vec::from_iter(selected.filter_map(|it| LedLog::of(it)));
+        let mut logs = Vec::from_iter(selected.filter_map(|it| LedLog::of(it, &image)));
         logs.sort_unstable_by_key(|it| it.id);
         logs
     }

@@ -62,6 +62,7 @@ pub fn produce(error: &ProduceError) -> ErrorCode {
         ProduceError::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
         ProduceError::InvalidTxnState => ErrorCode::InvalidTxnState,
         ProduceError::NoSpace | ProduceError::Storage => ErrorCode::KafkaStorageError,
+        ProduceError::ReadOnly => ErrorCode::PolicyViolation,
         ProduceError::UnexpectedOffset => ErrorCode::OffsetOutOfRange,
         ProduceError::BatchTooLargeForSegment => ErrorCode::RecordListTooLarge,
         ProduceError::Corrupt => ErrorCode::CorruptMessage,
@@ -141,6 +142,7 @@ pub fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
     match error {
         DeleteRecordsError::NotServed(error) => not_served(*error),
         DeleteRecordsError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        DeleteRecordsError::ReadOnly => ErrorCode::PolicyViolation,
         DeleteRecordsError::TimedOut => ErrorCode::RequestTimedOut,
         DeleteRecordsError::Storage => ErrorCode::KafkaStorageError,
     }

@@ -3,6 +3,7 @@
 use tracing::{error, info, warn};
 
 use ottla_storage::{CleanError, CleanLimits, CleanPass, CleanPlan, CleanStep};
+use ottla_types::Offset;
 
 use super::{Now, Partition};
 use crate::{disk::Writer, env::Env, mailbox::RunningPass};
@@ -51,7 +52,8 @@ impl Partition {
         } else {
             Ok(())
         };
-        let high_watermark = self.replica.high_watermark();
+        let stable = self.metadata.mirror.as_ref().map(|it| it.stable);
+        let high_watermark = (self.replica.high_watermark()).min(stable.unwrap_or(Offset::MAX));
         let plan = rolled.and_then(|()| log.plan_cleaning(time, high_watermark, keep_tombstones));
         if log.has_unflushed_segment() {
             self.start_flush(env);

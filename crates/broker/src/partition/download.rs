@@ -14,6 +14,9 @@ impl Partition {
         now: Now,
         step: Download,
     ) -> Result<Offset, String> {
+        if let Download::Pulled(pulled) = step {
+            return self.on_pulled(env, now, *pulled);
+        }
         if !self.metadata.is_restoring || self.metadata.leader.is_some() {
             return Err("the partition is not being restored".to_owned());
         }
@@ -42,7 +45,7 @@ impl Partition {
                 self.disk.space.on_appended(batches.len());
                 log.append_as_follower(&[batches], now.wall)
             }
-            Download::Flush => Ok(()),
+            Download::Flush | Download::Pulled(_) => Ok(()),
         };
         self.refresh_epochs();
         self.on_log_changed(env, now);

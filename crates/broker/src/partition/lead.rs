@@ -1,6 +1,6 @@
 //! The leader's side of replication: subscriptions, pushes, catch-up reads, acknowledgements.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use tracing::{debug, warn};
@@ -40,11 +40,15 @@ impl Partition {
         self.sessions.clear();
         self.transactions.markers.clear();
         self.confirmations.reject();
+        self.transactions.has_copied_open = true;
+        let has_own_epochs = self.metadata.mirror.is_none();
         if let Some(log) = self.log.as_mut() {
             // After an error the log rejects writes, and each produce request retries the rebuild.
             let _ = log.ensure_producer_state();
-            log.assign_epoch(leader_epoch, start);
-        } else if self.is_unwritten {
+            if has_own_epochs {
+                log.assign_epoch(leader_epoch, start);
+            }
+        } else if self.is_unwritten && has_own_epochs {
             self.epochs = Arc::new([(leader_epoch, start)]);
         }
         self.refresh_epochs();
@@ -219,18 +223,22 @@ impl Partition {
         let batches: Vec<Bytes> = appended.iter().map(|batch| batch.bytes.clone()).collect();
         let first = appended[0].base_offset;
         let next = appended[appended.len() - 1].last_offset.next();
+        self.push_batches(env, &batches, first..next);
+    }
+
+    pub(super) fn push_batches(&mut self, env: &Env, batches: &[Bytes], offsets: Range<Offset>) {
         let followers: Vec<BrokerId> = self.sessions.keys().copied().collect();
         for follower in followers {
             let Some(session) = self.sessions.get_mut(&follower) else {
                 continue;
             };
             match session.state {
-                State::Live if session.next == first && !session.is_over_share() => {
-                    self.send_live(env, follower, &batches, next);
+                State::Live if session.next == offsets.start && !session.is_over_share() => {
+                    self.send_live(env, follower, batches, offsets.end);
                 }
                 // The follower has fallen behind. Its next acknowledgement resumes the session.
                 State::Live => session.state = State::Waiting,
-                State::Reading { .. } => session.buffer(&batches),
+                State::Reading { .. } => session.buffer(batches),
                 State::Draining | State::Waiting => {}
             }
         }

@@ -170,6 +170,9 @@ impl Partition {
             }
             return Err(NotServed::NotLeader(self.metadata.leader).into());
         };
+        if self.metadata.mirror.is_some() {
+            return Err(ProduceError::ReadOnly);
+        }
         if queued.ticket.acks == Acks::All && !leader.has_min_isr() {
             let (in_sync, required) = (leader.isr().len(), leader.min_isr());
             return Err(ProduceError::NotEnoughReplicas { in_sync, required });
@@ -357,17 +360,7 @@ impl Partition {
                     }
                     ticket.complete(Err(failure.clone()));
                 }
-                match &error {
-                    AppendError::Io(_) => self.fail(env, &error),
-                    AppendError::NoSpace => self.disk.space.mark_full(),
-                    AppendError::Corrupt(_)
-                    | AppendError::TooManyFiles
-                    | AppendError::BatchTooLarge { .. }
-                    | AppendError::OutOfOrder { .. }
-                    | AppendError::EpochRegressed { .. }
-                    | AppendError::OffsetsExhausted => {}
-                }
-                return;
+                return self.on_leader_append_failed(env, &error);
             }
         };
         // Missed markers have no tickets.
@@ -394,19 +387,9 @@ impl Partition {
     }
 
     fn count_appended(&self, env: &Env, tickets: &[(Ticket, BatchHeader)], appended: &[Appended]) {
-        let records = tickets
-            .iter()
-            .map(|(_, header)| header.record_count.unsigned_abs());
-        let records = records.map(u64::from).sum();
+        let records = tickets.iter().map(|it| it.1.record_count.unsigned_abs());
         let bytes = appended.iter().map(|batch| batch.bytes.len()).sum();
-        env.metrics.messages_in.add(records);
-        env.metrics.batches_in.add_len(appended.len());
-        env.metrics.bytes_in.add_len(bytes);
-        self.disk.space.on_appended(bytes);
-        let topic = &self.handle.topic_metrics;
-        topic.messages_in.add(records);
-        topic.batches_in.add_len(appended.len());
-        topic.bytes_in.add_len(bytes);
+        self.count_written(env, (records.map(u64::from).sum(), appended.len(), bytes));
     }
 
     fn appended(&mut self, ticket: Ticket, produced: Produced, end_offset: Offset) {

@@ -99,13 +99,18 @@ impl Partition {
         let Some(log) = self.log.as_mut() else {
             return Ok(Vec::new());
         };
+        // A mirror deletes only what its source has deleted.
+        let is_own = self.metadata.mirror.is_none();
         let Some(remote) = &mut self.remote else {
-            return log.apply_retention(time, below);
+            return match is_own {
+                true => log.apply_retention(time, below),
+                false => Ok(Vec::new()),
+            };
         };
         let mut start = log.log_start_offset();
         if self.replica.leader().is_some() {
             let (total, topic) = (&self.settings.log, &self.settings.config);
-            if total.cleanup_delete {
+            if total.cleanup_delete && is_own {
                 // Older records in the bucket may have later timestamps.
                 let is_whole = remote.first_offset(start) >= start;
                 let limits = (

@@ -43,6 +43,8 @@ pub(super) struct Transactions {
     pub(super) view: TransactionView,
     /// The markers that were missed while the topic was deleted, and may still have to be appended.
     pub(super) missed: Vec<MissedMarker>,
+    /// Whether this leader has yet to end the open transactions that a mirror copied, if there was one.
+    pub(super) has_copied_open: bool,
 }
 
 impl Partition {
@@ -70,11 +72,16 @@ impl Partition {
         {
             return Ok(MarkerVerdict::Duplicate(*offset));
         }
+        // The epochs of another cluster's coordinators say nothing here.
+        let copied_end = self.metadata.promotion.as_ref().map(|it| it.bounds.end);
         match log.producer(header.producer_id) {
             Some(producer) if header.producer_epoch < producer.producer_epoch.get() => {
                 Err(ProduceError::InvalidProducerEpoch)
             }
-            Some(producer) if Some(coordinator_epoch) < producer.coordinator_epoch => {
+            Some(producer)
+                if Some(coordinator_epoch) < producer.coordinator_epoch
+                    && producer.last_marker_offset >= copied_end =>
+            {
                 Err(ProduceError::CoordinatorFenced)
             }
             Some(_) | None => Ok(MarkerVerdict::New(id)),
@@ -82,9 +89,14 @@ impl Partition {
     }
 
     /// As leader, ends the transactions that are still open because their marker came while the topic
-    /// was deleted (P-39). Returns false if that failed: no producer may append until it succeeds.
+    /// was deleted (P-39), or after the cut of its mirror (P-65). Returns false if that failed: no
+    /// producer may append until it succeeds.
     pub(super) fn append_missed_markers(&mut self, env: &Env, now: Now) -> bool {
-        if self.transactions.missed.is_empty() || self.replica.leader().is_none() {
+        let promotion = self.metadata.promotion.as_deref();
+        let promotion = promotion.filter(|_| self.transactions.has_copied_open);
+        if (self.transactions.missed.is_empty() && promotion.is_none())
+            || self.replica.leader().is_none()
+        {
             return true;
         }
         let epoch = self.leader_epoch();
@@ -96,7 +108,8 @@ impl Partition {
             return false;
         }
         let mut batches = BTreeMap::new();
-        for marker in &self.transactions.missed {
+        let closing = promotion.map(|it| super::mirror::closing_markers(log, it));
+        for marker in closing.iter().flatten().chain(&self.transactions.missed) {
             let began_in = log.producer(marker.producer_id.get()).and_then(|producer| {
                 let start = producer
                     .transaction_start_offset?
@@ -127,6 +140,7 @@ impl Partition {
             }
         }
         self.transactions.missed.clear();
+        self.transactions.has_copied_open = false;
         true
     }
 

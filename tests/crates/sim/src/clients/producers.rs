@@ -324,6 +324,7 @@ impl World {
             ProduceError::InvalidProducerEpoch
             | ProduceError::InvalidTxnState
             | ProduceError::CoordinatorFenced
+            | ProduceError::ReadOnly
             | ProduceError::UnexpectedOffset
             | ProduceError::Corrupt
             | ProduceError::BatchTooLargeForSegment => {
