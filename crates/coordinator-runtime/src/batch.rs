@@ -167,6 +167,7 @@ pub(crate) fn write_error(error: &ProduceError) -> CoordinatorError {
         ProduceError::OutOfOrderSequence
         | ProduceError::EarlierBatchRejected
         | ProduceError::CoordinatorFenced
+        | ProduceError::ReadOnly
         | ProduceError::UnexpectedOffset
         | ProduceError::Corrupt => {
             error!(%error, "append to internal topic rejected");

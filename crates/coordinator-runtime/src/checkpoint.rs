@@ -307,6 +307,7 @@ mod tests {
                 metadata: "m".repeat(40),
                 commit_timestamp: WallClockMs(1),
                 expire_timestamp: None,
+                is_mirrored: false,
                 topic_id: TopicId::new(Uuid::from_u128(8)),
             }),
         }

@@ -16,12 +16,12 @@ use crate::{
 
 pub use self::{
     calls::{
-        DeleteGroup, DeleteOffsets, DescribeGroup, DescribeMembership, JoinGroup, StreamsHeartbeat,
-        TxnCommit,
+        DeleteGroup, DeleteOffsets, DescribeGroup, DescribeMembership, JoinGroup, MirroredCommit,
+        StreamsHeartbeat, TxnCommit,
     },
     config::{GroupsConfig, OFFSETS_TOPIC},
     machine::GroupMetrics,
-    share_calls::{AlterShareOffsets, DeleteShareOffsets, DescribeShareOffsets},
+    share_calls::{AlterShareOffsets, DeleteShareOffsets, DescribeShareOffsets, MirroredShares},
 };
 pub use ottla_coordinator::{
     Assigned, Assignor, CommitPartition, CommitRequest, CommitTopic, CommittedOffset,

@@ -28,12 +28,14 @@ pub fn peer_routes(
     transactions: TransactionsHandle,
     statistics: ServeEncoded,
     backup: Option<ServeEncoded>,
+    mirror: ServeEncoded,
 ) -> Routes {
     let server = PeerServer::new(PeerService {
         groups,
         transactions,
         statistics,
         backup,
+        mirror,
     });
     Routes::new(server.max_decoding_message_size(CALL_BYTES_MAX))
 }
@@ -44,6 +46,7 @@ struct PeerService {
     transactions: TransactionsHandle,
     statistics: ServeEncoded,
     backup: Option<ServeEncoded>,
+    mirror: ServeEncoded,
 }
 
 #[tonic::async_trait]
@@ -87,6 +90,7 @@ impl PeerService {
                 Some(serve) => (None, serve(call).await),
                 None => (None, None),
             },
+            Some(Body::Mirror(call)) => (None, (self.mirror)(call).await),
             None => (None, None),
         };
         let outcomes = outcomes.into_iter().flatten().map(i32::from).collect();

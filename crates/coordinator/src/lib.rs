@@ -33,6 +33,7 @@ mod placement;
 mod record;
 mod request;
 pub mod share;
+mod source_state;
 mod subscription;
 mod topics;
 pub mod transaction;
@@ -64,6 +65,7 @@ pub use request::{
     HeartbeatRequest, JoinRequest, Joined, JoinedMember, LeaveRequest, LeavingMember, Protocol,
     SyncRequest, Synced,
 };
+pub use source_state::{OffsetKey, ReplayError, SourceState, StateTopic};
 pub use subscription::subscribed_topics;
 pub use topics::Topics;
 

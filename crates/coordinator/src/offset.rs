@@ -16,6 +16,7 @@ pub struct CommittedOffset {
     pub expire_timestamp: Option<WallClockMs>,
     /// The topic id, if known, which distinguishes a recreated topic with the same name.
     pub topic_id: Option<TopicId>,
+    pub is_mirrored: bool,
     /// The monotonic time at which this process applied the commit record.
     pub seen_at: MonotonicMs,
 }
@@ -29,6 +30,7 @@ impl CommittedOffset {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: value.expire_timestamp,
             topic_id: value.topic_id,
+            is_mirrored: value.is_mirrored,
             seen_at: now,
         }
     }
@@ -41,6 +43,7 @@ impl CommittedOffset {
             commit_timestamp: self.commit_timestamp,
             expire_timestamp: self.expire_timestamp,
             topic_id: self.topic_id,
+            is_mirrored: self.is_mirrored,
         }
     }
 

@@ -140,6 +140,8 @@ pub enum CommitKind {
     Plain,
     /// TxnOffsetCommit: the offsets take effect with the transaction's commit marker.
     Transactional,
+    /// Like `Plain`, for the offsets that a mirror copies.
+    Mirrored,
 }
 
 /// An OffsetCommit request, or the group's part of a TxnOffsetCommit request.

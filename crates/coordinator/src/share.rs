@@ -13,6 +13,7 @@
 
 mod api;
 mod leader;
+mod mirrored;
 mod partition;
 mod sessions;
 mod state;
@@ -25,6 +26,7 @@ pub use self::{
         SessionId, ShareError, ShareRules,
     },
     leader::{ShareLeader, SyncTicket},
+    mirrored::MirroredShare,
     partition::SharePartition,
     sessions::{ConnectionId, SessionKey, SessionUpdate, SessionView, ShareSessions},
     state::{ShareRecord, ShareState, StateEpoch, SyncItem, SyncResult, SyncShareState},

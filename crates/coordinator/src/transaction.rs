@@ -22,8 +22,8 @@ mod rules;
 
 pub use self::{
     api::{
-        AddPartitions, Cluster, EndTxn, InitProducer, Marker, MarkerResult, Route, TxnCompletion,
-        TxnError, TxnOutbound, TxnReply, TxnRequest, TxnRules,
+        AddPartitions, Cluster, EndTxn, ImportProducer, InitProducer, Marker, MarkerResult, Route,
+        TxnCompletion, TxnError, TxnOutbound, TxnReply, TxnRequest, TxnRules,
     },
     coordinator::TxnCoordinator,
     metadata::{Producer, TxnMetadata, TxnState},

@@ -137,6 +137,24 @@ impl Call<Coordinator> for CommitRequest {
     }
 }
 
+/// Commits the offsets that a mirror has copied, in a group without members.
+pub struct MirroredCommit(pub CommitRequest);
+
+impl Call<Coordinator> for MirroredCommit {
+    type Response = Vec<CommittedTopic>;
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.0.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        let topics = ImageTopics(cx.image);
+        groups.commit_offsets(cx.now, &self.0, CommitKind::Mirrored, &topics, token);
+        deferred!(Reply::Commit)
+    }
+}
+
 /// Commits offsets in a transaction. They stay pending until the transaction's marker (G-7).
 pub struct TxnCommit {
     pub request: CommitRequest,

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use ottla_coordinator::{
     Coordinator, Reply, ReplyToken,
     share::{ShareState, SyncResult, SyncShareState},
@@ -72,6 +74,24 @@ impl Call<Coordinator> for AlterShareOffsets {
             &ImageTopics(cx.image),
             token,
         );
+        deferred!(Reply::AlterShares)
+    }
+}
+
+/// Like [`AlterShareOffsets`], with the encoded state of the records after each start offset.
+pub struct MirroredShares(pub AlterShareOffsets, pub BTreeMap<PartitionId, Bytes>);
+
+impl Call<Coordinator> for MirroredShares {
+    type Response = ();
+    const CONFIRM_LEADERSHIP: bool = true;
+
+    fn key(&self) -> &str {
+        &self.0.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
+        let (states, topics) = ((&self.0.offsets, &self.1), ImageTopics(cx.image));
+        groups.set_shares(cx.now, &self.0.group_id, states, &topics, token);
         deferred!(Reply::AlterShares)
     }
 }

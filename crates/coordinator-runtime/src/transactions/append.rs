@@ -54,6 +54,8 @@ pub fn marker_result(result: &Result<Produced, ProduceError>) -> MarkerResult {
     match result {
         // A partition accepts a newer producer epoch only when the older transaction has ended.
         Ok(_) | Err(ProduceError::InvalidProducerEpoch) => MarkerResult::Written,
+        // No transaction of this cluster has records in a mirrored partition.
+        Err(ProduceError::ReadOnly) => MarkerResult::Written,
         // A fenced coordinator also retries, until the metadata deposes it.
         Err(_) => MarkerResult::Retry,
     }

@@ -3,8 +3,8 @@
 use ottla_coordinator::{
     ReplyToken,
     transaction::{
-        AddPartitions, EndTxn, InitProducer, Producer, TxnCoordinator, TxnError, TxnMetadata,
-        TxnReply, TxnRequest,
+        AddPartitions, EndTxn, ImportProducer, InitProducer, Producer, TxnCoordinator, TxnError,
+        TxnMetadata, TxnReply, TxnRequest,
     },
 };
 use ottla_types::PartitionId;
@@ -57,6 +57,7 @@ macro_rules! call {
 call!(InitProducer, TxnRequest::Init, Producer(Producer));
 call!(AddPartitions, TxnRequest::Add, Missing(Vec<PartitionId>));
 call!(EndTxn, TxnRequest::End, Producer(Producer));
+call!(ImportProducer, TxnRequest::Import, Producer(Producer));
 call!(DescribeTransaction, describe, Metadata(TxnMetadata));
 
 fn describe(call: DescribeTransaction) -> TxnRequest {

@@ -23,7 +23,7 @@ impl ClassicGroup {
         if anonymous {
             // TxnOffsetCommit names no member before version 3; only the producer epoch fences it.
             return match kind {
-                CommitKind::Plain => Err(GroupError::UnknownMemberId),
+                CommitKind::Plain | CommitKind::Mirrored => Err(GroupError::UnknownMemberId),
                 CommitKind::Transactional => Ok(()),
             };
         }

@@ -53,7 +53,8 @@ impl Coordinator {
                     result = Err(error.clone());
                 }
                 if result.is_ok() {
-                    let value = offset_value(now, request, &topic.name, partition, topics);
+                    let mut value = offset_value(now, request, &topic.name, partition, topics);
+                    value.is_mirrored = kind == CommitKind::Mirrored;
                     records.push(OffsetsRecord::Offset {
                         group_id: request.group_id.clone(),
                         topic: topic.name.clone(),
@@ -291,5 +292,6 @@ fn offset_value(
             .retention_ms
             .map(|retention| WallClockMs(commit_timestamp.0.saturating_add(retention))),
         topic_id: topics.topic_id(topic),
+        is_mirrored: false,
     }
 }

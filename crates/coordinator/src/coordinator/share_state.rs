@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use ottla_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
 use crate::{
@@ -72,8 +74,26 @@ impl Coordinator {
         topics: &dyn Topics,
         token: ReplyToken,
     ) {
+        self.set_shares(now, group_id, (offsets, &BTreeMap::new()), topics, token);
+    }
+
+    /// Like [`Coordinator::alter_share_offsets`], with the encoded state of the records after the offsets.
+    pub fn set_shares(
+        &mut self,
+        now: Now,
+        group_id: &str,
+        (offsets, runs): (
+            &BTreeMap<PartitionId, Option<Offset>>,
+            &BTreeMap<PartitionId, Bytes>,
+        ),
+        topics: &dyn Topics,
+        token: ReplyToken,
+    ) {
+        let runs_of = |id: &PartitionId| runs.get(id).cloned().unwrap_or_default();
         let set = offsets.iter().filter(|(_, offset)| offset.is_some());
-        let growth = set.map(|(id, _)| self.share_growth(group_id, *id, 0)).sum();
+        let growth = set
+            .map(|(id, _)| self.share_growth(group_id, *id, runs_of(id).len()))
+            .sum();
         let mut result = self.check_empty_share_group(group_id);
         if let Ok(()) | Err(GroupError::GroupIdNotFound) = result {
             result = self.admit(group_id, growth).and(result);
@@ -93,7 +113,7 @@ impl Coordinator {
                     .iter()
                     .filter_map(|(id, offset)| Some((*id, (*offset)?)))
                 {
-                    write.reset(id, offset, topics);
+                    write.reset(id, (offset, runs_of(&id)), topics);
                 }
             }))
         });

@@ -12,6 +12,8 @@ use crate::codec::{
 
 const NEWEST: i16 = 4;
 const TAG_TOPIC_ID: u32 = 0;
+/// An Ottla extension without a value. Kafka's tools skip it.
+const TAG_IS_MIRRORED: u32 = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitValue {
@@ -25,6 +27,8 @@ pub struct OffsetCommitValue {
     pub expire_timestamp: Option<WallClockMs>,
     /// The id of the consumed topic; not stored if `expire_timestamp` is set.
     pub topic_id: Option<TopicId>,
+    /// Whether a mirror wrote it, and not a client of this cluster.
+    pub is_mirrored: bool,
 }
 
 impl OffsetCommitValue {
@@ -46,14 +50,16 @@ impl OffsetCommitValue {
                 out.put_i32(self.leader_epoch.map_or(-1, LeaderEpoch::get));
                 put_compact_string(&mut out, &self.metadata)?;
                 out.put_i64(self.commit_timestamp.0);
-                match self.topic_id {
-                    Some(topic_id) => {
-                        put_uvarint(&mut out, 1);
-                        put_uvarint(&mut out, TAG_TOPIC_ID);
-                        put_uvarint(&mut out, 16);
-                        out.put_u128(topic_id.uuid().as_u128());
-                    }
-                    None => put_uvarint(&mut out, 0),
+                let tags = u32::from(self.topic_id.is_some()) + u32::from(self.is_mirrored);
+                put_uvarint(&mut out, tags);
+                if let Some(topic_id) = self.topic_id {
+                    put_uvarint(&mut out, TAG_TOPIC_ID);
+                    put_uvarint(&mut out, 16);
+                    out.put_u128(topic_id.uuid().as_u128());
+                }
+                if self.is_mirrored {
+                    put_uvarint(&mut out, TAG_IS_MIRRORED);
+                    put_uvarint(&mut out, 0);
                 }
             }
         }
@@ -85,8 +91,9 @@ impl OffsetCommitValue {
                 .map(WallClockMs),
             _ => None,
         };
-        let mut topic_id = None;
+        let (mut topic_id, mut is_mirrored) = (None, false);
         read_tags(&mut reader, |tag, mut field| {
+            is_mirrored |= tag == TAG_IS_MIRRORED;
             if tag == TAG_TOPIC_ID {
                 topic_id = TopicId::new(Uuid::from_u128(field.try_get_u128()?));
             }
@@ -100,6 +107,7 @@ impl OffsetCommitValue {
                 commit_timestamp,
                 expire_timestamp,
                 topic_id,
+                is_mirrored,
             }),
             trailing => Err(DecodeError::Trailing(trailing)),
         }

@@ -23,6 +23,7 @@ fn offset_value() -> OffsetCommitValue {
         metadata: "meta".to_owned(),
         commit_timestamp: WallClockMs(1_700_000_000_000),
         expire_timestamp: None,
+        is_mirrored: false,
         topic_id: TopicId::new(Uuid::from_u64_pair(1, 2)),
     }
 }
@@ -226,6 +227,7 @@ fn any_offset() -> impl Strategy<Value = OffsetCommitValue> {
                 metadata,
                 commit_timestamp: WallClockMs(committed),
                 expire_timestamp: expire.map(|at| WallClockMs(i64::from(at))),
+                is_mirrored: false,
                 topic_id: TopicId::new(Uuid::from_u128(topic)).filter(|_| !own_expiry),
             }
         })

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, PartitionIndex, TopicId};
 
 use crate::Topics;
@@ -132,9 +134,14 @@ impl ShareWrite<'_> {
     }
 
     /// Replaces a partition's state with one that starts at `offset`, which fences its leader.
-    pub(crate) fn reset(&mut self, id: PartitionId, offset: Offset, topics: &dyn Topics) {
+    pub(crate) fn reset(
+        &mut self,
+        id: PartitionId,
+        (offset, runs): (Offset, Bytes),
+        topics: &dyn Topics,
+    ) {
         let state = self.new_state(offset, self.first_partition_count(id, topics));
-        self.put(id, Some(state));
+        self.put(id, Some(ShareState { runs, ..state }));
     }
 
     /// Deletes the committed and uncommitted states of the matching partitions, and returns their topics.

@@ -1,10 +1,14 @@
 //! The inputs, outputs and errors of the transaction coordinator.
 
-use ottla_types::{BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerId};
+use serde::{Deserialize, Serialize};
+
+use ottla_types::{
+    BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, WallClockMs,
+};
 
 use crate::effect::CoordinatorError;
 
-use super::metadata::{Producer, TxnMetadata};
+use super::metadata::{Producer, TxnMetadata, TxnState};
 
 /// The limits that the transaction coordinator enforces; the defaults are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +63,46 @@ pub struct EndTxn {
     pub bump_epoch: bool,
 }
 
+/// Takes over a transactional id from the source of a mirror, unless it was used here since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportProducer {
+    pub transactional_id: String,
+    producer: (ProducerId, ProducerEpoch),
+    timeout_ms: i32,
+    updated_at: WallClockMs,
+}
+
+impl ImportProducer {
+    /// Unless the source's state `is_final`, the producer is fenced, and its successor gets a new id.
+    pub fn new(transactional_id: String, source: &TxnMetadata, is_final: bool) -> ImportProducer {
+        let owner = source.owner();
+        let may_go_on = is_final && source.state != TxnState::Ongoing;
+        let exhausted = ProducerEpoch::saturating(i16::MAX - 1);
+        ImportProducer {
+            transactional_id,
+            producer: (owner.id, if may_go_on { owner.epoch } else { exhausted }),
+            timeout_ms: source.timeout_ms,
+            updated_at: source.updated_at,
+        }
+    }
+
+    pub(super) fn state(&self) -> TxnMetadata {
+        let (id, epoch) = self.producer;
+        TxnMetadata {
+            producer: Producer { id, epoch },
+            previous: None,
+            next_producer_id: None,
+            timeout_ms: self.timeout_ms,
+            state: TxnState::Empty,
+            partitions: Default::default(),
+            started_at: None,
+            updated_at: self.updated_at,
+            client_version: 0,
+            tenant: None,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnRequest {
     /// Responds with [`TxnReply::Producer`].
@@ -67,6 +111,8 @@ pub enum TxnRequest {
     Add(AddPartitions),
     /// Responds with [`TxnReply::Producer`].
     End(EndTxn),
+    /// Responds with the [`TxnReply::Producer`] that the id has afterwards.
+    Import(ImportProducer),
     /// Responds with the [`TxnReply::Metadata`] of this transactional id.
     Describe(String),
 }
@@ -77,6 +123,7 @@ impl TxnRequest {
             TxnRequest::Init(request) => &request.transactional_id,
             TxnRequest::Add(request) => &request.transactional_id,
             TxnRequest::End(request) => &request.transactional_id,
+            TxnRequest::Import(request) => &request.transactional_id,
             TxnRequest::Describe(transactional_id) => transactional_id,
         }
     }

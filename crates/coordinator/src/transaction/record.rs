@@ -126,7 +126,9 @@ fn put_length(out: &mut Vec<u8>, length: usize) -> Result<(), EncodeError> {
 fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
     let mut reader = Reader::new(bytes, true);
     let version = reader.buf.try_get_i16()?;
-    if version != VERSION {
+    // Kafka writes version 0 while `transaction.version` is 0, and a mirror reads that.
+    reader.flexible = version > 0;
+    if !(0..=VERSION).contains(&version) {
         return Err(DecodeError::UnsupportedVersion {
             value: "TransactionLogValue",
             version,

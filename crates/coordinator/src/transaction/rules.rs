@@ -9,7 +9,10 @@ use ottla_types::{PartitionId, PartitionIndex, ProducerId, WallClockMs};
 use crate::{effect::CoordinatorError, memory::Charges};
 
 use super::{
-    api::{AddPartitions, Cluster, EndTxn, InitProducer, TxnError, TxnReply, TxnRequest, TxnRules},
+    api::{
+        AddPartitions, Cluster, EndTxn, ImportProducer, InitProducer, TxnError, TxnReply,
+        TxnRequest, TxnRules,
+    },
     metadata::{Producer, TxnMetadata, TxnState},
     record::batch_bytes_bound,
 };
@@ -47,6 +50,7 @@ impl Decider<'_> {
             TxnRequest::Init(request) => self.init(request),
             TxnRequest::Add(request) => self.add(request),
             TxnRequest::End(request) => self.end(request),
+            TxnRequest::Import(request) => self.import(request),
             TxnRequest::Describe(_) => {
                 let current = self.current.ok_or(TxnError::NotFound)?;
                 Ok(Decision::Reply(TxnReply::Metadata(current.clone())))
@@ -102,6 +106,20 @@ impl Decider<'_> {
         };
         self.check_size(&request.transactional_id, &next)?;
         Ok(Decision::Update(next, TxnReply::Producer(producer)))
+    }
+
+    fn import(&self, request: &ImportProducer) -> Result<Decision, TxnError> {
+        let next = request.state();
+        let is_newer = |own: &&TxnMetadata| match own.producer.id == next.producer.id {
+            true => own.producer.epoch >= next.producer.epoch,
+            false => own.updated_at >= next.updated_at,
+        };
+        if let Some(own) = self.current.filter(|it| it.state.is_open() || is_newer(it)) {
+            return Ok(Decision::Reply(TxnReply::Producer(own.owner())));
+        }
+        self.check_size(&request.transactional_id, &next)?;
+        let reply = TxnReply::Producer(next.producer);
+        Ok(Decision::Update(next, reply))
     }
 
     fn add(&self, request: &AddPartitions) -> Result<Decision, TxnError> {

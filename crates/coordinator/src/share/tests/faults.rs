@@ -120,7 +120,11 @@ impl World {
             }
             _ => {
                 self.coordinator.write(2, |write| match choice % 2 {
-                    0 => write.reset(id(0), Offset::ZERO, &TestTopics::default()),
+                    0 => write.reset(
+                        id(0),
+                        (Offset::ZERO, Default::default()),
+                        &TestTopics::default(),
+                    ),
                     _ => drop(write.delete(|_| true)),
                 });
                 self.resets += 1;

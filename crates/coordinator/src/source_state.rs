@@ -1,0 +1,226 @@
+//! The groups and transactions of another cluster, from copies of its coordinators' topics (ADR 50).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Buf;
+use uuid::Uuid;
+
+use ottla_records::{BatchError, BatchHeader, decode_records, end_transaction};
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
+
+use crate::{
+    OffsetCommitValue, OffsetsRecord,
+    codec::{DecodeError, ReadOwned, Reader},
+    share::{MirroredShare, ShareRecord},
+    transaction::{TxnMetadata, TxnRecord, TxnState},
+};
+
+const DECODED_BYTES_MAX: usize = 64 << 20;
+
+/// A group, a topic and a partition.
+pub type OffsetKey = (String, String, PartitionIndex);
+/// With the offset of its record. `None` is a deletion.
+type Stored = (i64, Option<OffsetCommitValue>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateTopic {
+    Offsets,
+    Transactions,
+    Shares,
+}
+
+impl StateTopic {
+    pub const ALL: [StateTopic; 3] = [Self::Offsets, Self::Transactions, Self::Shares];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Offsets => "__consumer_offsets",
+            Self::Transactions => "__transaction_state",
+            Self::Shares => "__share_group_state",
+        }
+    }
+
+    pub fn named(name: &str) -> Option<StateTopic> {
+        Self::ALL.into_iter().find(|it| it.name() == name)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReplayError {
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error(transparent)]
+    Record(#[from] DecodeError),
+}
+
+#[derive(Debug, Default)]
+pub struct SourceState {
+    offsets: BTreeMap<OffsetKey, Stored>,
+    /// The offsets of each producer's open transaction.
+    pending: BTreeMap<i64, BTreeMap<OffsetKey, Stored>>,
+    /// By group and the source's topic id.
+    pub shares: BTreeMap<(String, PartitionId), MirroredShare>,
+    pub transactions: BTreeMap<String, TxnMetadata>,
+    /// What has changed since the caller emptied these.
+    pub changed_offsets: BTreeSet<OffsetKey>,
+    pub changed_shares: BTreeSet<(String, PartitionId)>,
+}
+
+impl SourceState {
+    /// Applies the next batch of a partition. Applying a batch again changes nothing.
+    ///
+    /// # Errors
+    /// The batch is malformed, or has a record of a later version.
+    pub fn apply(
+        &mut self,
+        topic: StateTopic,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<(), ReplayError> {
+        if header.attributes.is_control() {
+            if let Some(marker) = end_transaction(batch)?.filter(|_| topic == StateTopic::Offsets) {
+                let pending = self.pending.remove(&header.producer_id).unwrap_or_default();
+                for (key, stored) in pending.into_iter().filter(|_| marker.commit) {
+                    self.store(key, stored);
+                }
+            }
+            return Ok(());
+        }
+        for record in decode_records(batch, DECODED_BYTES_MAX)? {
+            let (key, value) = (record.key.unwrap_or_default(), record.value.as_deref());
+            match topic {
+                StateTopic::Offsets => self.apply_offset(header, record.offset, &key, value)?,
+                StateTopic::Shares => self.apply_kafka_share(&key, value)?,
+                StateTopic::Transactions => match TxnRecord::decode(&key, value)? {
+                    Some(TxnRecord {
+                        transactional_id,
+                        value: Some(value),
+                    }) => {
+                        self.transactions.insert(transactional_id, value);
+                    }
+                    Some(deleted) => drop(self.transactions.remove(&deleted.transactional_id)),
+                    None => {}
+                },
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a batch of `__transaction_state` begins or completes a commit.
+    ///
+    /// # Errors
+    /// See [`SourceState::apply`].
+    pub fn has_commit(header: &BatchHeader, batch: &[u8]) -> Result<bool, ReplayError> {
+        let mut has_commit = false;
+        for record in decode_records(batch, DECODED_BYTES_MAX)? {
+            let key = record.key.filter(|_| !header.attributes.is_control());
+            let decoded = key.map(|key| TxnRecord::decode(&key, record.value.as_deref()));
+            let value = decoded.transpose()?.flatten().and_then(|it| it.value);
+            has_commit |= value.is_some_and(|it| it.state.decision() == Some(true));
+        }
+        Ok(has_commit)
+    }
+
+    /// Returns the transactions that are committed, but may lack markers.
+    pub fn committing(&self) -> impl Iterator<Item = &TxnMetadata> {
+        (self.transactions.values()).filter(|it| it.state == TxnState::PrepareCommit)
+    }
+
+    /// Applies the offsets of [`SourceState::committing`], and marks everything as changed.
+    pub fn finish(&mut self) {
+        for producer in Vec::from_iter(self.committing().map(|it| it.producer.id.get())) {
+            for (key, stored) in self.pending.remove(&producer).unwrap_or_default() {
+                self.store(key, stored);
+            }
+        }
+        self.mark_changed();
+    }
+
+    pub fn mark_changed(&mut self) {
+        self.changed_offsets.extend(self.offsets.keys().cloned());
+        self.changed_shares.extend(self.shares.keys().cloned());
+    }
+
+    pub fn offset(&self, key: &OffsetKey) -> Option<&OffsetCommitValue> {
+        self.offsets.get(key)?.1.as_ref()
+    }
+
+    fn apply_offset(
+        &mut self,
+        header: &BatchHeader,
+        at: i64,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), DecodeError> {
+        // The records of members are of no use here, and have other versions in each release.
+        if !matches!({ key }.try_get_i16()?, 0 | 1 | ShareRecord::KEY_TYPE) {
+            return Ok(());
+        }
+        match OffsetsRecord::decode(key, value)? {
+            Some(OffsetsRecord::Offset {
+                group_id,
+                topic,
+                partition,
+                value,
+            }) => {
+                let key = (group_id, topic, partition);
+                if header.attributes.is_transactional() {
+                    let pending = self.pending.entry(header.producer_id).or_default();
+                    pending.insert(key, (at, value));
+                } else {
+                    self.store(key, (at, value));
+                }
+            }
+            Some(OffsetsRecord::Share(record)) => {
+                self.store_share(
+                    (record.group_id, record.partition),
+                    record.value.map(Into::into),
+                );
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, key: OffsetKey, (at, value): Stored) {
+        let before = self.offsets.get(&key);
+        // As in Kafka, a transaction's offset does not replace one that was written after it.
+        if before.is_some_and(|it| it.0 > at) {
+            return;
+        }
+        let content = |it: &OffsetCommitValue| (it.offset, it.leader_epoch, it.metadata.clone());
+        if before.and_then(|it| it.1.as_ref()).map(content) != value.as_ref().map(content) {
+            self.changed_offsets.insert(key.clone());
+        }
+        match value {
+            Some(_) => self.offsets.insert(key, (at, value)),
+            None => self.offsets.remove(&key),
+        };
+    }
+
+    fn apply_kafka_share(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), DecodeError> {
+        let mut key = Reader::new(key, false);
+        let kind @ (0 | 1) = key.buf.try_get_i16()? else {
+            return Ok(());
+        };
+        let (group_id, topic_id) = (key.string()?, Uuid::from_u128(key.buf.try_get_u128()?));
+        let id = PartitionId {
+            topic_id: TopicId::new(topic_id).ok_or(DecodeError::Malformed("topic id"))?,
+            partition: PartitionIndex(key.buf.try_get_i32()?),
+        };
+        let key = (group_id, id);
+        let share = value.map(|it| MirroredShare::from_kafka(self.shares.get(&key), kind == 0, it));
+        self.store_share(key, share.transpose()?.flatten());
+        Ok(())
+    }
+
+    fn store_share(&mut self, key: (String, PartitionId), share: Option<MirroredShare>) {
+        if self.shares.get(&key) != share.as_ref() {
+            self.changed_shares.insert(key.clone());
+            match share {
+                Some(share) => self.shares.insert(key, share),
+                None => self.shares.remove(&key),
+            };
+        }
+    }
+}
