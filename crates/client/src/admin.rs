@@ -9,6 +9,7 @@ mod blocking_transactions;
 mod cluster;
 mod configs;
 mod consumer_groups;
+mod copying;
 mod events;
 mod features;
 mod groups;
@@ -39,6 +40,7 @@ pub use cluster::{
     ClusterDescription, LogDir, LogDirReplica, QuorumDescription, QuorumReplica, VoterEndpoint,
 };
 pub use configs::{AlterConfig, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym};
+pub use copying::{FetchLimits, FetchedLog, LogPosition};
 pub use events::{EVENT_KINDS, EventFilter, EventHistory, limit_events, summarize_events};
 pub use features::{
     ApiRange, BrokerVersions, FeatureRange, FeatureUpdate, FinalizedFeature, UpgradeType,

@@ -188,7 +188,7 @@ impl Cluster {
         }
     }
 
-    async fn connect_to(
+    pub(crate) async fn connect_to(
         &self,
         address: &str,
         lane: Lane,

@@ -27,6 +27,8 @@ pub struct Health {
     pub impaired_dirs: BTreeMap<BrokerId, BTreeMap<String, String>>,
     /// The brokers that have a bucket and are not known to be able to use it, with the reasons.
     pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
+    /// The first problem of each mirror that has one. The text may quote the source cluster.
+    pub mirror_problems: Vec<String>,
     /// The controllers; empty if the quorum could not be described.
     pub controllers: BTreeMap<BrokerId, NodeStatus>,
     /// The partitions, including internal ones; empty if no broker has current metadata.
@@ -155,6 +157,8 @@ pub enum Problem {
     Partitions(PartitionStatus, Vec<TopicPartition>),
     /// These brokers are in [`Health::bucket_problems`].
     Bucket(Vec<BrokerId>),
+    /// [`Health::mirror_problems`] is not empty.
+    Mirror,
     /// An entry of [`Health::unchecked`].
     Unchecked(String),
     /// Without the node, too few voters would be up to date.
@@ -174,7 +178,7 @@ impl Health {
         self.problems().is_empty()
     }
 
-    /// Returns what is wrong: the quorum first, then nodes, partitions, the bucket and gaps in the check.
+    /// Returns what is wrong: the quorum first, then nodes, partitions, the bucket, mirrors and gaps in the check.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
         let impaired = |nodes: &BTreeMap<BrokerId, NodeStatus>| {
@@ -199,6 +203,7 @@ impl Health {
                 self.bucket_problems.keys().copied().collect(),
             ));
         }
+        problems.extend((!self.mirror_problems.is_empty()).then_some(Problem::Mirror));
         problems.extend(self.unchecked.iter().cloned().map(Problem::Unchecked));
         problems
     }
@@ -272,6 +277,7 @@ impl Problem {
             | Problem::Brokers(..)
             | Problem::Controllers(..)
             | Problem::Bucket(_)
+            | Problem::Mirror
             | Problem::Unchecked(_)
             | Problem::WouldLoseQuorum { .. } => &[],
         }
@@ -290,6 +296,7 @@ impl fmt::Display for Problem {
                 write!(f, "{count} partition{plural} {are} {}", status.label())
             }
             Problem::Bucket(ids) => write!(f, "{} cannot use the bucket", nodes("broker", ids)),
+            Problem::Mirror => f.write_str("a mirror has a problem"),
             Problem::Unchecked(what) => write!(f, "could not check {what}"),
             Problem::WouldLoseQuorum { remaining, voters } => write!(
                 f,

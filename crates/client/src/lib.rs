@@ -44,12 +44,12 @@ mod producer;
 pub use admin::{
     Admin, AdminError, AlterConfig, ApiRange, BalancerScope, BlockingTransaction, BrokerError,
     BrokerVersions, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym,
-    EVENT_KINDS, ElectionType, EventFilter, EventHistory, FeatureRange, FeatureUpdate,
-    FetchedBatches, FinalizedFeature, GroupDescription, GroupListing, GroupMember, LogDir,
-    LogDirReplica, MemberToRemove, NewTopic, PartitionDescription, PlannedReset, ProducerState,
-    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaLog, ResetTarget,
-    ShareOffset, TransactionDescription, TransactionListing, UpgradeType, VoterEndpoint,
-    limit_events, summarize_events,
+    EVENT_KINDS, ElectionType, EventFilter, EventHistory, FeatureRange, FeatureUpdate, FetchLimits,
+    FetchedBatches, FetchedLog, FinalizedFeature, GroupDescription, GroupListing, GroupMember,
+    LogDir, LogDirReplica, LogPosition, MemberToRemove, NewTopic, PartitionDescription,
+    PlannedReset, ProducerState, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment,
+    ReplicaLog, ResetTarget, ShareOffset, TransactionDescription, TransactionListing, UpgradeType,
+    VoterEndpoint, limit_events, summarize_events,
 };
 pub use cluster::TopicError;
 pub use config::{ClientConfig, LocalBroker};
@@ -71,10 +71,11 @@ pub use ottla_wire::{
     ErrorCode,
     forwarding::Identity,
     messages::{
-        DescribeBalancerResponse as BalancerStatus, DescribeScrubResponse as ScrubStatus,
+        AlterMirrorRequest as MirrorRequest, DescribeBalancerResponse as BalancerStatus,
+        DescribeScrubResponse as ScrubStatus, alter_mirror_request::SourceProperty,
         describe_balancer_response::BalancedPartition, describe_events_response::ClusterEvent,
-        describe_scrub_response::DamagedReplica, list_deleted_topics_response::DeletedTopic,
-        list_strays_response::StrayPartition,
+        describe_mirrors_response::DescribedMirror, describe_scrub_response::DamagedReplica,
+        list_deleted_topics_response::DeletedTopic, list_strays_response::StrayPartition,
     },
 };
 pub use producer::{

@@ -46,7 +46,8 @@ impl Properties {
             .map_err(|error| self.error(key, error))
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+    /// Returns all keys and values, secrets included.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values
             .iter()
             .map(|(key, value)| (key.as_str(), value.expose_secret()))

@@ -380,6 +380,7 @@ fn groups_records() -> Vec<Seed> {
         metadata: "meta".to_owned(),
         commit_timestamp: WallClockMs(5),
         expire_timestamp: None,
+        is_mirrored: false,
         topic_id: TopicId::new(Uuid::from_u128(9)),
     };
     let offset = |value| OffsetsRecord::Offset {

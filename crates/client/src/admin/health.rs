@@ -346,6 +346,8 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
             let problems = health.bucket_problems.entry(*id).or_default();
             problems.push(problem.to_string());
         }
+        let of_mirrors = probe.own.mirror_problems.iter().map(ToString::to_string);
+        health.mirror_problems.extend(of_mirrors);
         health.unchecked.extend(probe.unchecked.iter().cloned());
     }
     if probes.is_empty() {

@@ -1,4 +1,4 @@
-//! Ottla's admin service: stray partitions, deleted topics, restores, scrubs and the balancer (ADR 37).
+//! Ottla's admin service: stray partitions, deleted topics, restores, mirrors, scrubs and the balancer (ADR 37).
 //!
 //! Other brokers fail these calls with [`RequestError::NotOttla`](crate::RequestError::NotOttla).
 
@@ -8,11 +8,13 @@ use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
     messages::{
-        AdoptTopicsRequest, AlterBrokerFlagRequest, AlterReplicationFactorRequest,
-        CheckDeletedTopicRequest, DescribeBalancerRequest, DescribeBalancerResponse,
-        DescribeScrubRequest, DescribeScrubResponse, ImportStraysRequest, ListDeletedTopicsRequest,
-        ListStraysRequest, PurgeStraysRequest, PurgeTopicRequest, RestoreTopicRequest,
-        StartBalancerRequest, StartScrubRequest, UndeleteTopicRequest,
+        AdoptTopicsRequest, AlterBrokerFlagRequest, AlterMirrorRequest,
+        AlterReplicationFactorRequest, CheckDeletedTopicRequest, DescribeBalancerRequest,
+        DescribeBalancerResponse, DescribeMirrorsRequest, DescribeScrubRequest,
+        DescribeScrubResponse, ImportStraysRequest, ListDeletedTopicsRequest, ListStraysRequest,
+        PurgeStraysRequest, PurgeTopicRequest, RestoreTopicRequest, StartBalancerRequest,
+        StartScrubRequest, UndeleteTopicRequest,
+        describe_mirrors_response::DescribedMirror,
         import_strays_request::{ImportConfig, StrayImport},
         list_deleted_topics_response::DeletedTopic,
         list_strays_response::StrayPartition,
@@ -156,6 +158,18 @@ impl Admin {
             .with_target(target.to_owned().into())
             .with_time_ms(time_ms.unwrap_or(-1));
         Ok(call!(self, any IfNotSent, request)?.point_time_ms)
+    }
+
+    /// Creates, changes, promotes or deletes a mirror.
+    pub async fn alter_mirror(&self, request: AlterMirrorRequest) -> Result<(), AdminError> {
+        let request = request.with_timeout_ms(self.timeout_ms());
+        call!(self, any IfNotSent, request).map(drop)
+    }
+
+    /// Returns the state, lag and problems of all mirrors.
+    pub async fn describe_mirrors(&self) -> Result<Vec<DescribedMirror>, AdminError> {
+        let request = DescribeMirrorsRequest::default();
+        Ok(call!(self, any Always, request)?.mirrors)
     }
 
     /// Has a broker verify the checksums of all its logs now.

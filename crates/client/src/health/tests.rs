@@ -92,6 +92,14 @@ fn a_reassignment_is_no_problem_until_an_old_replica_falls_behind() {
 }
 
 #[test]
+fn a_failing_mirror_is_a_problem_but_no_reason_to_keep_a_node_running() {
+    let mut health = cluster(&[&[1, 2, 3]]);
+    health.mirror_problems.push("mirror old: down".to_owned());
+    assert_eq!(text(health.problems()), "a mirror has a problem");
+    assert_eq!(risks(&health, 1), "");
+}
+
+#[test]
 fn an_unusable_bucket_is_a_problem_but_no_reason_to_keep_a_node_running() {
     let mut health = cluster(&[&[1, 2, 3]]);
     let problems = [1, 3].map(|id| (BrokerId(id), vec!["down".to_owned()]));
