@@ -145,6 +145,21 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-client",
         &["types", "records", "wire", "access", "security"],
     ),
+    (
+        "ottla-mirror",
+        &[
+            "types",
+            "access",
+            "records",
+            "metadata",
+            "coordinator",
+            "rpc",
+            "config",
+            "client",
+            "broker",
+            "coordinator-runtime",
+        ],
+    ),
     ("ottla-bench", &["client"]),
     ("ottla-schema", &["types"]),
     ("ottla-registry", &["budget", "access", "schema", "client"]),
@@ -234,6 +249,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "wire",
             "bucket",
             "remote",
+            "mirror",
         ],
     ),
     (
@@ -263,6 +279,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "console",
             "bucket",
             "remote",
+            "mirror",
         ],
     ),
     (
@@ -283,7 +300,12 @@ const EDGES: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
-    ("ottla", &["config", "bucket", "remote", "server", "cli"]),
+    (
+        "ottla",
+        &[
+            "config", "bucket", "remote", "metadata", "types", "mirror", "server", "cli",
+        ],
+    ),
     ("xtask", &["config"]),
 ];
 
@@ -299,6 +321,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-link",
             "ottla-bucket",
             "ottla-remote",
+            "ottla-mirror",
             "ottla-broker",
             "ottla-coordinator-runtime",
             "ottla-monitor",

@@ -1,0 +1,86 @@
+//! What the tasks of one broker share.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_client::AdminError;
+use ottla_config::ServerConfig;
+use ottla_coordinator_runtime::{
+    PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
+};
+use ottla_metadata::{Command, Image, Mirror, MirrorChange, MirrorCommand, Outcome};
+use ottla_types::{BrokerId, PartitionId};
+
+use crate::protocol::{Fault, MirrorStatus};
+
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MirrorError {
+    /// A node is down, or something has changed meanwhile. The next attempt may work.
+    #[error("{0}")]
+    Interrupted(String),
+    /// It needs an operator.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl MirrorError {
+    /// Describes a failed request to the source. `action` follows "cannot".
+    pub(crate) fn of_source(action: &str, error: &AdminError) -> MirrorError {
+        let text = format!("cannot {action} on the source: {error}");
+        match error {
+            AdminError::Rejected(it) if !it.code.is_retriable() => MirrorError::Refused(text),
+            AdminError::Request(ottla_client::RequestError::Authentication { .. }) => {
+                MirrorError::Refused(text)
+            }
+            _ => MirrorError::Interrupted(text),
+        }
+    }
+}
+
+pub(crate) struct Context {
+    pub(crate) broker: BrokerHandle,
+    pub(crate) server: Arc<ServerConfig>,
+    pub(crate) groups: GroupsHandle,
+    pub(crate) transactions: TransactionsHandle,
+    pub(crate) peers: PeerStreams,
+    /// When a fetch of each partition last worked, or else why they fail and since when.
+    pub(crate) fetches: Mutex<BTreeMap<PartitionId, (Instant, Option<Fault>)>>,
+    /// Of the mirrors that this broker runs.
+    pub(crate) statuses: Mutex<BTreeMap<String, MirrorStatus>>,
+}
+
+/// Returns the broker that runs the rounds. For a moment, brokers may disagree.
+pub(crate) fn runner_of(image: &Image) -> Option<BrokerId> {
+    let first = image.live_brokers().find(|it| it.in_service());
+    first.map(|it| it.broker_id)
+}
+
+impl Context {
+    pub(crate) fn runs_rounds(&self, image: &Image) -> bool {
+        runner_of(image) == Some(self.broker.broker_id())
+            && self.broker.state() == BrokerState::Running
+    }
+
+    /// Commits a change, and waits until this broker's metadata has it.
+    pub(crate) async fn change(
+        &self,
+        (name, mirror): (&str, &Mirror),
+        change: MirrorChange,
+    ) -> Result<Outcome, MirrorError> {
+        let (name, id, deadline) = (name.to_owned(), mirror.id, Instant::now() + CALL_TIMEOUT);
+        let command = Command::Mirror(MirrorCommand { name, id, change });
+        let executed = self.broker.execute(command, deadline).await;
+        let (index, outcome) = executed.map_err(|it| MirrorError::Interrupted(it.to_string()))?;
+        let is_current = |image: &Image| image.index >= index;
+        self.broker.image_until(is_current, deadline).await;
+        match outcome {
+            Outcome::Refused(error) => Err(MirrorError::Interrupted(error.to_string())),
+            outcome => Ok(outcome),
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Finds offsets at which the source could have crashed, and commits them once the copy has them (P-65).
+//!
+//! The source's ends are read in the order of ADR 49: transactions, group offsets, records, and then
+//! transactions again, with the schemas. Its coordinators cannot be paused, so a reading counts only
+//! if no commit began or ended in between.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use ottla_coordinator::{SourceState, StateTopic};
+use ottla_metadata::{Bounds, Image, Mirror, MirrorChange};
+use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId, WallClockMs};
+
+use crate::{
+    context::{Context, MirrorError},
+    member,
+    protocol::Progress,
+    source::{Mark, Offsets, Partitions, Source},
+};
+
+const READINGS_MAX: usize = 12;
+/// A cut that changes no offset is committed only this often.
+const UNCHANGED_MS: u64 = 30_000;
+
+/// Readings that wait for the copy.
+pub(crate) struct Candidate {
+    /// Of the cut that it follows.
+    version: u64,
+    pub(crate) time: WallClockMs,
+    /// When its last reading ended.
+    read_at: Instant,
+    starts: Offsets,
+    stables: Offsets,
+    readings: Vec<Reading>,
+}
+
+struct Reading {
+    ends: Offsets,
+    /// The ends of the transaction log after the others were read.
+    after: Offsets,
+}
+
+pub(crate) enum Verdict {
+    /// The copy is behind it.
+    Waiting,
+    Useless,
+    Committed,
+}
+
+impl Candidate {
+    pub(crate) async fn read(
+        cx: &Context,
+        source: &Source,
+        version: u64,
+        all: &Partitions,
+    ) -> Result<Candidate, MirrorError> {
+        let (image, time) = (cx.broker.image(), cx.broker.time().timestamp);
+        let [mut transactions, mut groups, mut records, mut last] =
+            [const { Partitions::new() }; 4];
+        for (id, partition) in all {
+            let step = match StateTopic::named(&partition.topic) {
+                Some(StateTopic::Transactions) => &mut transactions,
+                Some(_) => &mut groups,
+                None if image.internal_topics.contains_key(&*partition.topic) => &mut last,
+                None => &mut records,
+            };
+            step.insert(*id, partition.clone());
+        }
+        last.extend(transactions.clone());
+        let mut candidate = Candidate {
+            version,
+            time,
+            read_at: Instant::now(),
+            starts: source.offsets(all, Mark::Start).await?,
+            stables: source.offsets(all, Mark::Stable).await?,
+            readings: Vec::new(),
+        };
+        let mut before = source.offsets(&transactions, Mark::End).await?;
+        for _ in 0..READINGS_MAX {
+            let mut ends = source.offsets(&groups, Mark::End).await?;
+            ends.extend(source.offsets(&records, Mark::End).await?);
+            let mut after = source.offsets(&last, Mark::End).await?;
+            ends.extend(after.iter().chain(&before));
+            after.retain(|id, _| transactions.contains_key(id));
+            let is_quiet = std::mem::replace(&mut before, after.clone()) == after;
+            candidate.readings.push(Reading { ends, after });
+            if is_quiet {
+                break;
+            }
+        }
+        candidate.read_at = Instant::now();
+        Ok(candidate)
+    }
+
+    /// Returns whether it can follow the cut with this version, while the source has these partitions.
+    pub(crate) fn fits(&self, version: u64, all: &Partitions) -> bool {
+        self.version == version && self.starts.keys().eq(all.keys())
+    }
+
+    /// Commits the last reading that counts, if the copy has reached it.
+    pub(crate) async fn commit(
+        &self,
+        cx: &Context,
+        (name, mirror): (&str, &Mirror),
+        (asked_at, progress): (Instant, &BTreeMap<PartitionId, Progress>),
+    ) -> Result<Verdict, MirrorError> {
+        // Without a later fetch, the offsets could be those of records that have replaced the copy's.
+        let age = asked_at.saturating_duration_since(self.read_at);
+        let has = |(id, end): (&PartitionId, &Offset)| {
+            let own = progress
+                .get(id)
+                .filter(|it| it.matched_ago.is_some_and(|ago| ago < age));
+            own.is_some_and(|it| it.high_watermark >= *end)
+        };
+        if !(self.readings.iter()).all(|it| it.ends.iter().chain(&it.after).all(has)) {
+            return Ok(Verdict::Waiting);
+        }
+        for reading in self.readings.iter().rev() {
+            let is_compacted = |(id, end): (&PartitionId, &Offset)| {
+                progress.get(id).is_some_and(|it| it.touched > *end)
+            };
+            if reading.ends.iter().any(is_compacted) || has_commit(cx, reading).await? {
+                continue;
+            }
+            let image = cx.broker.image();
+            let bounds = changed_bounds(&image, name, |id, old| Bounds {
+                start: self
+                    .starts
+                    .get(&id)
+                    .map_or(old.start, |it| old.start.max(*it)),
+                stable: self
+                    .stables
+                    .get(&id)
+                    .map_or(old.stable, |it| old.stable.max(*it)),
+                end: reading.ends.get(&id).copied().unwrap_or(old.end),
+            });
+            let (replaces, time) = (self.version, Some(self.time));
+            let last = image.mirror_cut(name).time;
+            if !bounds.is_empty() || last.is_none_or(|it| it.0.abs_diff(self.time.0) > UNCHANGED_MS)
+            {
+                cx.change(
+                    (name, mirror),
+                    MirrorChange::Cut {
+                        replaces,
+                        time,
+                        bounds,
+                    },
+                )
+                .await?;
+            }
+            return Ok(Verdict::Committed);
+        }
+        Ok(Verdict::Useless)
+    }
+}
+
+async fn has_commit(cx: &Context, reading: &Reading) -> Result<bool, MirrorError> {
+    let mut found = false;
+    for (&id, &after) in &reading.after {
+        let before = reading.ends.get(&id).copied().unwrap_or_default();
+        let visit = |header: &_, batch: &[u8]| {
+            let has_commit = SourceState::has_commit(header, batch);
+            found |= has_commit.map_err(|it| unreadable(StateTopic::Transactions, &it))?;
+            Ok(())
+        };
+        member::scan(cx, id, before..after, visit).await?;
+        if found {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+pub(crate) fn unreadable(topic: StateTopic, error: &dyn std::error::Error) -> MirrorError {
+    MirrorError::Refused(format!(
+        "cannot read the source's {}: {error}",
+        topic.name()
+    ))
+}
+
+/// Returns the new bounds of the topics in which `next` changes any.
+pub(crate) fn changed_bounds(
+    image: &Image,
+    mirror: &str,
+    next: impl Fn(PartitionId, Bounds) -> Bounds,
+) -> Vec<(TopicId, Vec<Bounds>)> {
+    let changed = image
+        .topics_of_mirror(mirror)
+        .filter_map(|(topic_id, topic)| {
+            let ids = (0..).map(|index| PartitionId {
+                topic_id,
+                partition: PartitionIndex(index),
+            });
+            let bounds = Vec::from_iter(ids.zip(&topic.bounds).map(|(id, old)| next(id, *old)));
+            (bounds != topic.bounds).then_some((topic_id, bounds))
+        });
+    changed.collect()
+}

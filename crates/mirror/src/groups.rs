@@ -1,0 +1,237 @@
+//! Replays the copies of the source's coordinator topics up to the last cut, and has this cluster's
+//! coordinators store the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::time::Instant;
+
+use ottla_coordinator::{SourceState, StateTopic, transaction::ImportProducer};
+use ottla_metadata::Image;
+use ottla_types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
+
+use crate::{
+    context::{CALL_TIMEOUT, Context, MirrorError},
+    cut::unreadable,
+    member,
+    protocol::{Call, GroupImport, Reply, SourceOffset},
+    source::{Offsets, is_data, partitions},
+};
+
+/// Bounds the size of a call, and its duration.
+const ITEMS_PER_CALL: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct Groups {
+    state: SourceState,
+    positions: Offsets,
+    /// The copies whose groups have been imported. A new one gets those that were replayed before.
+    topics: BTreeMap<TopicId, usize>,
+    /// The groups that are in use here.
+    pub(crate) kept: BTreeSet<String>,
+}
+
+impl Groups {
+    /// Returns whether a group has moved in a mirrored topic since the last call that succeeded.
+    pub(crate) async fn sync(
+        &mut self,
+        cx: &Context,
+        mirror: &str,
+        image: &Image,
+    ) -> Result<bool, MirrorError> {
+        self.replay(cx, mirror, image).await?;
+        let topics = image
+            .topics_of_mirror(mirror)
+            .map(|(id, it)| (id, it.bounds.len()));
+        let topics = BTreeMap::from_iter(topics);
+        if topics != self.topics {
+            self.state.mark_changed();
+            self.topics = topics;
+        }
+        self.import(cx, mirror, image).await
+    }
+
+    /// Imports everything for a promotion. Returns the transactions that its leaders must commit, and
+    /// the highest producer id.
+    pub(crate) async fn finish(
+        &mut self,
+        cx: &Context,
+        (mirror, image): (&str, &Image),
+        is_final: bool,
+    ) -> Result<(Vec<(PartitionId, ProducerId)>, Option<ProducerId>), MirrorError> {
+        self.replay(cx, mirror, image).await?;
+        self.state.finish();
+        self.import(cx, mirror, image).await?;
+        let mut by_broker = BTreeMap::<BrokerId, Vec<_>>::new();
+        for (id, state) in &self.state.transactions {
+            let deadline = Instant::now() + CALL_TIMEOUT;
+            let broker = cx
+                .transactions
+                .coordinator()
+                .find_coordinator(id, deadline)
+                .await;
+            let import = ImportProducer::new(id.clone(), state, is_final);
+            by_broker
+                .entry(broker.map_err(|it| unavailable(&it))?)
+                .or_default()
+                .push(import);
+        }
+        for (broker, producers) in by_broker {
+            for part in producers.chunks(ITEMS_PER_CALL) {
+                member::call(cx, broker, import_call(mirror, image, Vec::new(), part)).await?;
+            }
+        }
+        let mut committed = Vec::new();
+        for transaction in self.state.committing() {
+            for (name, indexes) in &transaction.partitions {
+                let Some(&topic_id) = image.topic_ids.get(name) else {
+                    continue;
+                };
+                let ids = indexes.iter().map(|&partition| PartitionId {
+                    topic_id,
+                    partition,
+                });
+                committed.extend(ids.map(|id| (id, transaction.producer.id)));
+            }
+        }
+        let ids = self.state.transactions.values().map(|it| it.producer.id);
+        Ok((committed, ids.max()))
+    }
+
+    async fn replay(
+        &mut self,
+        cx: &Context,
+        mirror: &str,
+        image: &Image,
+    ) -> Result<(), MirrorError> {
+        for (id, partition) in partitions(image, mirror, |name| !is_data(name)) {
+            let Some((topic, bounds)) =
+                StateTopic::named(&partition.topic).zip(image.mirror_bounds(id))
+            else {
+                continue;
+            };
+            let (state, position) = (&mut self.state, self.positions.entry(id).or_default());
+            let offsets = bounds.start.max(*position)..bounds.end;
+            let apply = |header: &ottla_records::BatchHeader, batch: &[u8]| {
+                state
+                    .apply(topic, header, batch)
+                    .map_err(|it| unreadable(topic, &it))?;
+                *position = header.next_offset();
+                Ok(())
+            };
+            member::scan(cx, id, offsets, apply).await?;
+        }
+        Ok(())
+    }
+
+    async fn import(
+        &mut self,
+        cx: &Context,
+        mirror: &str,
+        image: &Image,
+    ) -> Result<bool, MirrorError> {
+        let changes = self.changes(mirror, image);
+        let (has_changes, mut by_broker) =
+            (!changes.is_empty(), BTreeMap::<BrokerId, Vec<_>>::new());
+        for (group_id, mut group) in changes {
+            let broker = cx
+                .groups
+                .find_coordinator(&group_id, Instant::now() + CALL_TIMEOUT)
+                .await;
+            self.kept.remove(&group_id);
+            group.group_id = group_id;
+            by_broker
+                .entry(broker.map_err(|it| unavailable(&it))?)
+                .or_default()
+                .push(group);
+        }
+        for (broker, groups) in by_broker {
+            for part in groups.chunks(ITEMS_PER_CALL) {
+                let call = import_call(mirror, image, part.to_vec(), &[]);
+                if let Reply::Imported(kept) = member::call(cx, broker, call).await? {
+                    self.kept.extend(kept);
+                }
+            }
+        }
+        self.state.changed_offsets.clear();
+        self.state.changed_shares.clear();
+        Ok(has_changes)
+    }
+
+    /// Returns the changes in mirrored partitions. No offset is beyond the cut.
+    fn changes(&self, mirror: &str, image: &Image) -> BTreeMap<String, GroupImport> {
+        let topics = image
+            .topics_of_mirror(mirror)
+            .filter(|it| is_data(&it.1.source_name));
+        let (mut by_name, mut by_source_id) = (BTreeMap::new(), BTreeMap::new());
+        for (topic_id, topic) in topics {
+            by_name.insert(&topic.source_name, (topic_id, topic.source_id));
+            by_source_id.insert(topic.source_id, topic_id);
+        }
+        let end_of = |topic_id, partition| {
+            Some(
+                image
+                    .mirror_bounds(PartitionId {
+                        topic_id,
+                        partition,
+                    })?
+                    .end,
+            )
+        };
+        let mut groups = BTreeMap::<String, GroupImport>::new();
+        for key @ (group_id, name, partition) in &self.state.changed_offsets {
+            let Some(&(topic_id, source_id)) = by_name.get(name) else {
+                continue;
+            };
+            let Some(end) = end_of(topic_id, *partition).map(Offset::get) else {
+                continue;
+            };
+            // The offset may be of an earlier topic with this name.
+            let value = (self.state.offset(key))
+                .filter(|it| it.topic_id.is_none() || it.topic_id == source_id);
+            let offset = value.map(|it| SourceOffset {
+                offset: it.offset.min(end),
+                leader_epoch: it.leader_epoch.filter(|_| it.offset <= end),
+                metadata: it.metadata.clone(),
+                committed_at: it.commit_timestamp,
+            });
+            groups.entry(group_id.clone()).or_default().offsets.push((
+                name.clone(),
+                *partition,
+                offset,
+            ));
+        }
+        for key @ (group_id, id) in &self.state.changed_shares {
+            let Some(&topic_id) = by_source_id.get(&Some(id.topic_id)) else {
+                continue;
+            };
+            let Some(end) = end_of(topic_id, id.partition) else {
+                continue;
+            };
+            let share = self.state.shares.get(key).map(|it| it.up_to(end));
+            groups
+                .entry(group_id.clone())
+                .or_default()
+                .shares
+                .push((PartitionId { topic_id, ..*id }, share));
+        }
+        groups
+    }
+}
+
+fn import_call(
+    mirror: &str,
+    image: &Image,
+    groups: Vec<GroupImport>,
+    producers: &[ImportProducer],
+) -> Call {
+    Call::Import {
+        mirror: mirror.to_owned(),
+        version: image.mirror_cut(mirror).version,
+        groups,
+        producers: producers.to_vec(),
+    }
+}
+
+fn unavailable(error: &dyn std::error::Error) -> MirrorError {
+    MirrorError::Interrupted(error.to_string())
+}

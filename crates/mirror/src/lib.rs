@@ -1,0 +1,32 @@
+//! Copies another cluster through the client protocol, and promotes the copy (ADR 50).
+//!
+//! Every broker pulls the partitions that it leads (`pull.rs`). One broker also runs each mirror's
+//! rounds (`runner.rs`): it follows the source's topics and settings, commits consistent cuts, imports
+//! the groups as of those, and carries out a promotion.
+//!
+//! # Invariants
+//! * The source is only read, unless a promotion is asked to block its writers.
+//! * Log starts and group offsets follow the source only as far as the last cut, to which a forced
+//!   promotion returns (P-65).
+//!
+//! Start with [`Mirrors`].
+
+mod context;
+mod cut;
+mod groups;
+mod member;
+mod promotion;
+mod protocol;
+mod pull;
+mod runner;
+mod service;
+mod settings;
+mod source;
+mod survey;
+mod topics;
+mod users;
+
+pub use context::MirrorError;
+pub use protocol::{MirrorStatus, TopicLag};
+pub use service::Mirrors;
+pub use survey::{Survey, SurveyedTopic, survey};

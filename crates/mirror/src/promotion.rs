@@ -1,0 +1,227 @@
+//! The steps of a promotion that concern the source and the last cut.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use ottla_client::{AdminError, IsolationLevel, TopicPartition};
+use ottla_metadata::{Bounds, Image, Mirror, MirrorChange, PromotionMode};
+use ottla_records::{BatchHeader, batches};
+use ottla_types::{PartitionId, PartitionIndex};
+use tracing::info;
+
+use crate::{
+    context::{Context, MirrorError},
+    cut::changed_bounds,
+    groups::Groups,
+    member,
+    settings::write_block,
+    source::{Mark, Partitions, Source, is_data, partitions},
+};
+
+const COMPARISONS_AT_A_TIME: usize = 16;
+const ACLS_PER_REQUEST: usize = 1_000;
+
+/// Creates or deletes the ACLs on the source that deny all writes to the mirrored topics.
+pub(crate) async fn set_blocked(
+    source: &Source,
+    (name, image): (&str, &Image),
+    blocks: bool,
+) -> Result<(), MirrorError> {
+    let topics = image
+        .topics_of_mirror(name)
+        .map(|it| it.1.source_name.as_str());
+    let acls = Vec::from_iter(topics.filter(|it| is_data(it)).map(write_block));
+    let action = if blocks {
+        "block the writers"
+    } else {
+        "unblock the writers"
+    };
+    for part in acls.chunks(ACLS_PER_REQUEST) {
+        let change = async {
+            match blocks {
+                true => source
+                    .admin
+                    .create_acls(part)
+                    .await?
+                    .into_iter()
+                    .try_for_each(|it| it)?,
+                false => source
+                    .admin
+                    .delete_acls(part)
+                    .await?
+                    .into_iter()
+                    .try_for_each(|it| it.map(drop))?,
+            }
+            Ok::<_, AdminError>(())
+        };
+        match change.await {
+            // Without an authorizer, none was created.
+            Err(AdminError::Rejected(it))
+                if !blocks && it.code == ottla_client::ErrorCode::SecurityDisabled => {}
+            result => result.map_err(|it| MirrorError::of_source(action, &it))?,
+        }
+    }
+    Ok(())
+}
+
+/// Compares the last batch of each partition with the source's. All others were checked when they were
+/// appended: by their CRC, and by the leader epoch of their predecessor.
+pub(crate) async fn verify(
+    cx: &Context,
+    source: &Source,
+    image: &Image,
+    all: &Partitions,
+) -> Result<(), MirrorError> {
+    let comparisons = all.iter().filter_map(|(id, partition)| {
+        let bounds = image.mirror_bounds(*id).filter(|it| it.start < it.end)?;
+        Some(compare(cx, source, (*id, partition), bounds))
+    });
+    stream::iter(Vec::from_iter(comparisons))
+        .buffer_unordered(COMPARISONS_AT_A_TIME)
+        .try_collect()
+        .await
+}
+
+async fn compare(
+    cx: &Context,
+    source: &Source,
+    (id, partition): (PartitionId, &TopicPartition),
+    bounds: Bounds,
+) -> Result<(), MirrorError> {
+    let (last, mut own) = (bounds.end.plus(-1), None);
+    let keep = |header: &BatchHeader, _: &[u8]| {
+        own = Some(*header);
+        Ok(())
+    };
+    member::scan(cx, id, last..bounds.end, keep).await?;
+    let theirs = source
+        .admin
+        .fetch_batches(partition, last.get(), 1, IsolationLevel::ReadUncommitted)
+        .await;
+    let theirs = theirs.map_err(|it| MirrorError::of_source(&format!("read {partition}"), &it))?;
+    let theirs = batches(&theirs.bytes)
+        .map_while(Result::ok)
+        .next()
+        .map(|it| it.0);
+    // Tiering may have moved the batch, and compaction on either side rewrites it.
+    let Some((own, theirs)) = own.zip(theirs) else {
+        return Ok(());
+    };
+    let identity = |it: &BatchHeader| {
+        (
+            it.base_offset,
+            it.next_offset(),
+            it.partition_leader_epoch,
+            it.producer_id,
+        )
+    };
+    let is_rewritten = (own.attributes, own.record_count)
+        != (theirs.attributes, theirs.record_count)
+        || own.attributes.has_delete_horizon()
+        || own.record_count <= own.last_offset_delta;
+    match identity(&own) == identity(&theirs) && (own.crc == theirs.crc || is_rewritten) {
+        true => Ok(()),
+        false => Err(MirrorError::Refused(format!(
+            "the batch at offset {last} of {partition} differs from the source's: delete the topic here to copy it again"
+        ))),
+    }
+}
+
+/// Imports the source's groups and transactional ids as of the last cut, and makes the topics writable.
+pub(crate) async fn promote(
+    cx: &Context,
+    (name, mirror): (&str, &Mirror),
+    mode: PromotionMode,
+    groups: &mut Groups,
+) -> Result<(), MirrorError> {
+    if cx.broker.image().mirror_cut(name).time.is_none() {
+        if mode != PromotionMode::Incomplete {
+            return Err(MirrorError::Refused(
+                "the mirror has no consistent cut".to_owned(),
+            ));
+        }
+        cut_at_ends(cx, (name, mirror)).await?;
+    }
+    let image = cx.broker.image();
+    let is_final = matches!(mode, PromotionMode::Planned | PromotionMode::BlockWriters);
+    let (committed, producer_id) = groups.finish(cx, (name, &image), is_final).await?;
+    let (state, version) = (mirror.state, image.mirror_cut(name).version);
+    cx.change(
+        (name, mirror),
+        MirrorChange::Promote {
+            state,
+            version,
+            committed,
+            producer_id,
+        },
+    )
+    .await?;
+    info!(mirror = name, ?mode, "promoted a mirror");
+    Ok(())
+}
+
+async fn cut_at_ends(cx: &Context, (name, mirror): (&str, &Mirror)) -> Result<(), MirrorError> {
+    let (image, progress) = (cx.broker.image(), member::progress(cx, name).await);
+    if partitions(&image, name, |_| true)
+        .keys()
+        .any(|id| !progress.contains_key(id))
+    {
+        return Err(MirrorError::Interrupted(
+            "a partition has no leader".to_owned(),
+        ));
+    }
+    let bounds = changed_bounds(&image, name, |id, old| {
+        let end = progress.get(&id).map_or(old.end, |it| it.high_watermark);
+        Bounds {
+            end: end.max(old.start),
+            ..old
+        }
+    });
+    let (replaces, time) = (image.mirror_cut(name).version, None);
+    cx.change(
+        (name, mirror),
+        MirrorChange::Cut {
+            replaces,
+            time,
+            bounds,
+        },
+    )
+    .await
+    .map(drop)
+}
+
+/// Returns a problem for each promoted topic that has more records on the source.
+pub(crate) async fn stray_writes(
+    source: &Source,
+    image: &Image,
+    mirror: &Mirror,
+) -> Result<Vec<String>, MirrorError> {
+    let (listing, mut all) = (source.list(&[]).await?, Partitions::new());
+    for topic in mirror.promoted.iter().filter_map(|id| image.topics.get(id)) {
+        let theirs = listing
+            .topics
+            .get(&topic.name)
+            .into_iter()
+            .flat_map(|it| it.partitions.keys());
+        for &index in theirs {
+            let id = PartitionId {
+                topic_id: topic.topic_id,
+                partition: PartitionIndex(index),
+            };
+            all.insert(id, TopicPartition::new(topic.name.as_str(), index));
+        }
+    }
+    let mut surplus = BTreeMap::<_, i64>::new();
+    for (id, end) in source.offsets(&all, Mark::End).await? {
+        let copied = image
+            .partition(id)
+            .and_then(|it| Some(it.promotion.as_ref()?.bounds.end));
+        *surplus.entry(id.topic_id).or_default() += end.since(copied.unwrap_or_default()).max(0);
+    }
+    let problems = surplus.into_iter().filter(|it| it.1 > 0).filter_map(|(id, count)| {
+        let topic = image.topic_name(id)?;
+        Some(format!("the source has {count} records in {topic} that were not copied before the promotion"))
+    });
+    Ok(problems.collect())
+}

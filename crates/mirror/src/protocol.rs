@@ -1,0 +1,109 @@
+//! The calls between the broker that runs a mirror and the others, in the encoding of ADR 2.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use ottla_coordinator::transaction::ImportProducer;
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, WallClockMs};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Call {
+    /// Asks for the [`Progress`] of the partitions of this mirror that the broker leads.
+    Progress(String),
+    /// Asks a leader for some of the committed batches in a range.
+    Read(PartitionId, Offset, Offset),
+    /// Has a coordinator store state as of the cut with this version, unless there is a later one.
+    Import {
+        mirror: String,
+        version: u64,
+        groups: Vec<GroupImport>,
+        producers: Vec<ImportProducer>,
+    },
+    Status,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    Progress(Vec<Progress>),
+    /// Empty if the log has no batch in the range.
+    Batches(Bytes),
+    /// The groups that are in use here, and so keep their own offsets.
+    Imported(Vec<String>),
+    Status(Vec<(String, MirrorStatus)>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) id: PartitionId,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_end_offset: Offset,
+    /// Compaction may have removed records in favor of others below this offset.
+    pub(crate) touched: Offset,
+    /// The time since a fetch showed that the source's log continues the copy, if the last one did.
+    pub(crate) matched_ago: Option<Duration>,
+    pub(crate) fault: Option<Fault>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Fault {
+    /// The source's log begins after the copy's end, or ends before it.
+    OutOfRange,
+    /// The copy cannot be continued, for this reason.
+    Broken(String),
+    Failing(String),
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct GroupImport {
+    pub(crate) group_id: String,
+    /// `None` deletes an offset.
+    pub(crate) offsets: Vec<(String, PartitionIndex, Option<SourceOffset>)>,
+    /// A start offset and the encoded state after it. `None` deletes them.
+    pub(crate) shares: Vec<(PartitionId, Option<(Offset, Bytes)>)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SourceOffset {
+    pub(crate) offset: i64,
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
+    pub(crate) metadata: String,
+    pub(crate) committed_at: WallClockMs,
+}
+
+/// What the last round of a mirror has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorStatus {
+    pub topics: Vec<TopicLag>,
+    /// When the source was in the state that a forced promotion would return to.
+    pub cut_time: Option<WallClockMs>,
+    /// What holds up a promotion.
+    pub waiting_for: Option<String>,
+    /// What needs an operator.
+    pub problems: Vec<String>,
+    /// What is not copied, or works otherwise here.
+    pub notices: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicLag {
+    pub name: String,
+    pub partitions: usize,
+    /// The offsets that the source has, and that are not committed here; `None` if that is unknown.
+    pub records: Option<u64>,
+}
+
+impl MirrorStatus {
+    /// Returns the age of the last cut: what a forced promotion would lose if the source failed `now`.
+    pub fn lag_ms(&self, now: WallClockMs) -> Option<u64> {
+        Some(now.0.saturating_sub(self.cut_time?.0).max(0).unsigned_abs())
+    }
+
+    /// Returns the sum of the topics' lags, if all are known.
+    pub fn lag_records(&self) -> Option<u64> {
+        let sum: Option<u64> = self.topics.iter().map(|it| it.records).sum();
+        sum.filter(|_| !self.topics.is_empty() || self.problems.is_empty())
+    }
+}

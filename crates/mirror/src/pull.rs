@@ -1,0 +1,399 @@
+//! Fetches the mirrored partitions that this broker leads, with one request per source broker.
+//!
+//! # Invariant
+//! Each fetch names the epoch of the copy's last batch, so a source that has diverged gives no records.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use tokio::time::{Instant, timeout};
+
+use ottla_broker::{Download, Pulled};
+use ottla_client::{ErrorCode, FetchLimits, FetchedLog, LogPosition, Metadata};
+use ottla_metadata::{Image, MirrorOptions};
+use ottla_records::{BatchError, batches};
+use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
+
+use crate::{
+    context::{Context, MirrorError},
+    protocol::Fault,
+    source::{Source, partitions},
+};
+
+const FETCH_BYTES: u64 = 32 << 20;
+const PARTITION_BYTES: u64 = 4 << 20;
+/// A partition is not fetched while this many of its appends wait for the followers.
+const UNCOMMITTED_MAX: usize = 4;
+const WAIT: Duration = Duration::from_millis(250);
+/// The wait while a partition is left out, which may be ready soon.
+const SHORT_WAIT: Duration = Duration::from_millis(5);
+const RETRY: Duration = Duration::from_millis(200);
+const BROKEN_RETRY: Duration = Duration::from_secs(2);
+
+/// The state of a partition that is not being fetched.
+struct Cursor {
+    leader_epoch: LeaderEpoch,
+    position: LogPosition,
+    /// The ends of the latest appends.
+    appended: VecDeque<Offset>,
+}
+
+struct Puller<'a> {
+    cx: &'a Context,
+    name: &'a str,
+    source: &'a Source,
+    leaders: Arc<Metadata>,
+    /// Whether the source's leaders have to be looked up, and the earliest time for it.
+    is_lost: bool,
+    look_up_at: Instant,
+    idle: BTreeMap<PartitionId, Cursor>,
+    in_flight: BTreeMap<BrokerId, Vec<PartitionId>>,
+    retry_at: BTreeMap<PartitionId, Instant>,
+    adopt_at: Instant,
+    /// This broker's part of the throttle, in bytes per second, and when it allows the next fetch.
+    rate: Option<u64>,
+    unthrottled_at: Instant,
+    turn: usize,
+}
+
+/// The partitions that can go on, and the bytes that were fetched.
+type Fetched = (BrokerId, Vec<(PartitionId, Cursor)>, usize);
+
+/// Runs until it is dropped.
+pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
+    let source = loop {
+        match Source::open(options) {
+            Ok(source) => break source,
+            // A key store may be missing on this broker only.
+            Err(error) => {
+                let led = partitions(&cx.broker.image(), name, |_| true).into_keys();
+                led.for_each(|id| set_fault(cx, id, Some(Fault::Failing(error.to_string()))));
+            }
+        }
+        tokio::time::sleep(BROKEN_RETRY).await;
+    };
+    let now = Instant::now();
+    let mut puller = Puller {
+        cx,
+        name,
+        source: &source,
+        leaders: Arc::default(),
+        is_lost: true,
+        look_up_at: now,
+        idle: BTreeMap::new(),
+        in_flight: BTreeMap::new(),
+        retry_at: BTreeMap::new(),
+        adopt_at: now,
+        rate: None,
+        unthrottled_at: now,
+        turn: 0,
+    };
+    let (mut fetches, mut lookups) = (FuturesUnordered::new(), FuturesUnordered::new());
+    loop {
+        puller.adopt();
+        if lookups.is_empty() {
+            lookups.extend(puller.look_up());
+        }
+        let (ready, is_holding) = puller.take_ready();
+        let limits = puller.limits(is_holding);
+        fetches.extend(ready.into_iter().map(|it| fetch(cx, &source, it, limits)));
+        let next = async {
+            tokio::select! {
+                Some(fetched) = fetches.next() => puller.on_fetched(fetched),
+                Some(leaders) = lookups.next() => puller.on_leaders(leaders),
+                else => std::future::pending().await,
+            }
+        };
+        let _ = timeout(if is_holding { SHORT_WAIT } else { RETRY }, next).await;
+    }
+}
+
+impl<'a> Puller<'a> {
+    /// Takes up the partitions that this broker has begun to lead, or whose last fetch has failed.
+    fn adopt(&mut self) {
+        let (now, broker) = (Instant::now(), &self.cx.broker);
+        if now < self.adopt_at {
+            return;
+        }
+        let image = broker.image();
+        self.adopt_at = now + RETRY;
+        self.retry_at.retain(|_, at| now < *at);
+        let is_current = |id: &PartitionId, epoch| {
+            image
+                .partition(*id)
+                .is_some_and(|it| it.leader_epoch == epoch)
+        };
+        self.idle.retain(|id, it| is_current(id, it.leader_epoch));
+        let busy = BTreeSet::from_iter(self.in_flight.values().flatten().copied());
+        let all = partitions(&image, self.name, |_| true);
+        let leaders = all.keys().filter_map(|id| image.partition(*id)?.leader);
+        let sharers = BTreeSet::from_iter(leaders).len().max(1) as u64;
+        self.rate = self.source.options.throttle.map(|it| (it / sharers).max(1));
+        for (id, partition) in all {
+            let is_known = self.idle.contains_key(&id) || busy.contains(&id);
+            if is_known || self.retry_at.contains_key(&id) {
+                continue;
+            }
+            let Some((log, topic)) = broker.led_log(id).zip(image.mirrored.get(&id.topic_id))
+            else {
+                continue;
+            };
+            let position = LogPosition {
+                partition,
+                topic_id: topic.source_id,
+                offset: log.log_end_offset.get(),
+                last_epoch: log.last_epoch.map(LeaderEpoch::get),
+            };
+            let cursor = Cursor {
+                leader_epoch: log.leader_epoch,
+                position,
+                appended: VecDeque::new(),
+            };
+            self.idle.insert(id, cursor);
+        }
+    }
+
+    fn look_up(
+        &mut self,
+    ) -> Option<impl Future<Output = Result<Arc<Metadata>, MirrorError>> + use<'a>> {
+        let now = Instant::now();
+        if !self.is_lost || now < self.look_up_at {
+            return None;
+        }
+        (self.is_lost, self.look_up_at) = (false, now + RETRY);
+        let (image, source) = (self.cx.broker.image(), self.source);
+        let topics = image.topics_of_mirror(self.name);
+        let topics = Vec::from_iter(topics.map(|it| Arc::from(it.1.source_name.as_str())));
+        Some(async move {
+            let leaders = source.admin.refresh_leaders(topics).await;
+            let leaders = leaders.map_err(|it| MirrorError::of_source("find the leaders", &it))?;
+            source.check_identity(&leaders).map(|()| leaders)
+        })
+    }
+
+    fn on_leaders(&mut self, leaders: Result<Arc<Metadata>, MirrorError>) {
+        match leaders {
+            Ok(leaders) => self.leaders = leaders,
+            Err(error) => {
+                (self.leaders, self.is_lost) = (Arc::default(), true);
+                let fault = Fault::Failing(error.to_string());
+                (self.idle.keys()).for_each(|id| set_fault(self.cx, *id, Some(fault.clone())));
+            }
+        }
+    }
+
+    /// Returns a fetch for each source broker that has none, and whether a partition was held back.
+    fn take_ready(&mut self) -> (BTreeMap<BrokerId, Vec<(PartitionId, Cursor)>>, bool) {
+        let (mut ready, mut is_holding) = (BTreeMap::<_, Vec<_>>::new(), false);
+        if Instant::now() < self.unthrottled_at {
+            return (ready, true);
+        }
+        for (id, mut cursor) in std::mem::take(&mut self.idle) {
+            if cursor.appended.len() >= UNCOMMITTED_MAX {
+                let status = self.cx.broker.replica_status(id);
+                let committed = status.map_or(Offset::MAX, |it| it.high_watermark);
+                cursor.appended.retain(|end| *end > committed);
+            }
+            let leader = self.leaders.leader(&cursor.position.partition);
+            let is_held = cursor.appended.len() >= UNCOMMITTED_MAX;
+            self.is_lost |= leader.is_none();
+            is_holding |= is_held;
+            match leader.filter(|it| !is_held && !self.in_flight.contains_key(it)) {
+                Some(leader) => ready.entry(leader).or_default().push((id, cursor)),
+                None => drop(self.idle.insert(id, cursor)),
+            }
+        }
+        self.turn = self.turn.wrapping_add(1);
+        for (leader, cursors) in &mut ready {
+            // The first partitions can fill a response, so all get to be first.
+            let first = self.turn.wrapping_mul(0x9e37_79b9) % cursors.len();
+            cursors.rotate_left(first);
+            self.in_flight
+                .insert(*leader, cursors.iter().map(|it| it.0).collect());
+        }
+        (ready, is_holding)
+    }
+
+    fn limits(&self, is_holding: bool) -> FetchLimits {
+        let bytes = self
+            .rate
+            .map_or(FETCH_BYTES, |it| (it / 8).clamp(1, FETCH_BYTES));
+        FetchLimits {
+            bytes: bytes.try_into().unwrap_or(i32::MAX),
+            partition_bytes: bytes.min(PARTITION_BYTES).try_into().unwrap_or(i32::MAX),
+            wait: if is_holding { SHORT_WAIT } else { WAIT },
+        }
+    }
+
+    fn on_fetched(&mut self, (leader, cursors, bytes): Fetched) {
+        let now = Instant::now();
+        self.idle.extend(cursors);
+        for id in self.in_flight.remove(&leader).unwrap_or_default() {
+            if !self.idle.contains_key(&id) {
+                let is_broken = matches!(
+                    self.cx.fetches.lock().get(&id),
+                    Some((_, Some(Fault::Broken(_))))
+                );
+                self.retry_at
+                    .insert(id, now + if is_broken { BROKEN_RETRY } else { SHORT_WAIT });
+                self.is_lost = true;
+            }
+        }
+        if let Some(rate) = self.rate {
+            let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
+            self.unthrottled_at = self.unthrottled_at.max(now) + cost;
+        }
+    }
+}
+
+async fn fetch(
+    cx: &Context,
+    source: &Source,
+    (leader, cursors): (BrokerId, Vec<(PartitionId, Cursor)>),
+    limits: FetchLimits,
+) -> Fetched {
+    let positions = Vec::from_iter(cursors.iter().map(|it| it.1.position.clone()));
+    let results = match source.admin.fetch_logs(leader, &positions, limits).await {
+        Ok(results) => results,
+        Err(error) => {
+            let fault = Fault::Failing(MirrorError::of_source("fetch", &error).to_string());
+            cursors
+                .iter()
+                .for_each(|it| set_fault(cx, it.0, Some(fault.clone())));
+            return (leader, Vec::new(), 0);
+        }
+    };
+    let bytes = results.iter().flatten().map(|it| it.batches.len()).sum();
+    let appends = cursors
+        .into_iter()
+        .zip(results)
+        .map(async |((id, mut cursor), result)| {
+            let appended = match result {
+                Ok(log) => append(cx, id, &mut cursor, log).await,
+                Err(ErrorCode::ThrottlingQuotaExceeded) => return Some((id, cursor)),
+                Err(ErrorCode::OffsetOutOfRange) => Err(Fault::OutOfRange),
+                Err(code) => Err(Fault::Failing(format!(
+                    "cannot fetch from the source: {code}"
+                ))),
+            };
+            let goes_on = appended == Ok(true);
+            set_fault(cx, id, appended.err());
+            goes_on.then_some((id, cursor))
+        });
+    (
+        leader,
+        join_all(appends).await.into_iter().flatten().collect(),
+        bytes,
+    )
+}
+
+/// Returns whether the cursor is still at the end of the local log.
+async fn append(
+    cx: &Context,
+    id: PartitionId,
+    cursor: &mut Cursor,
+    log: FetchedLog,
+) -> Result<bool, Fault> {
+    if let Some(offset) = log.diverges_at {
+        return Err(Fault::Broken(format!(
+            "the source has diverged from the copy at offset {offset} or before"
+        )));
+    }
+    let from = Offset::saturating(cursor.position.offset);
+    let (mut pulled, mut next, mut bytes, mut last_epoch) = (empty(cursor, from), from, 0, None);
+    for batch in batches(&log.batches) {
+        let header = match batch {
+            Ok((header, _)) => header,
+            Err(BatchError::Short { .. }) => break,
+            Err(error) => {
+                return Err(Fault::Broken(format!(
+                    "offset {next} cannot be copied: {error}"
+                )));
+            }
+        };
+        if header.leader_epoch() >= Some(cursor.leader_epoch) {
+            return Err(Fault::Failing(
+                "the source has reached this leader epoch".to_owned(),
+            ));
+        }
+        if header.first_offset() > next || header.record_count <= header.last_offset_delta {
+            pulled.touched = Offset::saturating(log.high_watermark).max(header.next_offset());
+        }
+        (next, last_epoch) = (header.next_offset(), header.leader_epoch().or(last_epoch));
+        bytes += header.size_bytes();
+        pulled.batch_count += 1;
+        pulled.records += u64::from(header.record_count.unsigned_abs());
+    }
+    if bytes == 0 {
+        return Ok(true);
+    }
+    if pulled.touched > from && cursor.position.last_epoch.is_some() {
+        check_tombstones(cx, &cx.broker.image(), id)?;
+    }
+    pulled.batches = log.batches.slice(..bytes);
+    let end = cx
+        .broker
+        .download(id, Download::Pulled(Box::new(pulled)))
+        .await;
+    let end = end.map_err(|reason| Fault::Failing(format!("cannot append: {reason}")))?;
+    cursor.position.offset = next.get();
+    cursor.position.last_epoch = last_epoch
+        .map(LeaderEpoch::get)
+        .or(cursor.position.last_epoch);
+    cursor.appended.push_back(next);
+    Ok(end == next)
+}
+
+fn empty(cursor: &Cursor, from: Offset) -> Pulled {
+    Pulled {
+        leader_epoch: cursor.leader_epoch,
+        from,
+        batches: Default::default(),
+        batch_count: 0,
+        records: 0,
+        touched: Offset::ZERO,
+    }
+}
+
+/// Fails if the source may have removed a tombstone or marker that the copy has not seen.
+fn check_tombstones(cx: &Context, image: &Image, id: PartitionId) -> Result<(), Fault> {
+    let (Some(topic), Some(name)) = (
+        image.mirrored.get(&id.topic_id),
+        image.topic_name(id.topic_id),
+    ) else {
+        return Ok(());
+    };
+    let is_in_cut = image.mirror_bounds(id).is_some_and(|it| it.start < it.end);
+    let Some(caught_up) = image
+        .mirror_cut(&topic.mirror)
+        .copied_at
+        .filter(|_| is_in_cut)
+    else {
+        return Ok(());
+    };
+    let kept_ms = cx
+        .broker
+        .topic_settings(image, name)
+        .config
+        .delete_retention_ms;
+    match cx.broker.time().timestamp.0 > caught_up.0.saturating_add_unsigned(kept_ms) {
+        true => Err(Fault::Broken(
+            "the copy is behind by more than delete.retention.ms, and may have missed deletions"
+                .to_owned(),
+        )),
+        false => Ok(()),
+    }
+}
+
+fn set_fault(cx: &Context, id: PartitionId, fault: Option<Fault>) {
+    let mut fetches = cx.fetches.lock();
+    let failing = fetches
+        .get(&id)
+        .filter(|it| it.1.is_some() && fault.is_some());
+    let since = failing.map_or_else(Instant::now, |it| it.0);
+    fetches.insert(id, (since, fault));
+}

@@ -1,0 +1,452 @@
+//! The rounds of one mirror, which the first broker runs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep_until};
+use tracing::{info, warn};
+
+use ottla_metadata::{
+    Image, Mirror, MirrorChange, MirrorState, PromotionMode, Setting, SettingValue, Settings,
+};
+use ottla_types::{PartitionId, WallClockMs};
+
+use crate::{
+    context::{Context, MirrorError},
+    cut::{Candidate, Verdict},
+    groups::Groups,
+    member, promotion,
+    protocol::{MirrorStatus, Progress, TopicLag},
+    settings::{self, Target},
+    source::{Listing, Mark, Offsets, Partitions, Source, is_data, partitions},
+    topics,
+    users::{self, Users},
+};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const PROMOTING_INTERVAL: Duration = Duration::from_millis(400);
+/// How long nothing must have changed on the source before a planned promotion.
+const QUIET: Duration = Duration::from_secs(5);
+/// How long a failure that may pass is not reported.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The least time between two readings of the settings, and the least multiple of their duration.
+const SETTINGS_INTERVAL: (Duration, u32) = (Duration::from_secs(5), 50);
+const USERS_INTERVAL: Duration = Duration::from_secs(300);
+/// Of the problems, and of the notices.
+const LINES_MAX: usize = 100;
+
+/// What outlasts a change of the mirror's state or options.
+#[derive(Default)]
+pub(crate) struct Memory {
+    groups: Groups,
+    /// The topics in which the source has deleted records before they were copied.
+    overtaken: BTreeSet<String>,
+    /// The version of the last cut, and the last time at which the source was seen in its state.
+    confirmed: Option<(u64, WallClockMs)>,
+}
+
+struct Runner<'a> {
+    cx: &'a Context,
+    name: &'a str,
+    mirror: &'a Mirror,
+    memory: &'a mut Memory,
+    candidate: Option<(Instant, Candidate)>,
+    /// When the readings of the last cut began, and when the source last moved.
+    cut_at: Option<Instant>,
+    moved_at: Instant,
+    /// The number of topics whose writers are blocked.
+    blocked: usize,
+    failing_since: Option<Instant>,
+    settings: Synced,
+}
+
+/// The outcome of the last reading of the source's settings.
+#[derive(Default)]
+struct Synced {
+    due: Option<Instant>,
+    sent: Option<Settings>,
+    notices: Vec<String>,
+    error: Option<MirrorError>,
+    users: Option<(Instant, BTreeSet<String>, Users)>,
+}
+
+/// Runs until it is dropped, which must happen when `mirror` gets another state or other options.
+pub(crate) async fn run(cx: &Context, (name, mirror): (&str, &Mirror), memory: &mut Memory) {
+    let mut runner = Runner {
+        cx,
+        name,
+        mirror,
+        memory,
+        candidate: None,
+        cut_at: None,
+        moved_at: Instant::now(),
+        blocked: 0,
+        failing_since: None,
+        settings: Synced::default(),
+    };
+    let mut source = Source::open(&mirror.options);
+    loop {
+        let (began, mut status) = (Instant::now(), MirrorStatus::default());
+        let result = runner.round(source.as_ref(), &mut status).await;
+        runner.publish(status, result);
+        source = source.or_else(|_| Source::open(&mirror.options));
+        sleep_until(
+            began
+                + match mirror.state {
+                    MirrorState::Promoting(_) => PROMOTING_INTERVAL,
+                    _ => INTERVAL,
+                },
+        )
+        .await;
+    }
+}
+
+impl Runner<'_> {
+    async fn round(
+        &mut self,
+        source: Result<&Source, &MirrorError>,
+        status: &mut MirrorStatus,
+    ) -> Result<(), MirrorError> {
+        let (cx, own) = (self.cx, (self.name, self.mirror));
+        let mode = match self.mirror.state {
+            MirrorState::Promoting(mode @ (PromotionMode::Forced | PromotionMode::Incomplete)) => {
+                return self.promote(mode).await;
+            }
+            MirrorState::Promoting(mode) => Some(mode),
+            MirrorState::Copying | MirrorState::Paused => None,
+            MirrorState::Promoted => {
+                // The source may be gone for good.
+                let Ok(source) = source else { return Ok(()) };
+                match promotion::stray_writes(source, &cx.broker.image(), self.mirror).await {
+                    Ok(problems) => status.problems = problems,
+                    Err(error) => status
+                        .notices
+                        .push(format!("stray writes are not detected: {error}")),
+                }
+                return Ok(());
+            }
+        };
+        let source = source.map_err(Clone::clone)?;
+        let has_blocked = cx
+            .broker
+            .image()
+            .mirrors
+            .get(self.name)
+            .is_some_and(|it| it.has_blocked_writers);
+        if has_blocked && mode != Some(PromotionMode::BlockWriters) {
+            promotion::set_blocked(source, (self.name, &cx.broker.image()), false).await?;
+            cx.change(own, MirrorChange::WritersUnblocked).await?;
+        }
+        let image = cx.broker.image();
+        let expected = Vec::from_iter(
+            image
+                .topics_of_mirror(self.name)
+                .map(|it| it.1.source_name.as_str()),
+        );
+        let listing = source.list(&expected).await?;
+        let is_pulling = self.mirror.state.is_pulling();
+        let may_cut = is_pulling && topics::follow(cx, own, (source, &listing), status).await?;
+        let image = cx.broker.image();
+        let all = present(&image, self.name, &listing);
+        let ends = source.offsets(&all, Mark::End).await?;
+        let asked_at = Instant::now();
+        let progress = member::progress(cx, self.name).await;
+        status.topics = lags(&image, self.name, &ends, &progress);
+        if !is_pulling {
+            return Ok(());
+        }
+        let reports = (&mut *status, &mut self.memory.overtaken);
+        topics::advance(cx, own, (source, &listing, &all), &progress, reports).await?;
+        self.sync_settings(source, &listing).await;
+        if may_cut {
+            self.cut(
+                source,
+                (image.mirror_cut(self.name).version, &all),
+                (asked_at, &progress),
+            )
+            .await?;
+        }
+        let image = cx.broker.image();
+        let has_moved = self.memory.groups.sync(cx, self.name, &image).await;
+        let open = obstacle(&image, &all, &ends);
+        if has_moved != Ok(false) || open.is_some() || !may_cut {
+            self.moved_at = Instant::now();
+        }
+        has_moved?;
+        let Some(mode) = mode else { return Ok(()) };
+        let count = image.topics_of_mirror(self.name).count();
+        if mode == PromotionMode::BlockWriters && self.blocked != count {
+            promotion::set_blocked(source, (self.name, &image), true).await?;
+            (self.blocked, self.moved_at) = (count, Instant::now());
+        }
+        let is_quiet = self.cut_at.is_some_and(|at| at >= self.moved_at + QUIET);
+        status.waiting_for = open
+            .or((!status.problems.is_empty()).then(|| "the problems to be solved".to_owned()))
+            .or((!is_quiet).then(|| {
+                format!(
+                    "{} s in which no group commits on the source",
+                    QUIET.as_secs()
+                )
+            }));
+        if status.waiting_for.is_some() {
+            return Ok(());
+        }
+        (self.settings.due, self.settings.users) = (None, None);
+        self.sync_settings(source, &listing).await;
+        self.settings.error.clone().map_or(Ok(()), Err)?;
+        promotion::verify(cx, source, &image, &all).await?;
+        self.promote(mode).await
+    }
+
+    async fn promote(&mut self, mode: PromotionMode) -> Result<(), MirrorError> {
+        promotion::promote(
+            self.cx,
+            (self.name, self.mirror),
+            mode,
+            &mut self.memory.groups,
+        )
+        .await
+    }
+
+    /// Commits the candidate if the copy has reached it, and reads the next one.
+    async fn cut(
+        &mut self,
+        source: &Source,
+        (version, all): (u64, &Partitions),
+        progress: (Instant, &BTreeMap<PartitionId, Progress>),
+    ) -> Result<(), MirrorError> {
+        let mut next = version;
+        if let Some((at, candidate)) = self.candidate.take().filter(|it| it.1.fits(version, all)) {
+            match candidate
+                .commit(self.cx, (self.name, self.mirror), progress)
+                .await?
+            {
+                Verdict::Waiting => {
+                    self.candidate = Some((at, candidate));
+                    return Ok(());
+                }
+                Verdict::Useless => {}
+                Verdict::Committed => {
+                    // A version beyond the next is of other topics, and refuses the next candidate.
+                    next = self
+                        .cx
+                        .broker
+                        .image()
+                        .mirror_cut(self.name)
+                        .version
+                        .min(version + 1);
+                    (self.cut_at, self.memory.confirmed) = (Some(at), Some((next, candidate.time)));
+                }
+            }
+        }
+        self.candidate = Some((
+            Instant::now(),
+            Candidate::read(self.cx, source, next, all).await?,
+        ));
+        Ok(())
+    }
+
+    async fn sync_settings(&mut self, source: &Source, listing: &Listing) {
+        let began = Instant::now();
+        if self.settings.due.is_none_or(|due| due <= began) {
+            self.settings.error = self.send_settings(source, listing).await.err();
+            let (least, multiple) = SETTINGS_INTERVAL;
+            let pause = if self.settings.error.is_some() {
+                least
+            } else {
+                least.max(began.elapsed() * multiple)
+            };
+            self.settings.due = Some(Instant::now() + pause);
+        }
+    }
+
+    async fn send_settings(
+        &mut self,
+        source: &Source,
+        listing: &Listing,
+    ) -> Result<(), MirrorError> {
+        let (cx, topics) = (
+            self.cx,
+            Vec::from_iter(listing.topics.keys().map(String::as_str)),
+        );
+        let (mut settings, mut notices) = settings::read(source, &Target::of(cx), &topics).await?;
+        let mut names = BTreeSet::new();
+        if !source.options.skips_access {
+            names = users::names(source).await?;
+            let known = self
+                .settings
+                .users
+                .take()
+                .filter(|it| it.1 == names && it.0.elapsed() < USERS_INTERVAL);
+            let known = match known {
+                Some(known) => known,
+                None => (
+                    Instant::now(),
+                    names.clone(),
+                    users::read(&source.options).await?,
+                ),
+            };
+            let users = self.settings.users.insert(known).2.clone().into_iter();
+            settings
+                .extend(users.map(|(name, user)| (Setting::User(name), SettingValue::User(user))));
+        }
+        // The configs of a topic that the source has deleted stay with its copy.
+        let image = cx.broker.image();
+        let copied = image
+            .mirrors
+            .get(self.name)
+            .into_iter()
+            .flat_map(|it| &it.copied);
+        let is_orphan = |key: &Setting| matches!(key, Setting::Config(ottla_metadata::ConfigResource::Topic(it), _) if !listing.topics.contains_key(it));
+        settings.extend(
+            copied
+                .filter(|it| is_orphan(it.0))
+                .map(|(key, value)| (key.clone(), value.clone())),
+        );
+        if self.settings.sent.as_ref() != Some(&settings) {
+            cx.change(
+                (self.name, self.mirror),
+                MirrorChange::Sync(settings.clone()),
+            )
+            .await?;
+        }
+        let image = cx.broker.image();
+        let differing = settings
+            .iter()
+            .filter(|(key, value)| image.setting(key).as_ref() != Some(value));
+        notices.extend(differing.filter_map(|it| settings::differs(&image, it.0)));
+        names.retain(|name| !image.scram.users.contains_key(name));
+        notices.extend(
+            names
+                .iter()
+                .map(|name| format!("the SCRAM user {name} is missing here")),
+        );
+        if cx.server.authorizer.is_none() && settings.keys().any(|it| matches!(it, Setting::Acl(_)))
+        {
+            notices.push(
+                "the ACLs are copied, but not enforced: set authorizer.class.name".to_owned(),
+            );
+        }
+        (self.settings.sent, self.settings.notices) = (Some(settings), notices);
+        Ok(())
+    }
+
+    fn publish(&mut self, mut status: MirrorStatus, result: Result<(), MirrorError>) {
+        let (image, name) = (self.cx.broker.image(), self.name);
+        let (cut, error) = (
+            image.mirror_cut(name),
+            result.err().or(self.settings.error.clone()),
+        );
+        self.failing_since = error
+            .as_ref()
+            .map(|_| self.failing_since.unwrap_or_else(Instant::now));
+        let is_lasting = self
+            .failing_since
+            .is_some_and(|since| since.elapsed() > PATIENCE);
+        match error {
+            Some(MirrorError::Interrupted(reason)) if !is_lasting => {
+                let is_promoting = matches!(self.mirror.state, MirrorState::Promoting(_));
+                status.waiting_for = is_promoting.then(|| format!("another attempt: {reason}"));
+            }
+            error => status.problems.extend(error.map(|it| it.to_string())),
+        }
+        if status.topics.is_empty() {
+            status.topics = lags(&image, name, &Offsets::new(), &BTreeMap::new());
+        }
+        let confirmed = self
+            .memory
+            .confirmed
+            .filter(|it| it.0 >= cut.version)
+            .map(|it| it.1);
+        status.cut_time = cut.time.map(|time| time.max(confirmed.unwrap_or(time)));
+        status.notices.extend(self.settings.notices.iter().cloned());
+        let overtaken = self.memory.overtaken.iter();
+        status.notices.extend(
+            overtaken.map(|it| {
+                format!("the source has deleted records of {it} before they were copied")
+            }),
+        );
+        let kept = self.memory.groups.kept.iter();
+        status.notices.extend(
+            kept.map(|id| format!("the group {id} is in use here, and keeps its own offsets")),
+        );
+        for lines in [&mut status.problems, &mut status.notices] {
+            let more = lines.drain(lines.len().min(LINES_MAX)..).count();
+            lines.extend((more > 0).then(|| format!("and {more} more")));
+        }
+        let mut statuses = self.cx.statuses.lock();
+        match (
+            statuses.get(name).and_then(|it| it.problems.first()),
+            status.problems.first(),
+        ) {
+            (Some(_), None) => info!(mirror = name, "the mirror works again"),
+            (before, Some(problem)) if before != Some(problem) => {
+                warn!(mirror = name, problem, "the mirror has a problem")
+            }
+            _ => {}
+        }
+        statuses.insert(name.to_owned(), status);
+    }
+}
+
+/// Returns the partitions whose topic the source still has.
+fn present(image: &Image, mirror: &str, listing: &Listing) -> Partitions {
+    let mut all = partitions(image, mirror, |_| true);
+    all.retain(|id, partition| {
+        let (theirs, own) = (
+            listing.topics.get(&*partition.topic),
+            image.mirrored.get(&id.topic_id),
+        );
+        theirs
+            .zip(own)
+            .is_some_and(|(theirs, own)| theirs.id == own.source_id)
+    });
+    all
+}
+
+/// Returns why the last cut is not the source's final state.
+fn obstacle(image: &Image, all: &Partitions, ends: &Offsets) -> Option<String> {
+    all.iter()
+        .filter(|it| is_data(&it.1.topic))
+        .find_map(|(id, partition)| {
+            let bounds = image.mirror_bounds(*id)?;
+            if ends.get(id) != Some(&bounds.end) {
+                return Some(format!(
+                    "the source to stop writing to {partition}, and the copy to catch up"
+                ));
+            }
+            (bounds.stable < bounds.end)
+                .then(|| format!("an open transaction in {partition} to end"))
+        })
+}
+
+fn lags(
+    image: &Image,
+    mirror: &str,
+    ends: &Offsets,
+    progress: &BTreeMap<PartitionId, Progress>,
+) -> Vec<TopicLag> {
+    let mut lags = BTreeMap::<_, TopicLag>::new();
+    let has_read = !ends.is_empty();
+    for (id, partition) in partitions(image, mirror, is_data) {
+        let new = || TopicLag {
+            name: partition.topic.to_string(),
+            partitions: 0,
+            records: Some(0),
+        };
+        let topic = lags.entry(partition.topic.clone()).or_insert_with(new);
+        // A topic that the source has deleted has no end there.
+        let end = ends.get(&id).copied().or(has_read.then(Default::default));
+        let lag = end
+            .zip(progress.get(&id))
+            .map(|(end, own)| end.since(own.high_watermark).max(0));
+        topic.records = topic
+            .records
+            .zip(lag)
+            .map(|(sum, lag)| sum.saturating_add_signed(lag));
+        topic.partitions += 1;
+    }
+    lags.into_values().collect()
+}

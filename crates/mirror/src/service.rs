@@ -1,0 +1,212 @@
+//! The entry points: the task to run, the calls of other brokers, and what operators see.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tokio::{
+    sync::Mutex,
+    task::{AbortHandle, JoinSet},
+};
+
+use ottla_broker::{BrokerHandle, vital};
+use ottla_config::ServerConfig;
+use ottla_coordinator_runtime::{
+    PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
+};
+use ottla_metadata::{Mirror, MirrorOptions, codec};
+
+use crate::{
+    context::{Context, MirrorError, runner_of},
+    member,
+    protocol::{Call, MirrorStatus, Reply},
+    pull,
+    runner::{self, Memory},
+    settings::Target,
+    source::Source,
+    survey::inspect,
+    topics::local_name,
+};
+
+/// The least time between two looks at the metadata, which every cut changes.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const PROBLEMS_NAMED: usize = 10;
+
+/// A cheap handle to one broker's part in all mirrors.
+#[derive(Clone)]
+pub struct Mirrors(Arc<Context>);
+
+/// The tasks of one mirror on this broker, for one state and one set of options.
+struct Running {
+    mirror: Arc<Mirror>,
+    runs_rounds: bool,
+    memory: Arc<Mutex<Memory>>,
+    tasks: Vec<AbortHandle>,
+}
+
+impl Mirrors {
+    /// Nothing happens until [`Mirrors::run`].
+    pub fn new(
+        broker: BrokerHandle,
+        server: Arc<ServerConfig>,
+        groups: GroupsHandle,
+        transactions: TransactionsHandle,
+    ) -> Mirrors {
+        Mirrors(Arc::new(Context {
+            peers: PeerStreams::new(broker.clone()),
+            broker,
+            server,
+            groups,
+            transactions,
+            fetches: Default::default(),
+            statuses: Default::default(),
+        }))
+    }
+
+    /// Runs the tasks of each mirror on the runtime that `runtime` returns, until it is dropped.
+    pub async fn run(&self, runtime: fn() -> &'static tokio::runtime::Handle) {
+        let cx = &self.0;
+        cx.broker.wait_live().await;
+        let (mut changes, mut tasks) = (cx.broker.image_changes(), JoinSet::new());
+        let mut all = BTreeMap::<String, Running>::new();
+        loop {
+            changes.mark_unchanged();
+            let (image, mut before) = (cx.broker.image(), std::mem::take(&mut all));
+            let runs_rounds = cx.runs_rounds(&image);
+            for (name, mirror) in image.mirrors.iter() {
+                let old = before.remove(name);
+                let key = |it: &Mirror| (it.id, it.state, it.options.clone());
+                match old {
+                    Some(old)
+                        if old.runs_rounds == runs_rounds && key(&old.mirror) == key(mirror) =>
+                    {
+                        all.insert(name.clone(), old);
+                        continue;
+                    }
+                    _ => drop(cx.statuses.lock().remove(name)),
+                }
+                let is_valid =
+                    |it: &&Running| it.mirror.id == mirror.id && it.runs_rounds == runs_rounds;
+                let memory = old
+                    .as_ref()
+                    .filter(is_valid)
+                    .map(|it| Arc::clone(&it.memory));
+                let mut running = Running {
+                    mirror: Arc::clone(mirror),
+                    runs_rounds,
+                    memory: memory.unwrap_or_default(),
+                    tasks: Vec::new(),
+                };
+                drop(old);
+                self.start(name, &mut running, &mut tasks, runtime());
+                all.insert(name.clone(), running);
+            }
+            drop(before);
+            cx.statuses
+                .lock()
+                .retain(|name, _| runs_rounds && all.contains_key(name));
+            while tasks.try_join_next().is_some() {}
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if all.is_empty() && changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn start(
+        &self,
+        name: &str,
+        running: &mut Running,
+        tasks: &mut JoinSet<()>,
+        runtime: &tokio::runtime::Handle,
+    ) {
+        let parts = || {
+            (
+                Arc::clone(&self.0),
+                name.to_owned(),
+                Arc::clone(&running.mirror),
+            )
+        };
+        if running.mirror.state.is_pulling() {
+            let (cx, name, mirror) = parts();
+            let task = async move { pull::run(&cx, &name, &mirror.options).await };
+            running
+                .tasks
+                .push(tasks.spawn_on(vital("mirror", task), runtime));
+        }
+        if running.runs_rounds {
+            let ((cx, name, mirror), memory) = (parts(), Arc::clone(&running.memory));
+            let task =
+                async move { runner::run(&cx, (&name, &mirror), &mut *memory.lock().await).await };
+            running
+                .tasks
+                .push(tasks.spawn_on(vital("mirror", task), runtime));
+        }
+    }
+
+    /// Closes the streams to other brokers.
+    pub async fn stop(&self) {
+        self.0.peers.stop().await;
+    }
+
+    /// Serves a call of another broker. `None` if it is malformed.
+    pub async fn serve(self, call: Bytes) -> Option<Bytes> {
+        let reply = member::serve(&self.0, codec::decode(&call).ok()?).await;
+        Some(codec::encode(&reply).into())
+    }
+
+    /// Checks that the mirror `name` could run with these options, and returns the source's cluster id.
+    ///
+    /// # Errors
+    /// The source cannot be read, or this cluster has one of its topics from elsewhere.
+    pub async fn check(
+        &self,
+        name: &str,
+        options: &MirrorOptions,
+    ) -> Result<Option<String>, MirrorError> {
+        let (listing, mut survey) = inspect(&Source::open(options)?, &Target::of(&self.0)).await?;
+        let image = self.0.broker.image();
+        for local in listing.topics.keys().map(|it| local_name(name, it)) {
+            let is_own = |id| image.mirrored.get(id).is_some_and(|it| it.mirror == name);
+            if !image.mirrors.contains_key(name)
+                && image.topic_ids.get(&local).is_some_and(|id| !is_own(id))
+            {
+                survey.problems.push(format!(
+                    "this cluster has a topic {local}: delete it, or select other topics"
+                ));
+            }
+        }
+        survey.problems.truncate(PROBLEMS_NAMED);
+        match survey.problems.is_empty() {
+            true => Ok(survey.cluster_id),
+            false => Err(MirrorError::Refused(survey.problems.join("; "))),
+        }
+    }
+
+    /// Returns the status of the mirrors that this broker runs, and that have finished a round.
+    pub fn own_statuses(&self) -> BTreeMap<String, MirrorStatus> {
+        self.0.statuses.lock().clone()
+    }
+
+    /// Returns whether this broker is the one that reports on all mirrors.
+    pub fn runs_rounds(&self) -> bool {
+        self.0.runs_rounds(&self.0.broker.image())
+    }
+
+    /// Like [`Mirrors::own_statuses`], from whichever broker runs them. Empty if that does not respond.
+    pub async fn statuses(&self) -> BTreeMap<String, MirrorStatus> {
+        let image = self.0.broker.image();
+        let Some(runner) = runner_of(&image).filter(|_| !image.mirrors.is_empty()) else {
+            return BTreeMap::new();
+        };
+        match member::call(&self.0, runner, Call::Status).await {
+            Ok(Reply::Status(all)) => all.into_iter().collect(),
+            _ => BTreeMap::new(),
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(AbortHandle::abort);
+    }
+}

@@ -1,0 +1,279 @@
+//! Reads the source's configs, ACLs and quotas, and leaves out what cannot work here.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_access::{Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, ResourceType};
+use ottla_client::{AdminError, ConfigEntry, ConfigResource as Resource, ErrorCode, RequestError};
+use ottla_config::{
+    REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, describe_topic,
+    group_key,
+};
+use ottla_metadata::{ConfigResource, Image, Setting, SettingValue, Settings};
+
+use crate::{
+    context::{Context, MirrorError},
+    source::{Source, is_data},
+};
+
+/// Kafka's ids of a config's source.
+const OF_TOPIC: i8 = 1;
+pub(crate) const BY_DEFAULT: i8 = 5;
+const OF_GROUP: i8 = 8;
+const RESOURCES_PER_REQUEST: usize = 200;
+/// What the source's brokers set for these becomes a topic config, because applications depend on it.
+const INHERITED: [&str; 11] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+type Configs = BTreeMap<String, String>;
+
+/// What decides which of the source's settings this cluster needs. The default is an unknown cluster.
+#[derive(Default)]
+pub(crate) struct Target {
+    defaults: Configs,
+    lacks_bucket: bool,
+    server: Option<Arc<ServerConfig>>,
+}
+
+impl Target {
+    pub(crate) fn of(cx: &Context) -> Target {
+        let image = cx.broker.image();
+        let cluster = image.configs_of(&ConfigResource::ClusterDefault);
+        let entries = describe_topic(None, None, cluster, &cx.server, 1).into_iter();
+        Target {
+            defaults: entries
+                .filter_map(|it| Some((it.name, it.value?)))
+                .collect(),
+            lacks_bucket: cx.server.remote.is_none(),
+            server: Some(Arc::clone(&cx.server)),
+        }
+    }
+
+    fn needs(&self, key: &str, entry: &ConfigEntry) -> bool {
+        let differs = match self.defaults.get(key) {
+            Some(own) => entry.value.as_ref() != Some(own),
+            None => entry.source != BY_DEFAULT,
+        };
+        // These name the source's brokers.
+        !key.ends_with(".replication.throttled.replicas")
+            && (entry.source == OF_TOPIC || (differs && INHERITED.contains(&key)))
+    }
+}
+
+/// Returns all settings but the users, and a notice for each that is left out.
+pub(crate) async fn read(
+    source: &Source,
+    target: &Target,
+    topics: &[&str],
+) -> Result<(Settings, Vec<String>), MirrorError> {
+    let topics = Vec::from_iter(topics.iter().copied().filter(|it| is_data(it)));
+    let (configs, mut notices) = topic_configs(source, target, &topics).await?;
+    let mut settings = Settings::new();
+    for (topic, configs) in configs {
+        add_configs(&mut settings, &ConfigResource::Topic(topic), configs);
+    }
+    read_groups(source, target, &mut settings, &mut notices).await?;
+    if !source.options.skips_access {
+        read_acls(source, &mut settings, &mut notices).await?;
+        read_quotas(source, &mut settings, &mut notices).await?;
+    }
+    Ok((settings, notices))
+}
+
+fn add_configs(settings: &mut Settings, resource: &ConfigResource, configs: Configs) {
+    let setting = |(key, value)| {
+        (
+            Setting::Config(resource.clone(), key),
+            SettingValue::Config(value),
+        )
+    };
+    settings.extend(configs.into_iter().map(setting));
+}
+
+pub(crate) async fn topic_configs(
+    source: &Source,
+    target: &Target,
+    topics: &[&str],
+) -> Result<(BTreeMap<String, Configs>, Vec<String>), MirrorError> {
+    let resources = Vec::from_iter(topics.iter().map(|it| Resource::Topic((*it).to_owned())));
+    let (mut all, mut notices) = (BTreeMap::new(), Vec::new());
+    for (topic, entries) in describe(source, &resources).await? {
+        let mut configs = Configs::new();
+        for (key, entry) in entries
+            .into_iter()
+            .filter(|(key, it)| target.needs(key, it))
+        {
+            let Some(value) = entry.value else { continue };
+            let is_tiering = key.starts_with("remote.") || key.starts_with("local.retention.");
+            let left_out = match check_topic_config(&key, &value) {
+                Ok(()) if is_tiering && target.lacks_bucket => (key == REMOTE_STORAGE_ENABLE
+                    && value == "true")
+                    .then(|| "tiering, because this cluster has no bucket".to_owned()),
+                Ok(()) => configs.insert(key, value).and(None),
+                Err(error) => Some(error.to_string()),
+            };
+            notices.extend(left_out.map(|it| format!("not copied for the topic {topic}: {it}")));
+        }
+        all.insert(topic, configs);
+    }
+    Ok((all, notices))
+}
+
+/// Returns the configs of topics or groups, by name.
+async fn describe(
+    source: &Source,
+    resources: &[Resource],
+) -> Result<Vec<(String, BTreeMap<String, ConfigEntry>)>, MirrorError> {
+    let mut all = Vec::new();
+    for part in resources.chunks(RESOURCES_PER_REQUEST) {
+        let described = source.admin.describe_configs_of(part, None, false).await;
+        for (resource, result) in
+            described.map_err(|it| MirrorError::of_source("describe configs", &it))?
+        {
+            if let Resource::Topic(name) | Resource::Group(name) = resource {
+                let action = format!("describe the configs of {name}");
+                all.push((
+                    name,
+                    result.map_err(|it| MirrorError::of_source(&action, &it.into()))?,
+                ));
+            }
+        }
+    }
+    Ok(all)
+}
+
+async fn read_groups(
+    source: &Source,
+    target: &Target,
+    settings: &mut Settings,
+    notices: &mut Vec<String>,
+) -> Result<(), MirrorError> {
+    let mut resources = match source.admin.list_config_resources().await {
+        Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => return Ok(()),
+        Err(AdminError::Rejected(error)) if !error.code.is_retriable() => {
+            notices.push(format!("group configs are not copied: {error}"));
+            return Ok(());
+        }
+        listed => listed.map_err(|it| MirrorError::of_source("list the group configs", &it))?,
+    };
+    if resources
+        .iter()
+        .any(|it| matches!(it, Resource::ClientMetrics(_)))
+    {
+        notices.push("subscriptions to client metrics are not copied".to_owned());
+    }
+    resources.retain(|it| matches!(it, Resource::Group(_)));
+    for (group, entries) in describe(source, &resources).await? {
+        let mut configs = Configs::new();
+        for (key, entry) in entries.into_iter().filter(|it| it.1.source == OF_GROUP) {
+            let Some(value) = entry.value else { continue };
+            let checked = match (&target.server, group_key(&key)) {
+                (Some(server), _) => {
+                    check_group_config(&key, &value, server).map_err(|it| it.to_string())
+                }
+                (None, Some(known)) => known.check(&value).map_err(|it| it.to_string()),
+                (None, None) => Err(format!("{key}: unknown group config")),
+            };
+            match checked {
+                Ok(()) => drop(configs.insert(key, value)),
+                Err(reason) => notices.push(format!("not copied for the group {group}: {reason}")),
+            }
+        }
+        add_configs(settings, &ConfigResource::Group(group), configs);
+    }
+    Ok(())
+}
+
+/// Returns the ACL that stops all producers of a topic, except super users.
+pub(crate) fn write_block(topic: &str) -> Acl {
+    Acl {
+        resource_type: ResourceType::Topic,
+        resource_name: topic.to_owned(),
+        pattern_type: PatternType::Literal,
+        principal: "User:*".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Write,
+        permission: Permission::Deny,
+    }
+}
+
+async fn read_acls(
+    source: &Source,
+    settings: &mut Settings,
+    notices: &mut Vec<String>,
+) -> Result<(), MirrorError> {
+    let acls = match source.admin.acls().await {
+        Err(AdminError::Rejected(error)) if error.code == ErrorCode::SecurityDisabled => Vec::new(),
+        acls => acls.map_err(|it| MirrorError::of_source("list the ACLs", &it))?,
+    };
+    for acl in acls {
+        // Operators stop the source's writers with these, and the writers then move here.
+        let is_block = acl == write_block(&acl.resource_name);
+        match acl
+            .validate()
+            .and((!is_block).then_some(()).ok_or("it stops all writers"))
+        {
+            Ok(()) => drop(settings.insert(Setting::Acl(acl), SettingValue::Acl)),
+            Err(reason) => notices.push(format!("the ACL {acl} is not copied: {reason}")),
+        }
+    }
+    Ok(())
+}
+
+async fn read_quotas(
+    source: &Source,
+    settings: &mut Settings,
+    notices: &mut Vec<String>,
+) -> Result<(), MirrorError> {
+    let quotas = source.admin.quotas().await;
+    for (parts, values) in quotas.map_err(|it| MirrorError::of_source("list the quotas", &it))? {
+        let parts = Vec::from_iter(parts.iter().map(|it| (it.0.as_str(), it.1.as_deref())));
+        for (key, value) in values {
+            let parse = || {
+                let (entity, kind) = (
+                    QuotaEntity::from_components(&parts)?,
+                    key.parse::<QuotaKind>()?,
+                );
+                Ok::<_, String>((
+                    Setting::Quota(entity, kind),
+                    SettingValue::Quota(kind.value(value)?),
+                ))
+            };
+            match parse() {
+                Ok((setting, value)) => drop(settings.insert(setting, value)),
+                Err(reason) => notices.push(format!(
+                    "the quota {key} of {parts:?} is not copied: {reason}"
+                )),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Describes a setting that has another value here than on the source.
+pub(crate) fn differs(image: &Image, setting: &Setting) -> Option<String> {
+    let what = match setting {
+        Setting::Config(ConfigResource::Topic(topic), key) => {
+            image.mirrored.get(image.topic_ids.get(topic)?)?;
+            format!("{key} of the topic {topic}")
+        }
+        Setting::Config(ConfigResource::Group(group), key) => format!("{key} of the group {group}"),
+        Setting::Config(..) => return None,
+        Setting::Acl(acl) => format!("the ACL {acl}"),
+        Setting::Quota(entity, _) => format!("a quota of {entity}"),
+        Setting::User(name) => format!("the password of {name}"),
+    };
+    Some(format!(
+        "{what} differs from the source's, and is not overwritten"
+    ))
+}

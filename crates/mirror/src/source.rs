@@ -1,0 +1,203 @@
+//! The cluster that is copied: its topics and offsets.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use regex::Regex;
+
+use ottla_client::{
+    Admin, ClientConfig, ClientSecurity, ErrorCode, IsolationLevel, Metadata, OffsetSpec,
+    Properties, Topic, TopicPartition,
+};
+use ottla_coordinator::StateTopic;
+use ottla_metadata::{Image, MIRROR_TOPIC_PREFIX, MirrorOptions};
+use ottla_types::{Offset, PartitionId, PartitionIndex};
+
+use crate::context::MirrorError;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Its records describe the source's own bucket.
+const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
+const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+
+pub(crate) type Offsets = BTreeMap<PartitionId, Offset>;
+/// The source's partition for each local one.
+pub(crate) type Partitions = BTreeMap<PartitionId, TopicPartition>;
+
+pub(crate) struct Source {
+    pub(crate) admin: Admin,
+    pub(crate) options: MirrorOptions,
+    pattern: Option<Regex>,
+}
+
+/// The topics to copy, those of the coordinators included.
+pub(crate) struct Listing {
+    pub(crate) cluster_id: Option<String>,
+    pub(crate) topics: BTreeMap<String, Topic>,
+    /// Whether the source is itself a mirror that has not been promoted.
+    pub(crate) is_mirror: bool,
+}
+
+impl Source {
+    /// Connects on first use.
+    pub(crate) fn open(options: &MirrorOptions) -> Result<Source, MirrorError> {
+        let compile = |pattern: &String| {
+            Regex::new(pattern)
+                .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
+                .map_err(|error| {
+                    MirrorError::Refused(format!("the topic pattern is invalid: {error}"))
+                })
+        };
+        Ok(Source {
+            admin: connect(&options.bootstrap, options, "")?,
+            pattern: options.topics.as_ref().map(compile).transpose()?,
+            options: options.clone(),
+        })
+    }
+
+    fn selects(&self, name: &str) -> bool {
+        let is_excluded = name == REMOTE_LOG_METADATA || name.starts_with(MIRROR_TOPIC_PREFIX);
+        StateTopic::named(name).is_some()
+            || (!is_excluded && self.pattern.as_ref().is_none_or(|it| it.is_match(name)))
+    }
+
+    /// Fails if this is another cluster than the one that the mirror was created from.
+    pub(crate) fn check_identity(&self, metadata: &Metadata) -> Result<(), MirrorError> {
+        match (&self.options.cluster_id, &metadata.cluster_id) {
+            (Some(known), Some(found)) if known != found => Err(MirrorError::Refused(format!(
+                "the source is now the cluster {found}, and not {known}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// A topic in `expected` is left out only if it does not exist, and not if it is hidden.
+    pub(crate) async fn list(&self, expected: &[&str]) -> Result<Listing, MirrorError> {
+        let describe = async |names| {
+            let described = self.admin.describe_topics(names).await;
+            described.map_err(|error| MirrorError::of_source("list the topics", &error))
+        };
+        let mut all = describe(None).await?;
+        self.check_identity(&all)?;
+        let expected = expected
+            .iter()
+            .copied()
+            .chain(StateTopic::ALL.map(StateTopic::name));
+        let absent = Vec::from_iter(expected.filter(|it| !all.topics.contains_key(*it)));
+        if !absent.is_empty() {
+            all.topics.extend(describe(Some(&absent)).await?.topics);
+        }
+        let mut listing = Listing {
+            cluster_id: all.cluster_id,
+            topics: BTreeMap::new(),
+            is_mirror: all
+                .topics
+                .keys()
+                .any(|it| it.starts_with(MIRROR_TOPIC_PREFIX)),
+        };
+        for (name, topic) in all.topics.into_iter().filter(|it| self.selects(&it.0)) {
+            let describe = |code| format!("cannot describe the topic {name} on the source: {code}");
+            match topic.error {
+                None => drop(listing.topics.insert(name.to_string(), topic)),
+                Some(ErrorCode::UnknownTopicOrPartition) => {}
+                Some(code) if code.is_retriable() => {
+                    return Err(MirrorError::Interrupted(describe(code)));
+                }
+                Some(code) => return Err(MirrorError::Refused(describe(code))),
+            }
+        }
+        Ok(listing)
+    }
+
+    /// Returns an offset for each key, or fails.
+    pub(crate) async fn offsets<K: Copy + Ord>(
+        &self,
+        partitions: &BTreeMap<K, TopicPartition>,
+        mark: Mark,
+    ) -> Result<BTreeMap<K, Offset>, MirrorError> {
+        let (spec, isolation) = match mark {
+            Mark::Start => (OffsetSpec::Earliest, IsolationLevel::ReadUncommitted),
+            Mark::Stable => (OffsetSpec::Latest, IsolationLevel::ReadCommitted),
+            Mark::End => (OffsetSpec::Latest, IsolationLevel::ReadUncommitted),
+        };
+        let wanted = partitions.values().map(|it| (it.clone(), spec));
+        let found = self.admin.list_offsets(wanted.collect(), isolation).await;
+        let offset = |(key, partition): (&K, &TopicPartition)| {
+            let action = || format!("list the offsets of {partition}");
+            let listed = found.get(partition).map(Result::as_ref).transpose();
+            let listed = listed.map_err(|error| MirrorError::of_source(&action(), error))?;
+            let offset = listed.and_then(|it| Offset::new(it.offset?));
+            Ok((
+                *key,
+                offset.ok_or_else(|| MirrorError::Interrupted(format!("cannot {}", action())))?,
+            ))
+        };
+        partitions.iter().map(offset).collect()
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Mark {
+    Start,
+    Stable,
+    End,
+}
+
+/// Creates a client. Properties that start with `prefix` override the others.
+pub(crate) fn connect(
+    addresses: &[String],
+    options: &MirrorOptions,
+    prefix: &str,
+) -> Result<Admin, MirrorError> {
+    let refused =
+        |it: &dyn ToString| MirrorError::Refused(format!("source config: {}", it.to_string()));
+    let all = (options.properties.iter())
+        .map(|(key, value)| (key.as_str(), String::from_utf8_lossy(&value.0).into_owned()));
+    let own = all
+        .clone()
+        .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
+    let properties = Properties::from_iter(all.chain(own));
+    // A broker would send that file to whichever source it is given.
+    if properties
+        .get(TOKEN_URL)
+        .is_some_and(|it| it.starts_with("file:"))
+    {
+        return Err(refused(&format!("{TOKEN_URL} must be an HTTP URL")));
+    }
+    let mut config = ClientConfig::new(addresses);
+    config.client_id = "ottla-mirror".to_owned();
+    config.security = ClientSecurity::from_properties(&properties).map_err(|it| refused(&it))?;
+    config.retry_backoff_max = Duration::from_millis(500);
+    Ok(Admin::new(config)
+        .map_err(|it| refused(&it))?
+        .timeout(TIMEOUT))
+}
+
+/// Returns the partitions of the mirror's topics whose name on the source `selects` accepts.
+pub(crate) fn partitions(
+    image: &Image,
+    mirror: &str,
+    selects: impl Fn(&str) -> bool,
+) -> Partitions {
+    let mut all = Partitions::new();
+    for (topic_id, topic) in image
+        .topics_of_mirror(mirror)
+        .filter(|it| selects(&it.1.source_name))
+    {
+        let name = TopicPartition::new(topic.source_name.as_str(), 0).topic;
+        for index in (0..).take(topic.bounds.len()) {
+            let partition = PartitionIndex(index);
+            all.insert(
+                PartitionId {
+                    topic_id,
+                    partition,
+                },
+                TopicPartition::new(name.clone(), index),
+            );
+        }
+    }
+    all
+}
+
+pub(crate) fn is_data(source_name: &str) -> bool {
+    StateTopic::named(source_name).is_none()
+}

@@ -1,0 +1,236 @@
+//! Reads a source without changing it, and reports what a mirror would do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt as _, stream};
+
+use ottla_client::{ConfigResource, ErrorCode, FetchLimits, LogPosition, Topic, TopicPartition};
+use ottla_config::{Effect, broker_key};
+use ottla_metadata::{MirrorOptions, Setting};
+use ottla_records::{BatchError, BatchHeader};
+use ottla_types::Offset;
+
+use crate::{
+    context::MirrorError,
+    settings::{self, BY_DEFAULT, Target},
+    source::{Listing, Mark, Source, is_data},
+    users,
+};
+
+const PROBES_AT_A_TIME: usize = 16;
+
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    pub cluster_id: Option<String>,
+    pub topics: Vec<SurveyedTopic>,
+    /// The groups and transactional ids that the principal may describe.
+    pub groups: usize,
+    pub transactional_ids: usize,
+    pub acls: usize,
+    pub quotas: usize,
+    /// The SCRAM users whose credentials can be read.
+    pub users: usize,
+    /// What keeps a mirror from working.
+    pub problems: Vec<String>,
+    /// What is not copied, or works otherwise here.
+    pub notices: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct SurveyedTopic {
+    pub name: String,
+    pub partitions: usize,
+    /// The offsets between start and end, including those that compaction has removed.
+    pub records: u64,
+    /// Of one replica on the brokers' disks; `None` without Describe on the cluster.
+    pub bytes: Option<u64>,
+}
+
+/// # Errors
+/// The options are invalid, or the source's topics and offsets cannot be listed.
+pub async fn survey(options: &MirrorOptions) -> Result<Survey, MirrorError> {
+    let source = Source::open(options)?;
+    let (listing, mut survey) = inspect(&source, &Target::default()).await?;
+    let admin = &source.admin;
+    survey.groups = admin.list_groups().await.map_or(0, |it| it.len());
+    survey.transactional_ids = admin.list_transactions().await.map_or(0, |it| it.len());
+    let (brokers, mut sizes) = (
+        admin.broker_ids().await.unwrap_or_default(),
+        BTreeMap::new(),
+    );
+    for &broker in &brokers {
+        let dirs = admin.describe_log_dirs(broker).await.unwrap_or_default();
+        let replicas = dirs.into_iter().flat_map(|it| it.replicas);
+        let is_led = |partition: &TopicPartition| {
+            let topic = listing.topics.get(&*partition.topic);
+            topic.and_then(|it| it.partitions.get(&partition.partition)?.leader) == Some(broker)
+        };
+        for (partition, replica) in replicas.filter(|it| is_led(&it.0)) {
+            *sizes.entry(partition.topic).or_default() += replica.size_bytes.unsigned_abs();
+        }
+    }
+    for topic in &mut survey.topics {
+        topic.bytes = sizes.get(topic.name.as_str()).copied();
+    }
+    if let Some(&broker) = brokers.first() {
+        match admin
+            .describe_configs(&ConfigResource::Broker(broker))
+            .await
+        {
+            Ok(entries) => {
+                let changed = entries.iter().filter(|it| it.1.source != BY_DEFAULT);
+                let notices =
+                    changed.filter_map(|(key, it)| broker_notice(key, it.value.as_deref()?));
+                survey.notices.extend(notices);
+            }
+            Err(error) => survey
+                .notices
+                .push(format!("the brokers' configs are not checked: {error}")),
+        }
+    }
+    Ok(survey)
+}
+
+/// Returns why a broker config of the source has no counterpart, if that could change what clients see.
+fn broker_notice(name: &str, value: &str) -> Option<String> {
+    let is_plugin =
+        name.contains(".class") && !value.is_empty() && !value.starts_with("org.apache.kafka.");
+    let reason = match broker_key(name).map(|key| (key.effect, key.check(value))) {
+        Some((_, Err(error))) => error.to_string(),
+        Some((Effect::None, _)) | None if is_plugin => {
+            format!("{name}={value}: Java classes cannot be loaded")
+        }
+        _ if name == "sasl.enabled.mechanisms" && value.contains("GSSAPI") => {
+            format!("{name}={value}: Kerberos is not supported")
+        }
+        _ => return None,
+    };
+    Some(format!("a broker config does not work here: {reason}"))
+}
+
+/// Finds what would keep a mirror from working, such as a missing permission.
+pub(crate) async fn inspect(
+    source: &Source,
+    target: &Target,
+) -> Result<(Listing, Survey), MirrorError> {
+    let listing = source.list(&[]).await?;
+    let mut survey = Survey {
+        cluster_id: listing.cluster_id.clone(),
+        ..Survey::default()
+    };
+    let all = listing.topics.iter().flat_map(|(name, topic)| {
+        (topic.partitions.keys()).map(|&index| {
+            (
+                (name.as_str(), index),
+                TopicPartition::new(name.as_str(), index),
+            )
+        })
+    });
+    let all = BTreeMap::from_iter(all);
+    let (starts, ends) = (
+        source.offsets(&all, Mark::Start).await?,
+        source.offsets(&all, Mark::End).await?,
+    );
+    let mut probes = Vec::new();
+    for (name, topic) in &listing.topics {
+        let keys = topic.partitions.keys().map(|index| (name.as_str(), *index));
+        let counts = keys.map(|key| (ends[&key].since(starts[&key]).max(0).unsigned_abs(), key));
+        probes.extend(
+            counts
+                .clone()
+                .max()
+                .map(|(_, key)| probe(source, topic, &all[&key], starts[&key])),
+        );
+        survey.topics.extend(is_data(name).then(|| SurveyedTopic {
+            name: name.clone(),
+            partitions: topic.partitions.len(),
+            records: counts.map(|it| it.0).sum(),
+            bytes: None,
+        }));
+    }
+    let problems: Vec<_> = stream::iter(probes)
+        .buffered(PROBES_AT_A_TIME)
+        .collect()
+        .await;
+    survey.problems.extend(problems.into_iter().flatten());
+    if listing.is_mirror {
+        survey.notices.push("the source has a mirror: its read-only topics lose their transactions in a forced promotion".to_owned());
+    }
+    if survey.topics.is_empty() {
+        survey
+            .notices
+            .push("no topic is selected, or none may be described".to_owned());
+    }
+    if let Err(error) = count_settings(source, target, &listing, &mut survey).await {
+        survey.problems.push(error.to_string());
+    }
+    Ok((listing, survey))
+}
+
+/// Fetches the oldest batch of a partition, and returns the problem that this shows.
+async fn probe(
+    source: &Source,
+    topic: &Topic,
+    partition: &TopicPartition,
+    start: Offset,
+) -> Option<String> {
+    let leader = topic.partitions.get(&partition.partition)?.leader?;
+    let position = LogPosition {
+        partition: partition.clone(),
+        topic_id: topic.id,
+        offset: start.get(),
+        last_epoch: None,
+    };
+    let limits = FetchLimits {
+        bytes: 1,
+        partition_bytes: 1,
+        wait: Default::default(),
+    };
+    let reason = match source
+        .admin
+        .fetch_logs(leader, &[position], limits)
+        .await
+        .map(|mut it| it.pop())
+    {
+        Ok(Some(Ok(log))) => match BatchHeader::parse(&log.batches) {
+            Ok(_) | Err(BatchError::Short { .. }) => return None,
+            Err(error) => error.to_string(),
+        },
+        Ok(Some(Err(code))) if !code.is_retriable() && code != ErrorCode::OffsetOutOfRange => {
+            code.to_string()
+        }
+        Ok(_) => return None,
+        Err(error) => error.to_string(),
+    };
+    Some(format!("cannot read {partition} on the source: {reason}"))
+}
+
+async fn count_settings(
+    source: &Source,
+    target: &Target,
+    listing: &Listing,
+    survey: &mut Survey,
+) -> Result<(), MirrorError> {
+    let names = Vec::from_iter(listing.topics.keys().map(String::as_str));
+    let states = Vec::from_iter(names.iter().copied().filter(|it| !is_data(it)));
+    settings::topic_configs(source, target, &states).await?;
+    let (settings, notices) = settings::read(source, target, &names).await?;
+    survey.notices.extend(notices);
+    survey.acls = settings
+        .keys()
+        .filter(|it| matches!(it, Setting::Acl(_)))
+        .count();
+    survey.quotas = settings
+        .keys()
+        .filter(|it| matches!(it, Setting::Quota(..)))
+        .count();
+    if !source.options.skips_access {
+        let readable = BTreeSet::from_iter(users::read(&source.options).await?.into_keys());
+        survey.users = readable.len();
+        let missing = &users::names(source).await? - &readable;
+        survey.notices.extend(missing.iter().map(|it| {
+            format!("the SCRAM user {it} is copied only from a Kafka controller listener")
+        }));
+    }
+    Ok(())
+}

@@ -1,0 +1,222 @@
+//! Follows the source's topics: creates and grows the copies, and reports those that cannot follow.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use ottla_client::{Topic, TopicPartition};
+use ottla_coordinator::StateTopic;
+use ottla_metadata::{
+    CreateTopic, Image, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, Outcome, SourceTopic,
+};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+
+use crate::{
+    context::{Context, MirrorError},
+    protocol::{Fault, MirrorStatus, Progress},
+    settings::{Target, topic_configs},
+    source::{Listing, Mark, Partitions, Source, is_data},
+};
+
+/// The most partitions that one round adds, unless a single topic has more.
+const ADDED_MAX: usize = 2_000;
+/// A leader epoch is raised once the source's is this close.
+const EPOCH_MARGIN: i32 = 10_000;
+const COPY_AGAIN: &str = "delete the topic here to copy it again";
+
+/// Returns the name of a source topic's copy.
+pub(crate) fn local_name(mirror: &str, source_name: &str) -> String {
+    match is_data(source_name) {
+        true => source_name.to_owned(),
+        false => format!(
+            "{MIRROR_TOPIC_PREFIX}{mirror}.{}",
+            source_name.trim_start_matches('_')
+        ),
+    }
+}
+
+/// Adds the topics and partitions that are new on the source. Returns whether a cut may be taken.
+pub(crate) async fn follow(
+    cx: &Context,
+    (name, mirror): (&str, &Mirror),
+    (source, listing): (&Source, &Listing),
+    status: &mut MirrorStatus,
+) -> Result<bool, MirrorError> {
+    let image = cx.broker.image();
+    let (mut missing, mut count, mut is_whole) = (Vec::new(), 0, true);
+    for (_, own) in image
+        .topics_of_mirror(name)
+        .filter(|it| !listing.topics.contains_key(&it.1.source_name))
+    {
+        let topic = &own.source_name;
+        status.notices.push(format!(
+            "the source has deleted the topic {topic}; its copy stays until you delete it"
+        ));
+    }
+    for (source_name, topic) in &listing.topics {
+        let local = local_name(name, source_name);
+        let id = image.topic_ids.get(&local);
+        match id.map(|id| image.mirrored.get(id).filter(|it| it.mirror == name)) {
+            Some(None) => status.problems.push(format!(
+                "the topic {local} is not copied, because this cluster has one of that name"
+            )),
+            Some(Some(own)) if own.source_id != topic.id => {
+                status.problems.push(format!("the source has recreated the topic {source_name}: delete {local} here to copy the new one"));
+                is_whole = false;
+            }
+            Some(Some(own)) if own.bounds.len() >= topic.partitions.len() => {}
+            _ if count >= ADDED_MAX => is_whole = false,
+            _ => {
+                count += topic.partitions.len();
+                missing.push((source_name.as_str(), topic));
+            }
+        }
+    }
+    if missing.is_empty() {
+        return Ok(is_whole);
+    }
+    let topics = describe(cx, (name, source), &missing).await?;
+    let Outcome::CreatedPartitions(results) = cx
+        .change((name, mirror), MirrorChange::AddTopics(topics))
+        .await?
+    else {
+        return Ok(false);
+    };
+    for ((topic, _), result) in missing.into_iter().zip(results) {
+        match result {
+            Ok(()) => info!(mirror = name, topic, "copying a topic"),
+            Err(error) => {
+                status
+                    .problems
+                    .push(format!("the topic {topic} is not copied: {error}"));
+                is_whole &= is_data(topic);
+            }
+        }
+    }
+    Ok(is_whole)
+}
+
+async fn describe(
+    cx: &Context,
+    (mirror, source): (&str, &Source),
+    topics: &[(&str, &Topic)],
+) -> Result<Vec<SourceTopic>, MirrorError> {
+    let names = Vec::from_iter(topics.iter().map(|it| it.0));
+    let (mut configs, _) = topic_configs(source, &Target::of(cx), &names).await?;
+    let indexes = |topic: &Topic| (0..).take(topic.partitions.len());
+    let all = topics.iter().flat_map(|&(name, topic)| {
+        indexes(topic).map(move |index| ((name, index), TopicPartition::new(name, index)))
+    });
+    let all = BTreeMap::from_iter(all);
+    let (starts, stables) = (
+        source.offsets(&all, Mark::Start).await?,
+        source.offsets(&all, Mark::Stable).await?,
+    );
+    let describe = |&(name, topic): &(&str, &Topic)| {
+        let unique = Uuid::new_v4();
+        let mut configs = configs.remove(name).unwrap_or_default();
+        if let Some(state) = StateTopic::named(name) {
+            configs.retain(|key, _| key == "delete.retention.ms");
+            let policy = if state == StateTopic::Shares {
+                "delete"
+            } else {
+                "compact"
+            };
+            let own = [("cleanup.policy", policy), ("segment.bytes", "16777216")];
+            configs.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
+        let partitions = indexes(topic).map(|index| {
+            let epoch = topic.partitions.get(&index).and_then(|it| it.leader_epoch);
+            (
+                starts[&(name, index)],
+                stables[&(name, index)],
+                LeaderEpoch::saturating(epoch.unwrap_or(0)),
+            )
+        });
+        Some(SourceTopic {
+            topic: CreateTopic {
+                name: local_name(mirror, name),
+                topic_id: TopicId::new(unique)?,
+                partitions: None,
+                replication_factor: None,
+                assignments: BTreeMap::new(),
+                configs,
+                seed: unique.as_u64_pair().0,
+                owner: String::new(),
+            },
+            source_name: name.to_owned(),
+            source_id: topic.id,
+            partitions: partitions.collect(),
+        })
+    };
+    let described: Option<_> = topics.iter().map(describe).collect();
+    described.ok_or_else(|| MirrorError::Interrupted("no topic id".to_owned()))
+}
+
+/// Reports the partitions that cannot be fetched, and moves those on that the source has left behind.
+pub(crate) async fn advance(
+    cx: &Context,
+    (name, mirror): (&str, &Mirror),
+    (source, listing, partitions): (&Source, &Listing, &Partitions),
+    progress: &BTreeMap<PartitionId, Progress>,
+    (status, overtaken): (&mut MirrorStatus, &mut BTreeSet<String>),
+) -> Result<(), MirrorError> {
+    let mut outside = partitions.clone();
+    outside.retain(|id, _| {
+        progress
+            .get(id)
+            .is_some_and(|it| it.fault == Some(Fault::OutOfRange))
+    });
+    let starts = source.offsets(&outside, Mark::Start).await?;
+    let (image, mut advanced, mut reported) = (cx.broker.image(), Vec::new(), BTreeSet::new());
+    for (id, partition) in partitions {
+        let Some(own) = progress.get(id) else {
+            continue;
+        };
+        let theirs = listing
+            .topics
+            .get(&*partition.topic)
+            .and_then(|it| it.partitions.get(&partition.partition));
+        let epoch = LeaderEpoch::saturating(theirs.and_then(|it| it.leader_epoch).unwrap_or(0));
+        let start = starts
+            .get(id)
+            .copied()
+            .filter(|start| *start > own.log_end_offset);
+        if let Some(start) = start {
+            warn!(mirror = name, %partition, from = %own.log_end_offset, to = %start, "the source has deleted records before they were copied");
+            overtaken.insert(partition.topic.to_string());
+        }
+        if start.is_some() || epoch.get().saturating_add(EPOCH_MARGIN) > own.leader_epoch.get() {
+            advanced.push((*id, start, epoch));
+            continue;
+        }
+        let problem = match &own.fault {
+            // After an advance, the fault is of the position before it.
+            Some(Fault::OutOfRange) if !is_at_start(&image, own) => {
+                format!("the source has fewer records than the copy: {COPY_AGAIN}")
+            }
+            Some(Fault::Broken(reason)) => format!("{reason}: {COPY_AGAIN}"),
+            Some(Fault::Failing(reason)) => reason.clone(),
+            _ => continue,
+        };
+        if reported.insert((id.topic_id, problem.clone())) {
+            let local = local_name(name, &partition.topic);
+            status
+                .problems
+                .push(format!("{local}-{}: {problem}", partition.partition));
+        }
+    }
+    if !advanced.is_empty() {
+        cx.change((name, mirror), MirrorChange::Advance(advanced))
+            .await?;
+    }
+    Ok(())
+}
+
+fn is_at_start(image: &Image, own: &Progress) -> bool {
+    own.log_end_offset
+        <= image
+            .mirror_bounds(own.id)
+            .map_or(Offset::ZERO, |it| it.start)
+}

@@ -1,0 +1,100 @@
+//! Reads the source's SCRAM users. Only Kafka's metadata log has their keys, at a controller listener.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Buf;
+
+use ottla_client::{AdminError, ErrorCode, RequestError};
+use ottla_metadata::MirrorOptions;
+use ottla_records::{BatchHeader, Reader, decode_records};
+use ottla_types::{ScramCredential, ScramMechanism, ScramUser, SecretBytes};
+
+use crate::{
+    context::MirrorError,
+    source::{Source, connect},
+};
+
+/// The types of UserScramCredentialRecord and RemoveUserScramCredentialRecord.
+const UPSERT: u32 = 11;
+const REMOVE: u32 = 22;
+const DECODED_BYTES_MAX: usize = 64 << 20;
+
+pub(crate) type Users = BTreeMap<String, ScramUser>;
+
+pub(crate) async fn names(source: &Source) -> Result<BTreeSet<String>, MirrorError> {
+    match source.admin.scram_users().await {
+        Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => Ok(BTreeSet::new()),
+        Err(AdminError::Rejected(it)) if it.code == ErrorCode::UnsupportedVersion => {
+            Ok(BTreeSet::new())
+        }
+        listed => Ok(listed
+            .map_err(|it| MirrorError::of_source("list the users", &it))?
+            .into_keys()
+            .collect()),
+    }
+}
+
+/// Tries each controller, since only the active one serves its log. Empty if there are none.
+pub(crate) async fn read(options: &MirrorOptions) -> Result<Users, MirrorError> {
+    let mut result = Ok(Users::new());
+    for address in &options.controllers {
+        let admin = connect(std::slice::from_ref(address), options, "controller.")?;
+        let (mut users, mut is_valid) = (Users::new(), true);
+        let visit = |batch: &[u8]| is_valid &= apply_batch(&mut users, batch).is_some();
+        let action = format!("read the metadata log at {address}");
+        match admin.read_metadata_log(address, visit).await {
+            Ok(()) if is_valid => return Ok(users),
+            Ok(()) => {
+                return Err(MirrorError::Refused(format!(
+                    "cannot {action}: a record is malformed"
+                )));
+            }
+            Err(_) if matches!(result, Err(MirrorError::Refused(_))) => {}
+            Err(error) => result = Err(MirrorError::of_source(&action, &error)),
+        }
+    }
+    result
+}
+
+fn apply_batch(users: &mut Users, batch: &[u8]) -> Option<()> {
+    if BatchHeader::parse(batch).ok()?.attributes.is_control() {
+        return Some(());
+    }
+    let records = decode_records(batch, DECODED_BYTES_MAX).ok()?;
+    records
+        .iter()
+        .try_for_each(|it| apply(users, it.value.as_deref()?))
+}
+
+/// A value is three varints (1, its type, its version) and a flexible body.
+fn apply(users: &mut Users, value: &[u8]) -> Option<()> {
+    let mut reader = Reader::new(value, true);
+    let (_, kind, version) = (
+        reader.varint().ok()?,
+        reader.varint().ok()?,
+        reader.varint().ok()?,
+    );
+    if kind != UPSERT && kind != REMOVE {
+        return Some(());
+    }
+    let bytes = |reader: &mut Reader<&[u8]>| {
+        let length = reader.length().ok()??;
+        Some(reader.buf.copy_to_bytes(length).to_vec())
+    };
+    let name = String::from_utf8(bytes(&mut reader).filter(|_| version == 0)?).ok()?;
+    let mechanism = ScramMechanism::from_code(reader.buf.try_get_i8().ok()?)?;
+    let credentials = &mut users.entry(name.clone()).or_default().credentials;
+    credentials.remove(&mechanism);
+    if kind == UPSERT {
+        let credential = ScramCredential {
+            salt: bytes(&mut reader)?,
+            stored_key: SecretBytes(bytes(&mut reader)?),
+            server_key: SecretBytes(bytes(&mut reader)?),
+            iterations: reader.buf.try_get_u32().ok()?,
+        };
+        credentials.insert(mechanism, credential);
+    } else if credentials.is_empty() {
+        users.remove(&name);
+    }
+    Some(())
+}
