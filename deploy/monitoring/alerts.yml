@@ -125,6 +125,22 @@ groups:
           summary: "The cluster has no complete restore point of the last ten minutes."
           runbook: docs/operations/runbook.md#ottlabackupstale
 
+      - alert: OttlaMirrorProblem
+        expr: max by (kafka_cluster, mirror) (ottla_mirror_problems) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has a problem."
+          runbook: docs/operations/runbook.md#ottlamirrorproblem
+
+      - alert: OttlaMirrorLagging
+        expr: min by (kafka_cluster, mirror) (ottla_mirror_lag_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is more than five minutes behind its source."
+          runbook: docs/operations/runbook.md#ottlamirrorlagging
+
       - alert: OttlaClockSkew
         expr: abs(ottla_broker_clock_skew_seconds) > 30 or ottla_broker_clock_expiry_lag_seconds > 600
         for: 10m

@@ -7,7 +7,8 @@ use ottla_config::dynamic_key;
 use ottla_events::Subject;
 use ottla_metadata::{
     AlterConfigOp, BalanceCommand, BrokerFlag, Command, ConfigAlteration, ConfigResource, Deletion,
-    Image, ImportTarget, QuorumCommand, QuotaAlteration, ScramChange, TopicRef,
+    Image, ImportTarget, MirrorChange, MirrorCommand, QuorumCommand, QuotaAlteration, ScramChange,
+    TopicRef,
 };
 
 /// Returns one description per item of a command, in the order of its results.
@@ -73,6 +74,12 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
                 .map(|(name, level)| format!(" {name}={level}"));
             vec![format!("finalize{}", String::from_iter(levels))]
         }
+        Command::Mirror(MirrorCommand { name, change, .. }) => vec![match change {
+            MirrorChange::Create(it) => format!("create mirror {name}: {}", it.bootstrap.join(",")),
+            MirrorChange::SetState(state) => format!("set mirror {name} to {state:?}"),
+            MirrorChange::Delete(_) => format!("delete mirror {name}"),
+            _ => format!("alter mirror {name}"),
+        }],
         Command::UnregisterBroker { broker_id } => vec![format!("unregister broker {broker_id}")],
         Command::Balance(BalanceCommand::SetFlag {
             broker_id,

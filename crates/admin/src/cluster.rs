@@ -8,6 +8,7 @@ pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;
 pub(crate) mod events;
 pub(crate) mod health;
+pub(crate) mod mirrors;
 pub(crate) mod remove_raft_voter;
 pub(crate) mod scrub;
 pub(crate) mod unregister_broker;

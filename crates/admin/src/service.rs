@@ -9,7 +9,7 @@ use ottla_translate::denial;
 use ottla_wire::{Api, ErrorCode};
 
 use crate::{
-    cluster::{balancer, events, health, scrub},
+    cluster::{balancer, events, health, mirrors, scrub},
     topics::{restore, strays, undelete},
 };
 
@@ -50,6 +50,8 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     UndeleteTopic 0..=0 => undelete::undelete [each Create Topic | Cluster];
     PurgeTopic 0..=0 => undelete::purge [each Delete Topic | Cluster];
     RestoreTopic 0..=0 => restore::restore [Alter Cluster];
+    AlterMirror 0..=0 => mirrors::alter [Alter Cluster];
+    DescribeMirrors 0..=0 => mirrors::describe [Describe Cluster];
     StartScrub 0..=0 => scrub::start [Alter Cluster];
     DescribeScrub 0..=0 => scrub::describe [Describe Cluster];
     DescribeBalancer 0..=0 => balancer::describe [Describe Cluster, each Describe Topic];

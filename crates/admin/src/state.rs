@@ -8,6 +8,7 @@ use std::{
 use parking_lot::Mutex;
 
 use ottla_gateway::RequestContext;
+use ottla_mirror::Mirrors;
 use ottla_remote::Remote;
 use ottla_types::{ScramMechanism, ScramUser};
 
@@ -23,6 +24,7 @@ pub struct Admin {
     pub events: ottla_events::Events,
     /// `None` without a bucket.
     pub remote: Option<Remote>,
+    pub mirrors: Option<Mirrors>,
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
 }
 
@@ -34,6 +36,7 @@ impl Admin {
             own_credentials: Vec::new(),
             events: ottla_events::Events::default(),
             remote: None,
+            mirrors: None,
             auto_creating: Mutex::default(),
         }
     }

@@ -41,23 +41,28 @@ impl CommandConfig {
             return Ok(Default::default());
         }
         let load = || -> Result<_, Box<dyn std::error::Error>> {
-            let variables = std::env::vars_os().filter_map(|(name, value)| {
-                Some((name.into_string().ok()?, value.into_string().ok()?))
-            });
-            let file = path.map(std::fs::read_to_string).transpose()?;
-            let text = format!(
-                "{}\n\n{}",
-                file.unwrap_or_default(),
-                self.client_property.join("\n")
-            );
-            let properties =
-                ottla_config::client_properties(&text, &variables.collect::<Vec<_>>())?;
+            let properties = read_properties(path, &self.client_property)?;
             let security = ClientSecurity::from_properties(&properties)?;
             Ok((properties, security))
         };
         let source = path.map_or("-X".into(), |path| path.to_string_lossy());
         load().map_err(|error| Failure::usage(error.to_string()).context(source))
     }
+}
+
+/// Parses a properties file followed by `lines`, and resolves its config providers.
+pub(crate) fn read_properties(
+    path: Option<&PathBuf>,
+    lines: &[String],
+) -> Result<Properties, Box<dyn std::error::Error>> {
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let file = path.map(std::fs::read_to_string).transpose()?;
+    let text = format!("{}\n\n{}", file.unwrap_or_default(), lines.join("\n"));
+    Ok(ottla_config::client_properties(
+        &text,
+        &Vec::from_iter(variables),
+    )?)
 }
 
 /// Converts `KEY=VALUE` to a line of a properties file. Refuses a key that would have no effect.

@@ -43,13 +43,19 @@ const NEEDS: [Needs; 4] = [
         ("cluster upgrade", "alter"), ("cluster features", "alter"), ("cluster unregister", "alter"),
         ("broker", "alter"), ("topic alter", "alter"), ("cluster balance pause", "alter_configs"),
         ("cluster balance resume", "alter_configs"), ("cluster balance", "alter"),
-        ("backup", "alter"),
+        ("backup", "alter"), ("mirror status", "describe"), ("mirror promote", "describe,alter"),
+        ("mirror delete", "describe,alter"), ("mirror", "alter"),
     ]),
 ];
 
 /// Adds the ACL that would allow the command to a failure whose message has a denial's error code.
 pub(crate) fn explain(failure: Failure, mut matches: &ArgMatches) -> Failure {
-    let is_reported = |needs: &&Needs| failure.message.contains(&needs.0.to_string());
+    // Later in the message of a mirror command, a denial is the source's.
+    let has_source = matches.subcommand_name() == Some("mirror");
+    let is_reported = |needs: &&Needs| {
+        let position = failure.message.find(&needs.0.to_string());
+        position.is_some_and(|it| it == 0 || !has_source)
+    };
     let Some((_, kind, ids, operations)) = NEEDS.iter().find(is_reported) else {
         return failure;
     };

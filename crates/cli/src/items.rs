@@ -120,6 +120,13 @@ pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
     Ok((key, converted.map_or(value, |number| number.to_string())))
 }
 
+/// Parses a number of bytes, which may have a unit as in a config.
+pub(crate) fn parse_bytes(text: &str) -> Result<i64, String> {
+    let (_, number) = parse_config(&format!("bytes={text}"))?;
+    let bytes = number.parse().ok().filter(|it| *it >= 0);
+    bytes.ok_or_else(|| format!("{text:?} is not a number of bytes, such as 1000000 or 50MiB"))
+}
+
 pub(crate) fn show_ids(ids: &[BrokerId]) -> String {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
     ids.join(",")

@@ -32,6 +32,7 @@ mod healthcheck;
 mod items;
 #[cfg(test)]
 mod manual;
+mod mirror;
 mod output;
 mod pattern;
 mod produce;
@@ -53,5 +54,6 @@ mod user;
 pub use arguments::EXIT_CODES;
 pub use backup::{BucketArguments, BucketReport, ReadBucket, Reading, RestorePoint};
 pub use habits::parse_arguments;
+pub use mirror::{MirrorSource, SourceReport, SourceTopic, SurveySource};
 pub use quorum::{QuorumArguments, RecoverArguments};
 pub use run::{Command, run};

@@ -18,7 +18,8 @@ to standard error.
 
 A command that destroys something asks first at a terminal, unless it has `--yes` (`-y`). Without a \
 terminal it never reads an answer. It then needs `--yes` if records or committed offsets would be lost \
-for good: `topic purge`, `topic delete-records`, `group delete`, `group delete-offsets`, and \
+for good: `topic purge`, `topic delete-records`, `group delete`, `group delete-offsets`, \
+`mirror promote --force`, `mirror delete` before a promotion, and \
 `topic delete` of an internal topic or on Apache Kafka, which cannot undelete. So does \
 `topic alter -r` below a `min.insync.replicas` that is set. `--unclean` and \
 `--permanent` count as `--yes` there. A command that is a dry run without `--execute` never asks.

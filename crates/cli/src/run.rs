@@ -9,7 +9,9 @@ use crate::{
     backup::{self, ReadBucket},
     bench, broker, chaos, cluster, config, consume, dump_log,
     failure::{Failure, Outcome},
-    group, healthcheck, produce, quorum, quota, schema, scrub, stray, topic, transaction, user,
+    group, healthcheck,
+    mirror::{self, SurveySource},
+    produce, quorum, quota, schema, scrub, stray, topic, transaction, user,
 };
 
 /// The client commands of `ottla`.
@@ -35,6 +37,8 @@ pub enum Command {
     Quorum(quorum::QuorumArguments),
     /// List and verify restore points, or restore a topic (Ottla only)
     Backup(backup::BackupArguments),
+    /// Copy another cluster, and promote the copy (Ottla only)
+    Mirror(mirror::MirrorArguments),
     /// List, register, check and delete schemas in the schema registry
     Schema(schema::SchemaArguments),
     /// Manage SCRAM users
@@ -63,14 +67,19 @@ const WORKERS: usize = 2;
 
 /// Runs `command`, which was built from `matches`.
 #[must_use]
-pub fn run(command: Command, matches: &clap::ArgMatches, read_bucket: ReadBucket) -> ExitCode {
-    match execute(command, read_bucket) {
+pub fn run(
+    command: Command,
+    matches: &clap::ArgMatches,
+    read_bucket: ReadBucket,
+    survey: SurveySource,
+) -> ExitCode {
+    match execute(command, read_bucket, survey) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => crate::denied::explain(failure, matches).report(),
     }
 }
 
-fn execute(command: Command, read_bucket: ReadBucket) -> Outcome {
+fn execute(command: Command, read_bucket: ReadBucket, survey: SurveySource) -> Outcome {
     let command = match command {
         Command::DumpLog(arguments) => return dump_log::run(&arguments),
         Command::Healthcheck(arguments) => return healthcheck::run(&arguments),
@@ -97,6 +106,7 @@ fn execute(command: Command, read_bucket: ReadBucket) -> Outcome {
             Command::Broker(arguments) => broker::run(arguments).await,
             Command::Quorum(arguments) => quorum::run(arguments).await,
             Command::Backup(arguments) => backup::run(arguments, read_bucket).await,
+            Command::Mirror(arguments) => mirror::run(arguments, survey).await,
             Command::Schema(arguments) => schema::run(arguments).await,
             Command::User(arguments) => user::run(arguments).await,
             Command::Acl(arguments) => acl::run(arguments).await,

@@ -143,7 +143,7 @@ pub(crate) fn client_config(connection: &Connection) -> Outcome<ClientConfig> {
 }
 
 /// Parses a comma-separated `[PROTOCOL://]HOST[:PORT]` list. The default port is 9092.
-fn brokers(list: &str, protocol: &str) -> Outcome<Vec<String>> {
+pub(crate) fn brokers(list: &str, protocol: &str) -> Outcome<Vec<String>> {
     let entries = list.split(',').map(str::trim);
     let entries: Vec<&str> = entries.filter(|entry| !entry.is_empty()).collect();
     if entries.is_empty() {

@@ -11,6 +11,7 @@ mod deleted_topics;
 mod events;
 mod groups;
 mod health;
+mod mirrors;
 mod overview;
 mod params;
 mod replicas;
@@ -59,6 +60,7 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/groups/view", get(groups::show))
         .route("/groups/delete", post(groups::delete))
         .route("/groups/reset", get(reset::preview).post(reset::apply))
+        .route("/mirrors", get(mirrors::show))
         .route("/events", get(events::list))
         .route("/registry", get(schemas::list))
         .route("/registry/view", get(schemas::show))

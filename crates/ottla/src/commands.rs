@@ -10,7 +10,7 @@ use ottla_server::{
 
 use crate::{
     arguments::{Arguments, Command, CompletionArguments, DevArguments},
-    backup, logging,
+    backup, logging, mirror,
 };
 
 pub(crate) fn run(arguments: Arguments, matches: &ArgMatches) -> ExitCode {
@@ -66,7 +66,9 @@ fn run_client(command: ottla_cli::Command, matches: &ArgMatches) -> ExitCode {
         );
         return recovered.map_or_else(|reason| exit(&reason), |()| ExitCode::SUCCESS);
     }
-    ottla_cli::run(command, matches, backup::read)
+    ottla_cli::run(command, matches, backup::read, |source| {
+        Box::pin(mirror::survey(source))
+    })
 }
 
 fn print_completion(arguments: &CompletionArguments) -> ExitCode {

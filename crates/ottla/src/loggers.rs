@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
-const LOGGERS: [&str; 32] = [
+const LOGGERS: [&str; 33] = [
     "audit",
     "h2",
     "hyper",
@@ -34,6 +34,7 @@ const LOGGERS: [&str; 32] = [
     "ottla_gateway",
     "ottla_link",
     "ottla_metadata",
+    "ottla_mirror",
     "ottla_monitor",
     "ottla_records",
     "ottla_registry",

@@ -6,6 +6,7 @@ mod backup;
 mod commands;
 mod loggers;
 mod logging;
+mod mirror;
 mod panics;
 
 use std::process::ExitCode;

@@ -13,6 +13,7 @@ mod encode;
 mod exporter;
 mod gateway;
 mod group_types;
+mod mirror;
 mod named;
 mod pages;
 mod process;
@@ -34,6 +35,7 @@ use ottla_events::Kind;
 use ottla_gateway::GatewaySnapshot;
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 
+pub(crate) use mirror::MirrorMetrics;
 pub(crate) use named::NamedMetrics;
 pub(crate) use pages::Pages;
 pub(crate) use recent::Recent;
@@ -62,6 +64,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) shares: Option<ShareMetrics>,
     pub(crate) registry: Option<ottla_registry::RegistryMetrics>,
     pub(crate) remote: Option<RemoteMetrics>,
+    pub(crate) mirrors: Vec<MirrorMetrics>,
     pub(crate) gateway: Option<GatewaySnapshot>,
     pub(crate) controller: Option<ControllerMetrics>,
 }
@@ -135,6 +138,7 @@ impl Collector for NodeMetrics {
         if let Some(stats) = &self.remote {
             remote::encode(encoder, stats)?;
         }
+        mirror::encode(encoder, &self.mirrors)?;
         if let Some(stats) = &self.controller {
             controller::encode(encoder, stats)?;
             if self.stale_for.is_none() || stats.active {

@@ -4,6 +4,7 @@ mod backlog;
 mod console;
 mod events;
 mod http;
+mod mirrors;
 mod registry;
 mod remote;
 mod staleness;
@@ -298,6 +299,7 @@ impl Node {
                 transactions.handle(),
                 monitor.server(),
                 backup,
+                self.start_mirrors(broker.handle(), (groups.handle(), transactions.handle())),
             ),
         );
         self.start_registry(broker.handle());
@@ -461,6 +463,7 @@ fn start_gateway(
     let mut admin = Admin::new(loggers);
     admin.events = state.events.clone();
     admin.remote = state.remote.lock().clone();
+    admin.mirrors = state.mirrors.lock().clone();
     admin.initial_users = state.security.initial_users.clone();
     admin.own_credentials = [&state.security.controller, &state.security.inter_broker]
         .into_iter()

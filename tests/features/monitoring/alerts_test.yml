@@ -27,6 +27,10 @@ tests:
         values: 1+0x60 0+0x60
       - series: ottla_backup_age_seconds{kafka_cluster="a"}
         values: 600+0x60 601+0x60
+      - series: ottla_mirror_problems{kafka_cluster="a", mirror="old"}
+        values: 0+0x60 1+0x60
+      - series: ottla_mirror_lag_seconds{kafka_cluster="a", mirror="old"}
+        values: 300+0x60 301+0x60
       - series: ottla_broker_clock_skew_seconds{kafka_cluster="a"}
         values: -30+0x60 -31+0x60
       - series: ottla_transactions_oldest_open_seconds{kafka_cluster="a"}
@@ -66,6 +70,8 @@ tests:
           - {labels: '{alertname="OttlaDamagedReplicas"}', value: 1}
           - {labels: '{alertname="OttlaBucketUnusable"}', value: 1}
           - {labels: '{alertname="OttlaBackupStale"}', value: 1}
+          - {labels: '{alertname="OttlaMirrorProblem"}', value: 1}
+          - {labels: '{alertname="OttlaMirrorLagging"}', value: 1}
           - {labels: '{alertname="OttlaClockSkew"}', value: 1}
           - {labels: '{alertname="OttlaSlowProduce"}', value: 1}
           - {labels: '{alertname="OttlaLongTransaction"}', value: 1}

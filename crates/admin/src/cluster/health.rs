@@ -58,6 +58,7 @@ pub(crate) async fn describe(
     };
     Ok(response
         .with_bucket_problems(bucket_problems.into_iter().map(Into::into).collect())
+        .with_mirror_problems(super::mirrors::problems(cx))
         .with_flags(flags.collect())
         .with_directories(broker.log_dirs().iter().filter_map(impaired).collect())
         .with_no_space(image.broker(id).is_some_and(|own| own.no_space) || has_full_disk)

@@ -72,8 +72,11 @@ pub(crate) async fn handle(
 /// this broker's metadata.
 fn delay(cx: &RequestContext, topic: &TopicRef) -> Option<DeleteDelay> {
     let image = cx.image();
-    let name = find(&image, topic).map_or("", |topic| &topic.name);
-    let config = &cx.broker().topic_settings(&image, name).config;
+    delete_delay(cx, find(&image, topic).map_or("", |topic| &topic.name))
+}
+
+pub(crate) fn delete_delay(cx: &RequestContext, topic: &str) -> Option<DeleteDelay> {
+    let config = &cx.broker().topic_settings(&cx.image(), topic).config;
     let (time, delay_ms) = (cx.broker().time(), config.undelete_window_ms());
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     (delay_ms > 0).then_some(DeleteDelay {

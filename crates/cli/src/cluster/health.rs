@@ -93,6 +93,9 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
             text += &format!("  the bucket on broker {id}: {}\n", one_line(problem));
         }
     }
+    for problem in &health.mirror_problems {
+        text += &format!("  {}\n", one_line(problem));
+    }
     if obstacles.is_empty() {
         text += &format!("  {} partitions checked\n", health.partitions.len());
     }
@@ -160,6 +163,7 @@ fn to_json(health: &Health, node: Option<BrokerId>) -> Value {
     let mut result = json!({
         "healthy": health.is_healthy(),
         "problems": list(&health.problems()),
+        "mirror_problems": health.mirror_problems,
         "active_controller": health.active_controller.map(BrokerId::get),
         "nodes": Vec::from_iter(nodes),
     });

@@ -11,7 +11,7 @@ use ottla_metadata::{BrokerRecord, Image, PartitionRecord, TopicImage};
 
 use super::{
     chart::{self, Chart},
-    health,
+    health, mirrors,
     replicas::{self, Status},
     sources,
 };
@@ -41,6 +41,7 @@ struct Overview<'a> {
     brokers: Vec<BrokerRow<'a>>,
     quorum: Option<QuorumDescription>,
     bucket: Option<BucketState>,
+    has_mirrors: bool,
     map: Vec<MapTopic<'a>>,
     topics: usize,
     partitions: usize,
@@ -70,8 +71,12 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
         }
     };
     let stats = cx.stats()?;
-    let (quorum, throughput, dirs) =
-        tokio::join!(quorum, stats.throughput(), sources::log_dirs(&cx, &[]));
+    let (quorum, throughput, dirs, mirror_problems) = tokio::join!(
+        quorum,
+        stats.throughput(),
+        sources::log_dirs(&cx, &[]),
+        mirrors::problems(&cx)
+    );
     let image = cx.image();
     cx.set_unreachable(&throughput.unreachable);
     let mut controllers = quorum.as_ref().map(health::controllers).unwrap_or_default();
@@ -99,6 +104,7 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
     let mut page = Overview {
         cx: &cx,
         image: &image,
+        has_mirrors: mirror_problems.is_some(),
         health: Health {
             brokers: (image.brokers.iter())
                 .map(|(id, record)| (*id, health::broker_status(&cx, record)))
@@ -106,6 +112,7 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
             lacks_quorum,
             controllers,
             bucket_problems,
+            mirror_problems: mirror_problems.unwrap_or_default(),
             ..Health::default()
         },
         is_complete: sees_cluster,

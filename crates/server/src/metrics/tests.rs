@@ -70,6 +70,7 @@ fn page(api: &'static str) -> String {
             },
             ..Default::default()
         }),
+        mirrors: vec![Default::default()],
         controller: Some(Default::default()),
     };
     pages::render(metrics).unwrap()
@@ -141,6 +142,11 @@ fn histogram_buckets_are_cumulative() {
 #[test]
 fn a_backup_without_a_point_is_infinitely_old() {
     assert!(value(&page("Fetch"), "ottla_backup_age_seconds").is_infinite());
+}
+
+#[test]
+fn an_unknown_mirror_lag_is_infinite() {
+    assert!(value(&page("Fetch"), r#"ottla_mirror_lag_seconds{mirror=""}"#).is_infinite());
 }
 
 #[test]

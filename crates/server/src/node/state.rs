@@ -18,6 +18,7 @@ use ottla_coordinator_runtime::{
 use ottla_events::Events;
 use ottla_gateway::GatewayMetrics;
 use ottla_metadata::{CatchUp, Image};
+use ottla_mirror::Mirrors;
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
 use ottla_remote::Remote;
@@ -25,7 +26,7 @@ use ottla_types::{Level, PartitionId};
 
 use super::{backlog, staleness::QuorumContact};
 use crate::{
-    metrics::{NamedMetrics, NodeMetrics, Recent, RemoteMetrics},
+    metrics::{MirrorMetrics, NamedMetrics, NodeMetrics, Recent, RemoteMetrics},
     routes::NodeStatus,
     security::{NodeSecurity, hides_names},
 };
@@ -55,6 +56,7 @@ pub(super) struct NodeState {
     pub(super) shares: Mutex<Option<ShareHandle>>,
     pub(super) registry: Mutex<Option<Registry>>,
     pub(super) remote: Mutex<Option<Remote>>,
+    pub(super) mirrors: Mutex<Option<Mirrors>>,
     pub(super) gateway: Mutex<Option<Arc<GatewayMetrics>>>,
 }
 
@@ -91,6 +93,7 @@ impl NodeState {
             shares: Mutex::new(None),
             registry: Mutex::new(None),
             remote: Mutex::new(None),
+            mirrors: Mutex::new(None),
             gateway: Mutex::new(None),
         }
     }
@@ -261,6 +264,7 @@ impl NodeStatus for NodeState {
             certificate_expiries: self.security.certificate_expiries(),
             registry: self.registry.lock().as_ref().map(Registry::metrics),
             remote: remote.as_ref().map(RemoteMetrics::of),
+            mirrors: MirrorMetrics::of(self.mirrors.lock().as_ref(), broker.as_ref()),
             broker: broker.as_ref().map(BrokerHandle::metrics_snapshot),
             groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
             shares: self.shares.lock().as_ref().map(ShareHandle::metrics),

@@ -1,0 +1,199 @@
+//! AlterMirror and DescribeMirrors (ADR 50).
+
+use uuid::Uuid;
+
+use ottla_gateway::RequestContext;
+use ottla_metadata::{
+    Command, Mirror, MirrorChange, MirrorCommand, MirrorOptions, MirrorState, PromotionMode,
+};
+use ottla_mirror::{MirrorStatus, Mirrors};
+use ottla_translate::{Rejection, reject};
+use ottla_types::{Level, SecretBytes, WallClockMs};
+use ottla_wire::{
+    ErrorCode, StrBytes,
+    messages::{
+        AlterMirrorRequest, AlterMirrorResponse, DescribeMirrorsRequest, DescribeMirrorsResponse,
+        describe_mirrors_response::{DescribedMirror, MirroredTopic},
+    },
+};
+
+use crate::{
+    Admin,
+    controller_call::{done, execute_one, item_result},
+    topics::delete_topics::delete_delay,
+};
+
+const OPTIONS_BYTES_MAX: usize = 256 << 10;
+/// The problem of a mirror between a change of its state, or of the broker that runs it, and its next round.
+const NOT_CHECKED: &str = "not checked yet";
+
+pub(crate) async fn alter(
+    cx: &RequestContext,
+    request: AlterMirrorRequest,
+) -> Result<AlterMirrorResponse, Rejection> {
+    let (image, name) = (cx.image(), request.name.to_string());
+    item_result(image.require_level(Level::V2))?;
+    let known = image.mirrors.get(&name).map(AsRef::as_ref);
+    let change = match (request.action.as_str(), known) {
+        ("create", None) => {
+            let options = MirrorOptions {
+                topics: request.topics.as_ref().map(ToString::to_string),
+                skips_access: request.skip_access,
+                ..MirrorOptions::default()
+            };
+            MirrorChange::Create(changed_options(cx, &request, options).await?)
+        }
+        ("create", Some(_)) => {
+            return reject(ErrorCode::InvalidRequest, format!("mirror {name} exists"));
+        }
+        (_, None) => return reject(ErrorCode::ResourceNotFound, "there is no such mirror"),
+        ("alter", Some(it)) => {
+            MirrorChange::SetOptions(changed_options(cx, &request, it.options.clone()).await?)
+        }
+        ("pause", _) => MirrorChange::SetState(MirrorState::Paused),
+        ("resume", _) => MirrorChange::SetState(MirrorState::Copying),
+        ("promote", _) => {
+            MirrorChange::SetState(MirrorState::Promoting(match request.mode.as_str() {
+                "planned" => PromotionMode::Planned,
+                "block-writers" => PromotionMode::BlockWriters,
+                "forced" => PromotionMode::Forced,
+                "incomplete" => PromotionMode::Incomplete,
+                _ => return reject(ErrorCode::InvalidRequest, "unknown mode"),
+            }))
+        }
+        ("delete", _) => MirrorChange::Delete(delete_delay(cx, "")),
+        _ => return reject(ErrorCode::InvalidRequest, "unknown action"),
+    };
+    let id = known.map_or_else(Uuid::new_v4, |it| it.id);
+    let command = Command::Mirror(MirrorCommand { name, id, change });
+    execute_one(
+        cx,
+        command,
+        cx.controller_deadline(request.timeout_ms),
+        done,
+    )
+    .await?;
+    Ok(AlterMirrorResponse::default())
+}
+
+/// Applies the request, and tries the source if that changes how it is reached.
+async fn changed_options(
+    cx: &RequestContext,
+    request: &AlterMirrorRequest,
+    before: MirrorOptions,
+) -> Result<MirrorOptions, Rejection> {
+    let mut options = before.clone();
+    for (own, given) in [
+        (&mut options.bootstrap, &request.source),
+        (&mut options.controllers, &request.controllers),
+    ] {
+        if !given.is_empty() {
+            *own = given.iter().map(ToString::to_string).collect();
+        }
+    }
+    if let Some(properties) = &request.properties {
+        let secret = |text: &StrBytes| SecretBytes(text.as_bytes().to_vec());
+        options.properties = properties
+            .iter()
+            .map(|it| (it.name.to_string(), secret(&it.value)))
+            .collect();
+    } else if !options.properties.is_empty()
+        && (&options.bootstrap, &options.controllers) != (&before.bootstrap, &before.controllers)
+    {
+        // The stored password must not be sent to an address of the caller's choice.
+        return reject(
+            ErrorCode::InvalidRequest,
+            "another address needs the source config again",
+        );
+    }
+    if ottla_metadata::codec::encode(&options).len() > OPTIONS_BYTES_MAX {
+        return reject(ErrorCode::InvalidRequest, "the source config is too large");
+    }
+    if options != before || options.bootstrap.is_empty() {
+        let (mirrors, name, tried) = (mirrors(cx)?, request.name.to_string(), options.clone());
+        // Reading key stores and the source's metadata takes too long for a network thread.
+        let checking =
+            ottla_bucket::runtime().spawn(async move { mirrors.check(&name, &tried).await });
+        match checking.await {
+            Ok(Ok(cluster_id)) => options.cluster_id = cluster_id,
+            Ok(Err(error)) => return reject(ErrorCode::InvalidRequest, error.to_string()),
+            Err(_) => return reject(ErrorCode::UnknownServerError, "the check was interrupted"),
+        }
+    }
+    if let Ok(bytes) = u64::try_from(request.throttle_bytes) {
+        options.throttle = (bytes > 0).then_some(bytes);
+    }
+    Ok(options)
+}
+
+fn mirrors(cx: &RequestContext) -> Result<Mirrors, Rejection> {
+    let mirrors = Admin::of(cx).mirrors.clone();
+    mirrors.map_or_else(
+        || reject(ErrorCode::InvalidRequest, "this broker runs no mirrors"),
+        Ok,
+    )
+}
+
+pub(crate) async fn describe(
+    cx: &RequestContext,
+    _: DescribeMirrorsRequest,
+) -> Result<DescribeMirrorsResponse, Rejection> {
+    let mut statuses = mirrors(cx)?.statuses().await;
+    let (image, now) = (cx.image(), cx.broker().time().timestamp);
+    let rows = image.mirrors.iter().map(|(name, mirror)| {
+        let unknown = || MirrorStatus {
+            problems: vec![NOT_CHECKED.to_owned()],
+            ..MirrorStatus::default()
+        };
+        row(
+            name,
+            mirror,
+            statuses.remove(name).unwrap_or_else(unknown),
+            now,
+        )
+    });
+    Ok(DescribeMirrorsResponse::default().with_mirrors(rows.collect()))
+}
+
+fn row(name: &str, mirror: &Mirror, status: MirrorStatus, now: WallClockMs) -> DescribedMirror {
+    let texts = |all: Vec<String>| Vec::from_iter(all.into_iter().map(Into::into));
+    let number = |it: Option<u64>| it.map_or(-1, |it| it.try_into().unwrap_or(i64::MAX));
+    let is_open = mirror.state != MirrorState::Promoted;
+    let topics = status.topics.iter().map(|it| {
+        MirroredTopic::default()
+            .with_name(it.name.clone().into())
+            .with_partitions(it.partitions.try_into().unwrap_or(i32::MAX))
+            .with_lag_records(number(it.records))
+    });
+    DescribedMirror::default()
+        .with_name(name.to_owned().into())
+        .with_source(texts(mirror.options.bootstrap.clone()))
+        .with_pattern(mirror.options.topics.clone().map(Into::into))
+        .with_state(mirror.state.as_str().to_owned().into())
+        .with_throttle_bytes(number(mirror.options.throttle).max(0))
+        .with_lag_records(number(status.lag_records().filter(|_| is_open)))
+        .with_lag_ms(number(status.lag_ms(now).filter(|_| is_open)))
+        .with_topics(topics.collect())
+        .with_waiting_for(status.waiting_for.map(Into::into))
+        .with_problems(texts(status.problems))
+        .with_notices(texts(status.notices))
+}
+
+/// Returns the first problem of each mirror, if this broker runs them.
+pub(super) fn problems(cx: &RequestContext) -> Vec<StrBytes> {
+    let mirrors = Admin::of(cx).mirrors.as_ref();
+    let Some(statuses) = mirrors
+        .filter(|it| it.runs_rounds())
+        .map(Mirrors::own_statuses)
+    else {
+        return Vec::new();
+    };
+    let image = cx.image();
+    let problems = image.mirrors.keys().filter_map(|name| {
+        let first = statuses.get(name).map_or(Some(NOT_CHECKED), |it| {
+            it.problems.first().map(String::as_str)
+        });
+        Some(format!("mirror {name}: {}", first?).into())
+    });
+    problems.collect()
+}

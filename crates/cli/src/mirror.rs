@@ -1,0 +1,214 @@
+//! `ottla mirror`: copies another cluster, and promotes the copy (ADR 50).
+
+mod check;
+mod promote;
+mod source;
+mod status;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use ottla_client::{MirrorRequest, SourceProperty};
+
+pub use check::{MirrorSource, SourceReport, SourceTopic, SurveySource};
+
+use self::source::{Selection, SourceArguments};
+use crate::{
+    arguments::{Common, EXIT_CODES, Format},
+    confirm::Confirm,
+    failure::{Failure, Outcome},
+    items::parse_bytes,
+    output::Report,
+    session::Session,
+    text::one_line,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ottla mirror check --source kafka-1:9092
+  ottla mirror create old --source kafka-1:9092 --source-config old.properties
+  ottla mirror status old --wait
+  ottla mirror promote old
+  ottla mirror delete old";
+
+const SOURCE_EXAMPLES: &str = "\
+A broker inspects the source first, which may take two minutes more than --timeout.
+
+Examples:
+  ottla mirror create old --source kafka-1:9092,kafka-2:9092 --topics 'orders.*' --throttle 50MiB
+  ottla mirror alter old --source kafka-3:9093 --source-config old.properties
+  ottla mirror alter old --throttle 0";
+
+const PAUSE_EXAMPLES: &str = "\
+Examples:
+  ottla mirror pause old
+  ottla mirror resume old";
+
+/// What a request gets beyond `--timeout` if the broker inspects the source.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Arguments of `ottla mirror`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+pub struct MirrorArguments {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: MirrorCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum MirrorCommand {
+    /// Report what a mirror would copy, and what would keep it from working
+    Check(check::CheckArguments),
+    /// Start to copy a cluster's topics, groups and settings
+    #[command(after_help = SOURCE_EXAMPLES, mut_arg("source", |it| it.required(true)))]
+    Create {
+        #[command(flatten)]
+        options: Options,
+        #[command(flatten)]
+        selection: Selection,
+    },
+    /// Change a mirror's addresses, credentials or throttle
+    #[command(after_help = SOURCE_EXAMPLES)]
+    Alter(Options),
+    /// Show the state, lag and problems of mirrors
+    Status(status::StatusArguments),
+    /// Stop copying until the mirror is resumed
+    #[command(after_help = PAUSE_EXAMPLES)]
+    Pause(Named),
+    /// Continue copying, or cancel a promotion that has not finished
+    #[command(after_help = PAUSE_EXAMPLES)]
+    Resume(Named),
+    /// Stop copying for good, and make the topics writable
+    Promote(promote::PromoteArguments),
+    /// Delete a mirror, and its topics unless it has been promoted
+    #[command(after_help = EXAMPLES)]
+    Delete {
+        #[command(flatten)]
+        mirror: Named,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// Name of the mirror
+    name: String,
+}
+
+#[derive(Debug, Args)]
+struct Options {
+    /// Name of the mirror
+    name: String,
+    #[command(flatten)]
+    source: SourceArguments,
+    /// Bytes per second for all brokers together, such as 50MiB; 0 is no limit
+    #[arg(long, value_name = "BYTES_PER_S", value_parser = parse_bytes)]
+    throttle: Option<i64>,
+}
+
+pub(crate) async fn run(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
+    // A message may quote the source, which is not trusted.
+    execute(arguments, survey).await.map_err(|it| Failure {
+        message: one_line(&it.message),
+        ..it
+    })
+}
+
+async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
+    let common = &arguments.common;
+    let open = || Session::open(common);
+    match arguments.command {
+        MirrorCommand::Check(it) => check::run(it, common.output, survey).await,
+        MirrorCommand::Create { options, selection } => {
+            let request = request(&options.name, "create")
+                .with_topics(selection.topics.map(Into::into))
+                .with_skip_access(selection.skip_access);
+            configure(common, &options, request, "created").await?;
+            let name = options.name;
+            eprintln!("`ottla mirror status {name} --wait` waits until it has caught up");
+            Ok(())
+        }
+        MirrorCommand::Alter(it) if it.source.is_empty() && it.throttle.is_none() => {
+            Err(Failure::usage("nothing to change")
+                .hint("use --source, --source-config, --source-controllers or --throttle"))
+        }
+        MirrorCommand::Alter(it) => {
+            configure(common, &it, request(&it.name, "alter"), "altered").await
+        }
+        MirrorCommand::Status(it) => status::run(&open().await?, &it).await,
+        MirrorCommand::Pause(it) => {
+            send(&open().await?, request(&it.name, "pause"), "paused").await
+        }
+        MirrorCommand::Resume(it) => {
+            send(&open().await?, request(&it.name, "resume"), "resumed").await
+        }
+        MirrorCommand::Promote(it) => promote::run(&open().await?, &it).await,
+        MirrorCommand::Delete { mirror, confirm } => {
+            let (session, name) = (open().await?, &mirror.name);
+            if status::find(&session, name).await?.state.as_str() != "promoted" {
+                confirm.require(&format!(
+                    "delete mirror {name} and all topics that it has copied"
+                ))?;
+            }
+            send(&session, request(name, "delete"), "deleted").await
+        }
+    }
+}
+
+fn request(name: &str, action: &str) -> MirrorRequest {
+    MirrorRequest::default()
+        .with_name(name.to_owned().into())
+        .with_action(action.to_owned().into())
+}
+
+/// Sends `request` with the options that are given.
+async fn configure(
+    common: &Common,
+    options: &Options,
+    request: MirrorRequest,
+    done: &str,
+) -> Outcome {
+    let source = options.source.load()?;
+    let properties = source.properties.map(|all| {
+        Vec::from_iter(all.iter().map(|(name, value)| {
+            SourceProperty::default()
+                .with_name(name.to_owned().into())
+                .with_value(value.to_owned().into())
+        }))
+    });
+    let request = request
+        .with_source(source.bootstrap.into_iter().map(Into::into).collect())
+        .with_controllers(source.controllers.into_iter().map(Into::into).collect())
+        .with_properties(properties)
+        .with_throttle_bytes(options.throttle.unwrap_or(-1));
+    let mut common = common.clone();
+    if !options.source.is_empty() {
+        common.connection.timeout += INSPECTION_TIMEOUT;
+    }
+    let session = Session::open(&common).await?;
+    if !options.source.is_empty() {
+        eprintln!("waiting: a broker inspects the source");
+    }
+    send(&session, request, done).await
+}
+
+async fn send(session: &Session, request: MirrorRequest, done: &str) -> Outcome {
+    let name = request.name.to_string();
+    session.admin.alter_mirror(request).await?;
+    report(session.format, &name, done)
+}
+
+fn report(format: Format, name: &str, done: &str) -> Outcome {
+    let mut report = Report::new(format);
+    report.add(name, done, Ok::<(), Failure>(()));
+    report.end()
+}
+
+/// Formats each text as a line that starts with `label`.
+fn lines(label: &str, texts: &[impl AsRef<str>]) -> String {
+    let line = |text: &str| format!("{label}: {}\n", one_line(text));
+    texts.iter().map(|it| line(it.as_ref())).collect()
+}

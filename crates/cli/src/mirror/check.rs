@@ -1,0 +1,113 @@
+//! `ottla mirror check`.
+//!
+//! The binary supplies the function that reads a source, because that needs the server's crates.
+
+use clap::Args;
+use futures::future::LocalBoxFuture;
+use ottla_client::Properties;
+use serde::Serialize;
+
+use super::{Selection, SourceArguments, lines};
+use crate::{
+    arguments::Format,
+    failure::{Failure, Outcome},
+    items::or_dash,
+    output::{Columns, print, print_json},
+    text::{one_line, show_bytes},
+};
+
+const EXAMPLES: &str = "\
+This needs no Ottla cluster, and changes nothing on the source. Exit code 1 means a problem.
+
+Examples:
+  ottla mirror check --source kafka-1:9092
+  ottla mirror check --source kafka-1:9093 --source-config old.properties --topics 'orders.*' -o json";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, mut_arg("source", |it| it.required(true)))]
+pub(super) struct CheckArguments {
+    #[command(flatten)]
+    source: SourceArguments,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// Reads a source without changing it. An error must hold no credentials.
+pub type SurveySource = fn(MirrorSource) -> LocalBoxFuture<'static, Result<SourceReport, String>>;
+
+#[derive(Debug, Default)]
+pub struct MirrorSource {
+    pub bootstrap: Vec<String>,
+    pub controllers: Vec<String>,
+    pub properties: Option<Properties>,
+    pub topics: Option<String>,
+    pub skips_access: bool,
+}
+
+/// The JSON output of `ottla mirror check`.
+#[derive(Debug, Serialize)]
+pub struct SourceReport {
+    pub cluster_id: Option<String>,
+    pub topics: Vec<SourceTopic>,
+    pub groups: usize,
+    pub transactional_ids: usize,
+    pub acls: usize,
+    pub quotas: usize,
+    pub users: usize,
+    pub problems: Vec<String>,
+    pub notices: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct SourceTopic {
+    pub name: String,
+    pub partitions: usize,
+    pub records: u64,
+    pub bytes: Option<u64>,
+}
+
+pub(super) async fn run(
+    arguments: CheckArguments,
+    format: Format,
+    survey: SurveySource,
+) -> Outcome {
+    let source = MirrorSource {
+        topics: arguments.selection.topics,
+        skips_access: arguments.selection.skip_access,
+        ..arguments.source.load()?
+    };
+    let report = survey(source).await.map_err(Failure::failed)?;
+    let shown = match format {
+        Format::Json => print_json(&report),
+        Format::Table => show(&report),
+    };
+    // A closed pipe counts as success, and must not replace a negative verdict.
+    match report.problems.is_empty() {
+        true => shown,
+        false => Err(Failure::failed("a mirror of this source would not work")),
+    }
+}
+
+fn show(report: &SourceReport) -> Outcome {
+    let mut columns = Columns::new(&["TOPIC", "PARTITIONS#", "RECORDS#", "SIZE#"]);
+    for topic in &report.topics {
+        columns.row([
+            topic.name.clone(),
+            topic.partitions.to_string(),
+            topic.records.to_string(),
+            or_dash(topic.bytes.map(show_bytes)),
+        ]);
+    }
+    print(&format!(
+        "{}\ncluster id: {}\ngroups: {}, transactional ids: {}, ACLs: {}, quotas: {}, users: {}\n{}{}",
+        columns.text(),
+        one_line(report.cluster_id.as_deref().unwrap_or("-")),
+        report.groups,
+        report.transactional_ids,
+        report.acls,
+        report.quotas,
+        report.users,
+        lines("notice", &report.notices),
+        lines("problem", &report.problems),
+    ))
+}

@@ -1,0 +1,129 @@
+//! `ottla mirror promote`. The brokers carry out the promotion, and this command only watches.
+
+use clap::Args;
+use ottla_client::DescribedMirror;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    report, request,
+    status::{METADATA_DELAY, POLL_INTERVAL, Progress, cut_age, find},
+};
+use crate::{
+    confirm::Confirm,
+    failure::{Failure, Outcome},
+    session::Session,
+};
+
+const EXAMPLES: &str = "\
+Without --force, the promotion waits until the source's producers and consumers have stopped, and
+loses nothing. Ctrl-C does not cancel it; `ottla mirror resume` does.
+
+Examples:
+  ottla mirror promote old
+  ottla mirror promote old --block-writers
+  ottla mirror promote old --force --yes";
+
+/// The problem that every mirror has for a moment after a failover or a change of its state.
+const NOT_CHECKED: &str = "not checked yet";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct PromoteArguments {
+    /// Name of the mirror
+    name: String,
+    /// First add ACLs on the source that deny all writes to the mirrored topics
+    #[arg(long, conflicts_with_all = ["force", "accept_incomplete"])]
+    block_writers: bool,
+    /// Do without the source: return to the last consistent cut, and lose all later records
+    #[arg(long)]
+    force: bool,
+    /// If there is no consistent cut, take whatever has been copied
+    #[arg(long, requires = "force")]
+    accept_incomplete: bool,
+    /// Return as soon as the promotion has begun
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outcome {
+    let name = &arguments.name;
+    let mode = match (arguments.force, arguments.block_writers) {
+        (true, _) if arguments.accept_incomplete => "incomplete",
+        (true, _) => "forced",
+        (false, true) => "block-writers",
+        (false, false) => "planned",
+    };
+    if arguments.force {
+        let loss = loss(&find(session, name).await?, arguments.accept_incomplete);
+        arguments.confirm.require(&loss)?;
+        if arguments.confirm.is_given() {
+            eprintln!("ottla: warning: this will {loss}");
+        }
+    }
+    let request = request(name, "promote").with_mode(mode.to_owned().into());
+    let begun = session.admin.alter_mirror(request).await;
+    begun.map_err(|error| match Failure::from(error) {
+        it if it.message.contains("no consistent cut") => {
+            it.hint("--accept-incomplete takes whatever has been copied")
+        }
+        it => it,
+    })?;
+    if arguments.no_wait {
+        return report(session.format, name, "is being promoted");
+    }
+    eprintln!("Ctrl-C does not cancel the promotion; `ottla mirror resume {name}` does");
+    wait(session, name).await?;
+    report(session.format, name, "promoted")
+}
+
+/// Completes "This will ..." for a forced promotion.
+fn loss(mirror: &DescribedMirror, accepts_incomplete: bool) -> String {
+    let point = match cut_age(mirror) {
+        Some(age) => format!("its last consistent cut, which is {age} old"),
+        None if accepts_incomplete => {
+            "whatever has been copied, which may include parts of transactions".to_owned()
+        }
+        None => "its last consistent cut, whose age is unknown".to_owned(),
+    };
+    format!(
+        "promote mirror {} with {point}, and lose all later records",
+        mirror.name
+    )
+}
+
+async fn wait(session: &Session, name: &str) -> Outcome {
+    let (mut progress, mut doubted_at) = (Progress::default(), None);
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let mirrors = match session.admin.describe_mirrors().await {
+            Ok(mirrors) => mirrors,
+            Err(error) => {
+                progress.tolerate(error)?;
+                continue;
+            }
+        };
+        let state = match mirrors.iter().find(|it| it.name.as_str() == name) {
+            Some(it) if it.state.as_str() == "promoted" => return Ok(()),
+            Some(it) if it.state.as_str() == "promoting" => {
+                let problems = it.problems.iter().filter(|it| it.as_str() != NOT_CHECKED);
+                let problems = problems.map(|it| format!("problem: {it}"));
+                let waiting = it.waiting_for.iter().map(|it| format!("waiting for {it}"));
+                progress.show(problems.chain(waiting).collect());
+                doubted_at = None;
+                continue;
+            }
+            other => other.map_or("deleted", |it| it.state.as_str()),
+        };
+        // The broker that responded may not know of the promotion yet.
+        if let Some(reason) = session.admin.staleness().await {
+            progress.show(vec![format!("waiting: {reason}")]);
+            doubted_at = None;
+        } else if doubted_at.get_or_insert_with(Instant::now).elapsed() > METADATA_DELAY {
+            return Err(Failure::failed(format!(
+                "the promotion was cancelled: mirror {name} is {state}"
+            )));
+        }
+    }
+}

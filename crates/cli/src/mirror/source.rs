@@ -1,0 +1,65 @@
+//! The options that say how to reach a source, and what to copy from it.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::MirrorSource;
+use crate::{
+    command_config::read_properties,
+    failure::{Failure, Outcome},
+    session::brokers,
+};
+
+#[derive(Debug, Args)]
+pub(super) struct SourceArguments {
+    /// Comma-separated `HOST:PORT` list of the source's bootstrap brokers
+    #[arg(long, value_name = "BROKERS")]
+    source: Option<String>,
+    /// Kafka client properties file for the source. A mirror reads the paths in it on the brokers
+    #[arg(long, value_name = "FILE")]
+    source_config: Option<PathBuf>,
+    /// Controller listeners of a Kafka source, to copy SCRAM users. For these, keys of
+    /// --source-config that start with `controller.` override the others
+    #[arg(long, value_name = "CONTROLLERS")]
+    source_controllers: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Selection {
+    /// Regular expression for the whole names of the topics to copy (default: all)
+    #[arg(long, value_name = "PATTERN")]
+    pub(super) topics: Option<String>,
+    /// Do not copy ACLs, quotas and users
+    #[arg(long)]
+    pub(super) skip_access: bool,
+}
+
+impl SourceArguments {
+    pub(super) fn is_empty(&self) -> bool {
+        self.source.is_none() && self.source_config.is_none() && self.source_controllers.is_none()
+    }
+
+    /// Resolves the file's config providers here, but opens none of its key stores.
+    pub(super) fn load(&self) -> Outcome<MirrorSource> {
+        let read = |path: &PathBuf| {
+            read_properties(Some(path), &[])
+                .map_err(|error| Failure::usage(error.to_string()).context(path.display()))
+        };
+        let properties = self.source_config.as_ref().map(read).transpose()?;
+        let get = |key| properties.as_ref()?.get(key);
+        let addresses = |list: &Option<String>, protocol| match list {
+            Some(list) => brokers(list, protocol)
+                .map_err(|it| it.hint("use HOST:PORT, and set TLS and SASL in --source-config")),
+            None => Ok(Vec::new()),
+        };
+        let protocol = get("security.protocol").unwrap_or("PLAINTEXT");
+        let of_controllers = get("controller.security.protocol").unwrap_or(protocol);
+        Ok(MirrorSource {
+            bootstrap: addresses(&self.source, protocol)?,
+            controllers: addresses(&self.source_controllers, of_controllers)?,
+            properties,
+            ..MirrorSource::default()
+        })
+    }
+}

@@ -1,0 +1,226 @@
+//! `ottla mirror status`, and the polling that it shares with `promote`.
+
+use std::time::Duration;
+
+use clap::Args;
+use ottla_client::{AdminError, DescribedMirror, RequestError};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::lines;
+use crate::{
+    arguments::Format,
+    failure::{Exit, Failure, Outcome},
+    items::or_dash,
+    output::{Columns, print, print_json},
+    session::Session,
+    text::{one_line, show_bytes},
+    time::parse_duration,
+};
+
+const EXAMPLES: &str = "\
+AGE is that of the last consistent cut, to which a forced promotion would return. Exit code 1 means
+that a mirror has a problem, or has not caught up within the time of --wait.
+
+Examples:
+  ottla mirror status
+  ottla mirror status old --wait 10m -o json";
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a broker's metadata may lack a change that another broker has confirmed.
+pub(super) const METADATA_DELAY: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct StatusArguments {
+    /// Show only this mirror, with its topics
+    name: Option<String>,
+    /// Wait until all that the source has now is copied, for at most this long (default: 1h)
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "1h", value_parser = parse_duration)]
+    wait: Option<Duration>,
+}
+
+pub(super) async fn run(session: &Session, arguments: &StatusArguments) -> Outcome {
+    let name = arguments.name.as_deref();
+    let (mirrors, is_late) = match (arguments.wait, name) {
+        (Some(limit), _) => wait(session, name, limit).await?,
+        (None, Some(name)) => (vec![find(session, name).await?], false),
+        (None, None) => (session.admin.describe_mirrors().await?, false),
+    };
+    let shown = match session.format {
+        Format::Json => print_json(&Vec::from_iter(mirrors.iter().map(to_json))),
+        Format::Table => show(&mirrors, name.is_some()),
+    };
+    // A closed pipe counts as success, and must not replace a negative verdict.
+    if is_late {
+        Err(Failure::failed("timed out: a mirror has not caught up"))
+    } else if mirrors.iter().any(|it| !it.problems.is_empty()) {
+        Err(Failure::already_reported(Exit::Failed))
+    } else {
+        shown
+    }
+}
+
+pub(super) async fn find(session: &Session, name: &str) -> Outcome<DescribedMirror> {
+    let mirrors = session.admin.describe_mirrors().await?;
+    let found = mirrors.into_iter().find(|it| it.name.as_str() == name);
+    found.ok_or_else(|| missing(Some(name)))
+}
+
+fn missing(name: Option<&str>) -> Failure {
+    match name {
+        Some(name) => Failure::not_found(format!("there is no mirror {name}"))
+            .hint("`ottla mirror status` lists the mirrors"),
+        None => Failure::not_found("there is no mirror to wait for"),
+    }
+}
+
+/// Returns the last description, and whether the time ran out.
+async fn wait(
+    session: &Session,
+    name: Option<&str>,
+    limit: Duration,
+) -> Outcome<(Vec<DescribedMirror>, bool)> {
+    let (began, mut progress) = (Instant::now(), Progress::default());
+    loop {
+        let waited = began.elapsed();
+        let is_late = waited >= limit;
+        match session.admin.describe_mirrors().await {
+            Ok(mut mirrors) => {
+                mirrors.retain(|it| name.is_none_or(|name| it.name.as_str() == name));
+                let reasons = Vec::from_iter(mirrors.iter().filter_map(|it| obstacle(it, waited)));
+                if mirrors.is_empty() {
+                    if is_late || waited > METADATA_DELAY {
+                        return Err(missing(name));
+                    }
+                } else if is_late || reasons.is_empty() {
+                    return Ok((mirrors, !reasons.is_empty()));
+                }
+                progress.show(reasons);
+            }
+            Err(error) if is_late => return Err(error.into()),
+            Err(error) => progress.tolerate(error)?,
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns why a mirror does not count as caught up by a wait that began `waited` ago.
+fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
+    let is_recent = known(mirror.lag_ms).is_some_and(|it| Duration::from_millis(it) < waited);
+    let reason = match (mirror.problems.first(), mirror.state.as_str()) {
+        (Some(problem), _) => problem.as_str(),
+        (None, state) if is_recent || state == "promoted" => return None,
+        (None, "paused") => "it is paused",
+        (None, _) => "it is catching up",
+    };
+    Some(format!("waiting: mirror {}: {reason}", mirror.name))
+}
+
+/// The lines of the last poll, so that only new ones are printed.
+#[derive(Default)]
+pub(super) struct Progress(Vec<String>);
+
+impl Progress {
+    pub(super) fn show(&mut self, lines: Vec<String>) {
+        for line in lines.iter().filter(|it| !self.0.contains(it)) {
+            eprintln!("{}", one_line(line));
+        }
+        self.0 = lines;
+    }
+
+    /// Shows an error that a failover can cause, and fails with any other.
+    pub(super) fn tolerate(&mut self, error: AdminError) -> Outcome {
+        let may_pass = match &error {
+            AdminError::Rejected(it) => it.code.is_retriable(),
+            AdminError::Request(RequestError::NotSentInTime) => true,
+            AdminError::Request(it) => it.is_retriable(),
+            AdminError::TimedOut(_) => true,
+        };
+        if !may_pass {
+            return Err(error.into());
+        }
+        self.show(vec![format!("waiting: no broker responds: {error}")]);
+        Ok(())
+    }
+}
+
+fn known(lag: i64) -> Option<u64> {
+    lag.try_into().ok()
+}
+
+/// Formats the age of the last cut, if it is known.
+pub(super) fn cut_age(mirror: &DescribedMirror) -> Option<String> {
+    known(mirror.lag_ms).map(|ms| format!("{}.{} s", ms / 1000, ms % 1000 / 100))
+}
+
+fn texts(all: &[impl ToString]) -> Vec<String> {
+    all.iter().map(ToString::to_string).collect()
+}
+
+fn show(mirrors: &[DescribedMirror], with_topics: bool) -> Outcome {
+    let mut columns = Columns::new(&[
+        "MIRROR",
+        "STATE",
+        "SOURCE",
+        "PATTERN",
+        "TOPICS#",
+        "LAG#",
+        "AGE#",
+        "THROTTLE#",
+    ]);
+    let mut topics = Columns::new(&["TOPIC", "PARTITIONS#", "LAG#"]);
+    let mut remarks = String::new();
+    for mirror in mirrors {
+        let throttle = known(mirror.throttle_bytes).filter(|it| *it > 0);
+        columns.row([
+            mirror.name.to_string(),
+            mirror.state.to_string(),
+            texts(&mirror.source).join(","),
+            or_dash(mirror.pattern.as_ref()),
+            mirror.topics.len().to_string(),
+            or_dash(known(mirror.lag_records)),
+            or_dash(cut_age(mirror)),
+            or_dash(throttle.map(|it| show_bytes(it) + "/s")),
+        ]);
+        for it in mirror.topics.iter().filter(|_| with_topics) {
+            let lag = or_dash(known(it.lag_records));
+            topics.row([it.name.to_string(), it.partitions.to_string(), lag]);
+        }
+        for (label, all) in [
+            ("notice", &*mirror.notices),
+            ("waiting for", mirror.waiting_for.as_slice()),
+            ("problem", &*mirror.problems),
+        ] {
+            remarks += &lines(&format!("{}: {label}", mirror.name), &texts(all));
+        }
+    }
+    let has_topics = with_topics && mirrors.iter().any(|it| !it.topics.is_empty());
+    let mut parts = vec![columns.text()];
+    parts.extend(has_topics.then(|| topics.text()));
+    parts.extend((!remarks.is_empty()).then_some(remarks));
+    print(&parts.join("\n"))
+}
+
+fn to_json(mirror: &DescribedMirror) -> Value {
+    let topics = mirror.topics.iter().map(|it| {
+        json!({
+            "name": it.name.as_str(),
+            "partitions": it.partitions,
+            "lag_records": known(it.lag_records),
+        })
+    });
+    json!({
+        "name": mirror.name.as_str(),
+        "source": texts(&mirror.source),
+        "pattern": mirror.pattern.as_deref(),
+        "state": mirror.state.as_str(),
+        "throttle_bytes": mirror.throttle_bytes,
+        "lag_records": known(mirror.lag_records),
+        "lag_ms": known(mirror.lag_ms),
+        "waiting_for": mirror.waiting_for.as_deref(),
+        "problems": texts(&mirror.problems),
+        "notices": texts(&mirror.notices),
+        "topics": Vec::from_iter(topics),
+    })
+}
