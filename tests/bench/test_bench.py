@@ -31,6 +31,14 @@ def test_tiering_meets_its_targets(run_program: Callable[..., None]) -> None:
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
+@pytest.mark.kafka_home
+def test_a_mirror_outruns_mirror_maker(run_program: Callable[..., None]) -> None:
+    run_program("bench.mirror")
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(900)
 def test_a_hostile_principal_is_isolated(run_program: Callable[..., None]) -> None:
     run_program("bench.isolation")
 

@@ -1,4 +1,4 @@
-"""MirrorMaker 2 as in docs/guide/migration.md: a migration from Kafka to Ottla, then a failover from Ottla to Kafka."""
+"""MirrorMaker 2 copies from Kafka to Ottla, and then back to Kafka as in docs/guide/migration.md."""
 
 import signal
 from contextlib import closing

@@ -39,11 +39,11 @@ def test_transfers_are_exact_after_every_restore(rig: Rig, apps: Applications, r
         names = [f"worker-{worker}-round-{number}" for worker in range(WORKERS)]
         for worker, name in enumerate(names):
             apps.start(name, sys.executable, "-m", transfers.__name__, site.bootstrap, str(worker))
-        apps.until("transfers", lambda: all(len(_commit_times(apps, name)) >= 10 for name in names))
+        apps.until("transfers", lambda: all(len(commit_times(apps, name)) >= 10 for name in names))
         rig.next_point(4)
         # Varies the moment within a round at which the cluster dies.
-        more = len(_commit_times(apps, names[0])) + random.randrange(1, 20)
-        until("more transfers", lambda: len(_commit_times(apps, names[0])) >= more)
+        more = len(commit_times(apps, names[0])) + random.randrange(1, 20)
+        until("more transfers", lambda: len(commit_times(apps, names[0])) >= more)
         killed_ms = time.time() * 1000
         site.destroy()
         apps.close()
@@ -51,10 +51,10 @@ def test_transfers_are_exact_after_every_restore(rig: Rig, apps: Applications, r
         points, earlier = rig.points(), number % 3 == 1
         at = len(points) - (3 if earlier else 1)
         site = rig.start(rig.restoring(point=points[at] if earlier else None))
-        before, restored = restored, _check_transfers(site)
+        before, restored = restored, check_transfers(site)
         lost = 0
         for name, first, count in zip(names, before, restored, strict=True):
-            times = _commit_times(apps, name)
+            times = commit_times(apps, name)
             lost += max(0, first + len(times) - count)
             assert count >= first + sum(ms < points[at - 1].time_ms for ms in times), "lost more than two rounds"
             if earlier:  # One more transfer may have committed without having been printed.
@@ -64,11 +64,11 @@ def test_transfers_are_exact_after_every_restore(rig: Rig, apps: Applications, r
         print(f"round {number}: {sum(restored)} transfers, {lost} lost; {which} point was {age:.1f} intervals old")
 
 
-def _commit_times(apps: Applications, name: str) -> list[int]:
+def commit_times(apps: Applications, name: str) -> list[int]:
     return [int(ms) for ms in re.findall(r"committed \d+ (\d+)\n", apps.log(name))]
 
 
-def _check_transfers(site: Site) -> list[int]:
+def check_transfers(site: Site) -> list[int]:
     """Checks that debits, credits and offsets agree, and returns each worker's number of transfers."""
 
     def is_stable(topic: str, partition: int, leader: int) -> bool:

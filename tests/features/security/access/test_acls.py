@@ -124,6 +124,8 @@ def test_topic_permissions_grant_neither_replication_nor_stray_partitions(node: 
         assert errors(alice.call(api, 0)) == CLUSTER_DENIED, api
     for api in ("DescribeBalancer", "StartBalancer", "AlterBrokerFlag", "AlterReplicationFactor", "AdoptTopics"):
         assert errors(alice.call(api, 0)) == CLUSTER_DENIED, api
+    for api in ("AlterMirror", "DescribeMirrors"):
+        assert errors(alice.call(api, 0)) == CLUSTER_DENIED, api
     node.set_acls(acl("alice", Op.ALTER, Kind.CLUSTER, CLUSTER))
     for topic, is_new in ("imported", True), ("present", False):
         assert errors(alice.call("ImportStrays", 0, Topic=topic, IsNew=is_new, PartitionCount=9)) == TOPIC_DENIED

@@ -1,0 +1,1 @@
+"""Mirrors: copying Apache Kafka or another Ottla cluster, and promoting the copy."""

@@ -1,0 +1,74 @@
+"""Fixtures of the mirror tests. Most share one target, and one source of each kind, which `of(...)` selects."""
+
+import functools
+import json
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from examples.applications import Applications
+from features.bucket.rig import SETTINGS, Rig, Site
+from features.mirror.rig import KAFKA, OTTLA, Kafka, Start, ottla
+from harness import stores
+from harness.kafka import QUICK_JVM
+from harness.ottla import OttlaProcesses
+from harness.plugins.failures import running
+
+
+def _clusters(request: pytest.FixtureRequest, binary: Path) -> Iterator[Start]:
+    with ExitStack() as stack:
+        stack.enter_context(pytest.MonkeyPatch.context()).setenv(
+            "KAFKA_JVM_PERFORMANCE_OPTS", QUICK_JVM["KAFKA_JVM_PERFORMANCE_OPTS"]
+        )
+
+        def start(kind: str = OTTLA, extra: Mapping[str, str] | None = None, **layout: int) -> Site:
+            create = Kafka if kind == KAFKA else OttlaProcesses
+            cluster = create(binary, extra=SETTINGS | dict(extra or {}), **layout)
+            return Site(stack.enter_context(running(cluster, request.session)))
+
+        yield start
+
+
+@pytest.fixture
+def start(request: pytest.FixtureRequest, binary: Path) -> Iterator[Start]:
+    """Starts clusters that end with the test."""
+    yield from _clusters(request, binary)
+
+
+@pytest.fixture(scope="package")
+def shared_cluster(request: pytest.FixtureRequest, binary: Path) -> Iterator[Callable[[str, int], Site]]:
+    """Returns the package's cluster of a kind and a number of nodes, which starts on first use."""
+    for start in _clusters(request, binary):
+        yield functools.cache(lambda kind, brokers: start(kind, brokers=brokers))
+
+
+@pytest.fixture
+def source(request: pytest.FixtureRequest, shared_cluster: Callable[[str, int], Site]) -> Site:
+    """A shared source with one node, by default Ottla."""
+    return shared_cluster(getattr(request, "param", OTTLA), 1)
+
+
+@pytest.fixture
+def here(shared_cluster: Callable[[str, int], Site]) -> Iterator[Site]:
+    """The shared target, with three nodes. Its mirrors are deleted after the test."""
+    yield (site := shared_cluster(OTTLA, 3))
+    for mirror in json.loads(ottla(site, f"mirror status -o json -b {site.bootstrap}").stdout):
+        if mirror["state"] == "promoting":
+            site.attempt(f"mirror resume {mirror['name']}")
+        site.operator.run(f"mirror delete {mirror['name']} --yes")
+
+
+@pytest.fixture
+def rig(request: pytest.FixtureRequest, binary: Path, workspace: Path) -> Iterator[Rig]:
+    """Starts clusters with a bucket, which end with the test."""
+    with ExitStack() as stack:
+        yield Rig(binary, stores.Directory(workspace / "bucket"), stack, request.session)
+
+
+@pytest.fixture
+def apps(start: Start, workspace: Path) -> Iterator[Applications]:
+    """Runs programs, and kills them before the clusters stop."""
+    with closing(Applications(workspace)) as applications:
+        yield applications

@@ -1,0 +1,251 @@
+"""A copy equals its source, follows it, and is read-only. If it cannot follow, it stops and says so."""
+
+import json
+import os
+
+import pytest
+
+from examples import clients
+from features.bucket.rig import Rig, Site, until
+from features.bucket.topic import PLAIN, TIERED, Topic, await_retention
+from features.mirror.rig import (
+    COPY_AGAIN,
+    KAFKA,
+    OTTLA,
+    SETTINGS_LIMIT_S,
+    Mirror,
+    Start,
+    contents,
+    described,
+    of,
+    ottla,
+)
+from features.transactions.partition import COMPACT, EARLIEST, batch
+from features.transactions.producer import Producer
+from features.transactions.protocol import V1, V2
+from harness import topics, waiting
+from harness.codec import errors
+from harness.codes import Code
+
+pytestmark = pytest.mark.full
+
+#: Ends compaction, so that both sides keep the batches that they have.
+_FROZEN = {"cleanup.policy": "delete"}
+
+
+@pytest.mark.quick
+def test_a_copy_is_readable_and_becomes_writable(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    keys = topic.fill(10)
+    mirror = Mirror(source, here, topic)
+    copy = mirror.check(topic)
+    mirror.promote()
+    keys += copy.fill(10, "new")
+    assert copy.keys() == keys
+
+
+@of(KAFKA, OTTLA)
+def test_batches_log_starts_and_topic_ids_are_the_same(source: Site, here: Site) -> None:
+    mixed, compacted, trimmed, empty = copied = [Topic(source, it) for it in ({}, COMPACT, {}, {})]
+    for versions in (V1, V2):
+        producer = Producer(source, versions).start()
+        for topic in (mixed, compacted):
+            producer.send(topic, "a=aborted")
+            producer.abort()
+            producer.send(topic, "a=committed", "b=committed")
+            producer.commit()
+    producer.send(mixed, "a=open")
+    compacted.append("a=last")
+    compacted.compact_until("gaps", lambda: compacted.read(committed=False) == ["b=committed", "a=last"])
+    compacted.configure(_FROZEN)
+    for topic, start in ((trimmed, 150), (empty, 300)):
+        topic.fill(300)
+        topic.delete_records(start)
+
+    mirror = Mirror(source, here, *copied)
+    for topic in copied:
+        copy = mirror.check(topic)
+        assert (described(copy)["TopicId"], copy.read()) == (described(topic)["TopicId"], topic.read())
+    producer.abort()
+    mirror.promote()
+    assert contents(mixed.at(here)) == contents(mixed)
+    assert (empty.at(here).fill(1), trimmed.at(here).offset(EARLIEST)) == (["k300"], 150)
+
+
+@of(KAFKA, OTTLA)
+def test_new_topics_partitions_and_configs_follow_but_own_configs_stay(source: Site, here: Site) -> None:
+    topic, other = Topic(source, PLAIN), Topic(source)
+    mirror = Mirror(source, here, topic)
+    copy, own = mirror.check(topic), {"max.message.bytes": "1000", "retention.bytes": "1"}
+    copy.configure(own)
+    source.operator.run(f"topic create {topic.topic}-new -p 1 -c cleanup.policy=compact")
+    source.operator.run(f"topic alter {topic.topic} -p 2 --yes")
+    topic.configure({"retention.ms": "987654321", "max.message.bytes": "654321"})
+    topic.fill(2500)
+    (new := topic.at(source, f"{topic.topic}-new")).fill(1)
+
+    assert mirror.check(new).configs()["cleanup.policy"] == "compact"
+    waiting.until("the config", SETTINGS_LIMIT_S, lambda: copy.configs()["retention.ms"] == "987654321", poll_s=0.25)
+    mirror.reports("notices", f"max.message.bytes of the topic {topic.topic} differs", SETTINGS_LIMIT_S)
+    assert (own | PLAIN).items() <= copy.configs().items()
+    assert {it["name"]: it["partitions"] for it in mirror.status()["topics"]} == {topic.topic: 2, new.topic: 1}
+    assert other.topic not in topics.describe_all(here.admin)
+    # Neither the target's size limit nor its retention applies to a copy.
+    await_retention(here)
+    mirror.check(topic)
+
+
+def test_a_copy_is_read_only_and_goes_with_its_mirror(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    keys = topic.fill(10)
+    mirror = Mirror(source, here, topic)
+    copy = mirror.check(topic)
+    for api, version, fields in (
+        ("Produce", 11, copy.produce_request(batch(["a"]))),
+        ("DeleteRecords", 1, dict(Topics=copy.entry(Offset=5), TimeoutMs=20_000)),
+        ("CreatePartitions", 3, dict(Topics=[dict(Name=copy.topic, Count=2, Assignments=None)], TimeoutMs=20_000)),
+    ):
+        assert errors(here.call(copy.leader, api, version, **fields)) == {Code.POLICY_VIOLATION}, api
+    mirror.check(topic)
+    mirror.run("delete", "--yes")
+    until("the deletion", lambda: topic.topic not in topics.describe_all(here.admin))
+    assert not any(mirror.name in it for it in topics.describe_all(here.admin))
+    assert Mirror(source, here, topic).check(topic).keys() == keys
+
+
+@of(KAFKA, OTTLA)
+def test_the_log_start_follows_when_idle_and_across_a_failover(source: Site, start: Start) -> None:
+    topic, here = Topic(source), start()
+    topic.fill(300)
+    mirror = Mirror(source, here, topic)
+    mirror.wait()
+    for offset in (150, 300):
+        topic.delete_records(offset)
+        copy = mirror.check(topic)
+        topics.wait_in_sync(here.cluster, topic.topic)
+        here.cluster.kill(victim := copy.leader())
+        mirror.check(topic)
+        here.cluster.restart(victim)
+    topic.fill(10)
+    mirror.check(topic)
+
+
+@of(KAFKA, OTTLA)
+def test_a_paused_mirror_shows_its_lag_and_reports_overtaking_retention(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.fill(10)
+    mirror = Mirror(source, here, topic).wait()
+    mirror.pause()
+    topic.fill(200)
+    until("the lag", lambda: mirror.status()["lag_records"] == here.metric("ottla_mirror_lag_records") == 200)
+    until("the age of the cut", lambda: 0 < here.metric("ottla_mirror_lag_seconds") < float("inf"))
+    assert (topic.at(here).offset(), here.metric("ottla_mirror_problems")) == (10, 0)
+    topic.delete_records(150)
+    mirror.run("resume")
+    mirror.check(topic)
+    mirror.reports("notices", f"{topic.topic} before they were copied")
+
+
+def test_a_throttle_holds_until_it_is_removed(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.fill(3000)
+    mirror = Mirror(source, here, topic, options="--throttle 30000")
+    until("the first records", lambda: 0 < (mirror.status()["lag_records"] or 0) < 3000)
+    assert (mirror.status()["throttle_bytes"], mirror.status()["lag_ms"]) == (30_000, None)
+    mirror.run("status", "--wait=2s", code=1)
+    mirror.run("alter", "--throttle 0")
+    mirror.check(topic)
+
+
+def test_records_in_the_bucket_of_a_source_are_copied(rig: Rig, here: Site) -> None:
+    topic = Topic(rig.start(brokers=1), TIERED)
+    topic.fill(2500)
+    topic.settle()
+    mirror = Mirror(topic.brokers, here, topic)
+    mirror.check(topic)
+    mirror.reports("notices", "this cluster has no bucket")
+
+
+@of(KAFKA, OTTLA)
+def test_check_reports_what_would_move_and_create_overwrites_nothing(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.fill(200)
+    topic.delete_records(50)
+    selection = f"--source {source.bootstrap} --topics {topic.topic}"
+    done = ottla(here, f"mirror check {selection} -o json")
+    assert done.returncode == 0, done
+    report = json.loads(done.stdout)
+    (row,) = report["topics"]
+    assert (row["name"], row["partitions"], row["records"], report["problems"]) == (topic.topic, 1, 150, [])
+    assert row["bytes"] > 150_000 and report["cluster_id"]
+
+    here.operator.run(f"topic create {topic.topic} -p 1")
+    assert f"this cluster has a topic {topic.topic}" in here.operator.run(f"mirror create taken {selection}", 1)
+    assert "on the source" in here.operator.run("mirror create unreachable --source 127.0.0.1:1", 1)
+    assert here.operator.json("mirror status") == []
+
+
+def _stops_and_refills(mirror: Mirror, topic: Topic, problem: str, kept: list[str]) -> None:
+    """Checks that the mirror reports `problem` and leaves the copy at `kept`, until that is deleted."""
+    mirror.reports("problems", problem)
+    until("the metric", lambda: mirror.here.metric("ottla_mirror_problems") > 0)
+    assert mirror.name in mirror.here.health()
+    assert topic.at(mirror.here).read() == kept
+    mirror.here.operator.run(f"topic delete {topic.topic} --yes")
+    mirror.check(topic)
+
+
+@of(KAFKA)
+def test_a_source_that_lost_its_tail_stops_the_mirror(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.append("kept")
+    (segment,) = source.cluster.data_dir(1).glob(f"{topic.topic}-0/*.log")
+    size = segment.stat().st_size
+    topic.append("lost")
+    mirror = Mirror(source, here, topic).wait()
+    source.kill()
+    os.truncate(segment, size)
+    source.cluster.restart(1)
+    topic.append("other", "more")
+    _stops_and_refills(mirror, topic, COPY_AGAIN, ["kept", "lost"])
+
+
+def test_an_unclean_election_stops_the_mirror(start: Start, here: Site) -> None:
+    source = start(brokers=2, controllers=1)
+    topic = Topic(source, {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"})
+    topic.append("kept")
+    source.cluster.stop(2)
+    topic.append("lost")
+    mirror = Mirror(source, here, topic).wait()
+    source.cluster.kill(1)
+    source.cluster.restart(2)
+    topic.append("other", "more")
+    source.cluster.restart(1)
+    _stops_and_refills(mirror, topic, "diverged", ["kept", "lost"])
+
+
+@of(KAFKA, OTTLA)
+def test_a_recreated_topic_stops_the_mirror(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.append("old")
+    mirror = Mirror(source, here, topic).wait()
+    source.operator.run(f"topic delete {topic.topic} --yes")
+    mirror.reports("notices", "its copy stays")
+    source.operator.run(f"topic create {topic.topic} -p 1")
+    topic.append("new", "newer")
+    _stops_and_refills(mirror, topic, "recreated", ["old"])
+
+
+@of(KAFKA, OTTLA)
+def test_a_pause_beyond_delete_retention_stops_the_mirror(source: Site, here: Site) -> None:
+    topic = Topic(source, COMPACT)
+    topic.append("a=1")
+    mirror = Mirror(source, here, topic).wait()
+    mirror.pause()
+    clients.produce(source.bootstrap, topic.topic, [clients.Record(b"a", None)])
+    topic.compact_until("the end of the tombstone", lambda: all(
+        record.key != b"a" for found in topic.stored_batches() for record in found
+    ))
+    topic.configure(_FROZEN)
+    mirror.run("resume")
+    _stops_and_refills(mirror, topic, "delete.retention.ms", ["a=1"])

@@ -1,0 +1,136 @@
+"""Applications move from three Kafka nodes to Ottla with only a new bootstrap address, and their results are exact."""
+
+import itertools
+import sys
+from collections.abc import Callable
+
+import pytest
+
+from examples import clients, test_streams
+from examples.applications import Applications
+from features.bucket import transfers
+from features.bucket.rig import Site, until
+from features.bucket.test_transactions import check_transfers, commit_times
+from features.bucket.topic import Topic
+from features.mirror.rig import KAFKA, Mirror, Start, consume
+from features.share.queues import create_group
+from features.transactions.producer import Producer
+from features.transactions.protocol import V2
+from harness import topics
+
+pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.timeout(1500)]
+
+_OUTPUT, _WORKERS = test_streams.OUTPUT, range(transfers.WORKERS)
+
+
+class _Count:
+    """The exactly-once Streams application that counts flights. It has committed output when this returns."""
+
+    def __init__(self, apps: Applications, site: Site) -> None:
+        self.apps, self.site, self.fed, self._flights = apps, site, 0, itertools.cycle(clients.flights(6_000))
+        test_streams.create_topics(site.bootstrap, output_config=clients.KEEP)
+        test_streams.start(apps, site.bootstrap, "classic", "before", "exactly_once_v2")
+        self.feed_until("committed output", lambda: clients.read(site.bootstrap, _OUTPUT))
+
+    def feed(self) -> None:
+        clients.produce(self.site.bootstrap, "flights", itertools.islice(self._flights, 50))
+        self.fed += 50
+
+    def feed_until(self, what: str, condition: Callable[[], object]) -> None:
+        self.apps.until(what, lambda: self.feed() or condition())
+
+    def finish(self, site: Site) -> int:
+        """Starts the application on `site`, checks that it counts each flight there once, and returns their number."""
+        self.site, bootstrap = site, site.bootstrap
+        until("the copied output", lambda: clients.read(bootstrap, _OUTPUT))
+        test_streams.start(self.apps, bootstrap, "classic", "after", "exactly_once_v2")
+        self.feed()
+        flights = [clients.Record(it.key(), it.value()) for it in clients.read(bootstrap, "flights")]
+        expected = test_streams.daily_delays(flights)
+        departures = sum(int(totals.split()[0]) for totals in expected.values())
+        self.apps.until("all output", lambda: len(clients.read(bootstrap, _OUTPUT)) >= departures)
+        self.apps.stop("after")
+        committed = clients.read(bootstrap, _OUTPUT)
+        assert (len(committed), clients.table(committed)) == (departures, expected)
+        return len(flights)
+
+
+def test_a_planned_move_under_load_and_failures(start: Start, apps: Applications) -> None:
+    source, here = start(KAFKA), start()
+    count, jobs = _Count(apps, source), Topic(source)
+    prices = Topic(source, clients.COMPACT | {"max.compaction.lag.ms": "200"})
+    groups = {"classic": "classic", "consumer": "consumer", "share": create_group(source)}
+    written, done = [], {kind: [] for kind in groups}
+
+    def write(site: Site) -> None:
+        values = [f"job-{len(written) + it}" for it in range(20)]
+        clients.produce(site.bootstrap, jobs.topic, (clients.Record(None, it.encode()) for it in values))
+        written.extend(values)
+        clients.produce(site.bootstrap, prices.topic, [clients.Record(b"price", values[-1].encode())])
+
+    def work(site: Site, lag: int = 5) -> None:
+        write(site)
+        for kind, group in groups.items():
+            done[kind] += consume(site, kind, group, jobs.topic, len(written) - lag - len(done[kind]))
+
+    work(source)
+    work(source)
+    prices.compact_until("a gap", lambda: "job-19" not in prices.read())
+    mirror = Mirror(source, here)
+    for node, side in itertools.product((1, 2), (source, here)):
+        count.feed()
+        side.cluster.kill(node)
+        committed = len(clients.read(source.bootstrap, _OUTPUT))
+        count.feed_until("more output", lambda: len(clients.read(source.bootstrap, _OUTPUT)) > committed)
+        side.cluster.start_node(node)
+        count.feed_until(f"node {node}", lambda: side.cluster.is_serving(node))
+        for topic in until("the topics", lambda: topics.describe_all(side.admin)):
+            topics.wait_in_sync(side.cluster, topic)
+        work(source)
+    write(source)
+    count.feed()
+    apps.stop("before")
+    mirror.wait().promote()
+    source.kill()
+
+    assert clients.table(clients.read(here.bootstrap, prices.topic))[b"price"] == written[-1].encode()
+    work(here, lag=0)
+    assert {kind: sorted(values) for kind, values in done.items()} == dict.fromkeys(groups, sorted(written))
+    assert count.finish(here) == count.fed
+
+
+@pytest.mark.parametrize("number", [0, 1, *(pytest.param(it, marks=pytest.mark.long) for it in range(2, 10))])
+def test_a_forced_move_after_kafka_dies_in_mid_transaction(start: Start, apps: Applications, number: int) -> None:
+    source, here = start(KAFKA), start()
+
+    def commits(side: str) -> list[int]:
+        return [len(commit_times(apps, f"{side}-{it}")) for it in _WORKERS]
+
+    def transfer(side: str, site: Site) -> None:
+        for worker in _WORKERS:
+            apps.start(f"{side}-{worker}", sys.executable, "-m", transfers.__name__, site.bootstrap, str(worker))
+        apps.until("transfers", lambda: min(commits(side)) >= 5)
+
+    for name in (transfers.ORDERS, transfers.DEBITS, transfers.CREDITS):
+        topics.create(source.bootstrap, name, transfers.WORKERS)
+    count, debits = _Count(apps, source), Topic(source, topic=transfers.DEBITS)
+    transfer("source", source)
+    mirror, safe = Mirror(source, here), commits("source")
+    mirror.wait()
+    # Varies the time between the last cut and the end of the source.
+    more = sum(commits("source")) + 10 + 7 * number
+    count.feed_until("more transfers", lambda: sum(commits("source")) >= more)
+    until("an open transaction", lambda: any(it["CurrentTxnStartOffset"] >= 0 for it in debits.producers()))
+    source.kill()
+    apps.close()
+    mirror.promote("--force")
+
+    moved = check_transfers(here)
+    print(f"{sum(moved)} of {sum(commits('source'))} transfers have moved")
+    assert all(now >= least for now, least in zip(moved, safe, strict=True)), (moved, safe)
+    transfer("target", here)
+    apps.close()
+    for worker in _WORKERS:  # Aborts the worker's last transaction.
+        Producer(here, V2, f"worker-{worker}").start()
+    assert sum(check_transfers(here)) >= sum(moved) + sum(commits("target"))
+    count.finish(here)

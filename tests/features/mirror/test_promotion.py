@@ -1,0 +1,243 @@
+"""After a promotion, producers and groups go on where they were, and every transaction is whole or absent."""
+
+from contextlib import closing
+
+import pytest
+from confluent_kafka import Consumer
+
+from examples import clients
+from features.bucket.rig import BACKUP, Rig, Site, until
+from features.bucket.topic import Topic
+from features.mirror.rig import KAFKA, OTTLA, Mirror, Start, consume, contents, described, of
+from features.registry import rest
+from features.share.queues import ACCEPT, REJECT, RELEASE, Member, Queue
+from features.transactions.brokers import unique
+from features.transactions.partition import GroupOffset, batch
+from features.transactions.producer import Producer
+from features.transactions.protocol import V1, V2
+from harness import kafka, requests, topics
+from harness.codes import Code
+from harness.properties import REGISTRY
+
+pytestmark = pytest.mark.full
+
+_FENCED = (Code.PRODUCER_FENCED, Code.INVALID_PRODUCER_EPOCH, Code.INVALID_PRODUCER_ID_MAPPING)
+
+
+def _producer_id(topic: Topic) -> int:
+    return topic.brokers.call(topic.leader, "InitProducerId", 4, **requests.init_producer(None))["ProducerId"]
+
+
+@of(KAFKA, OTTLA)
+def test_retries_are_stored_once_zombies_stay_fenced_and_no_id_is_reused(source: Site, start: Start) -> None:
+    topic, here = Topic(source), start(brokers=1)
+    used = [_producer_id(topic) for _ in range(5)]
+    sent = [batch([f"old-{it}"], it, 0, 0) for it in used]
+    stored = [topic.produce(it)["BaseOffset"] for it in sent]
+    zombies = [Producer(source, versions).start() for versions in (V1, V2)]
+    for zombie in zombies:
+        zombie.send(topic, "aborted")
+        zombie.successor()
+    expected, mirror = topic.read(), Mirror(source, here, topic)
+    mirror.promote()
+
+    copy = topic.at(here)
+    assert [(it["ErrorCode"], it["BaseOffset"]) for it in map(copy.produce, sent)] == [(0, it) for it in stored]
+    for zombie in (it.copy(brokers=here) for it in zombies):
+        assert zombie.produce(copy, "zombie") != Code.NONE
+        assert zombie.add_offsets(GroupOffset(copy)) in _FENCED
+    for new in (_producer_id(copy) for _ in range(5)):
+        assert new > max(*used, *(it.producer_id for it in zombies))
+        expected.append(f"new-{new}")
+        assert copy.produce(batch(expected[-1:], new, 0, 0))["ErrorCode"] == Code.NONE
+    assert copy.read() == expected
+
+    topic.append("stray")
+    mirror.reports("problems", f"1 records in {topic.topic}")
+
+
+@of(KAFKA, OTTLA)
+def test_producers_and_consumers_go_on_although_the_sources_epochs_are_higher(source: Site, start: Start) -> None:
+    topic, here = Topic(source), start(brokers=1)
+    producers = [Producer(source, versions).start() for versions in (V1, V2)]
+    topic.append("first")
+    source.cluster.stop(1)
+    source.cluster.restart(1)
+    for producer in producers:
+        producer.send(topic, "old")
+        producer.commit()
+    epoch = described(topic)["Partitions"][0]["LeaderEpoch"]
+    assert epoch > 0 and all(it["CoordinatorEpoch"] > 0 for it in topic.producers())
+    groups = {kind: GroupOffset(topic) for kind in ("classic", "consumer", "java")}
+    for group in groups.values():
+        entry = topic.entry(CommittedOffset=2, CommittedLeaderEpoch=epoch, CommittedMetadata="note")
+        group.call("OffsetCommit", 8, GenerationIdOrMemberEpoch=-1, GroupInstanceId=None, Topics=entry)
+    mirror = Mirror(source, here, topic)
+    copy = mirror.check(topic)
+    mirror.promote()
+
+    for producer in (it.copy(brokers=here) for it in producers):
+        producer.send(copy, "same")
+        producer.commit()
+        (successor := producer.successor()).send(copy, "next")
+        successor.commit()
+    unread = ["old", "same", "next", "same", "next"]
+    java = GroupOffset(copy, groups.pop("java").group)
+    row = requests.only_partition(java.call("OffsetFetch", 7, Topics=copy.entry()))
+    assert (row["CommittedOffset"], row["CommittedLeaderEpoch"], row["Metadata"]) == (2, epoch, "note")
+    for kind, group in groups.items():
+        assert consume(here, kind, group.group, topic.topic, 5) == unread
+    if isinstance(source.cluster, kafka.KafkaNodes):
+        line = f"--bootstrap-server {here.bootstrap} --topic {topic.topic} --group {java.group} --max-messages 5"
+        assert kafka.tool(kafka.kafka_home(), "kafka-console-consumer.sh", *line.split()).split() == unread
+
+
+@of(KAFKA, OTTLA)
+def test_groups_of_every_kind_resume_exactly(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    queue = Queue(topic, 10)
+    values, groups = topic.read(), {kind: unique(kind) for kind in ("classic", "consumer")}
+    mirror = Mirror(source, here, topic).wait()
+    for kind, group in groups.items():
+        assert consume(source, kind, group, topic.topic, 4) == values[:4]
+    member = Member(queue)
+    assert member.take() == [(0, 9, 1)]
+    assert not member.acknowledge(
+        (0, 1, ACCEPT), (2, 3, RELEASE), (4, 5, ACCEPT), (6, 6, RELEASE), (7, 7, REJECT), (8, 9, RELEASE)
+    )
+    member.leave()
+    mirror.promote()
+
+    for kind, group in groups.items():
+        assert consume(here, kind, group, topic.topic, 6) == values[4:]
+    assert sorted(consume(here, "share", queue.group, topic.topic, 5)) == [values[it] for it in (2, 3, 6, 8, 9)]
+
+
+@of(KAFKA, OTTLA)
+def test_an_active_group_keeps_its_offsets_and_none_is_past_the_end(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.fill(10)
+    active, ahead = GroupOffset(topic), GroupOffset(topic)
+    active.commit(2)
+    ahead.commit(1000)
+    mirror = Mirror(source, here, topic)
+    copy, config = mirror.check(topic), {"group.id": active.group, "enable.auto.commit": False}
+    with closing(Consumer(clients.client_config(here.bootstrap) | config)) as consumer:
+        consumer.subscribe([topic.topic])
+        assert (message := until("a record", lambda: consumer.poll(0.2))).offset() == 2
+        consumer.commit(message, asynchronous=False)
+        active.commit(7)
+        mirror.reports("notices", f"the group {active.group} is in use here")
+        mirror.promote()
+    assert [GroupOffset(copy, it.group).stable() for it in (active, ahead)] == [3, 10]
+
+
+@of(KAFKA, OTTLA)
+def test_the_registry_serves_the_sources_schemas(source: Site, start: Start) -> None:
+    schema, here = rest.record(id="long"), start(extra=REGISTRY, brokers=1)
+    if isinstance(source.cluster, kafka.KafkaNodes):
+        source.operator.run(f"topic create {rest.TOPIC} -p 1 -c cleanup.policy=compact")
+        stored = rest.stored("SCHEMA", "orders-value", version=1, id=(number := 7), deleted=False, **schema)
+        clients.produce(source.bootstrap, rest.TOPIC, [stored])
+    else:
+        source = start(extra=REGISTRY, brokers=1)
+        number = rest.nodes(source.cluster)[1].register("orders-value", schema)
+    mirror, registry = Mirror(source, here, Topic(source, topic=rest.TOPIC)).wait(), rest.nodes(here.cluster)[1]
+    until("the schema", lambda: registry.error(f"GET /schemas/ids/{number}") is None)
+    assert registry.error("POST /subjects/payments-value/versions", rest.record(amount="long")) is not None
+    mirror.promote()
+    registry("PUT /mode?force=true", {"mode": "READWRITE"})
+    assert registry.register("orders-value", schema) == number
+    assert registry.register("payments-value", rest.record(amount="long")) > number
+
+
+def test_force_completes_a_half_marked_commit_and_aborts_an_open_transaction(start: Start, here: Site) -> None:
+    source = start()
+    marked, unmarked = Topic(source), Topic(source, {"min.insync.replicas": "3"})
+    producers, groups = [Producer(source, V1).start() for _ in range(2)], [GroupOffset(marked) for _ in range(2)]
+    for producer, group, value in zip(producers, groups, ("committed", "open"), strict=True):
+        producer.send(marked, value)
+        producer.send(unmarked, value)
+        producer.send_offset(group, 1)
+    source.cluster.stop(3)
+    assert producers[0].end_txn(commit=True) == Code.NONE
+    until("the first marker", marked.markers)
+    mirror = Mirror(source, here, marked, unmarked).wait()
+    assert unmarked.at(here).markers() == []
+    mirror.run("promote", "--no-wait")
+    mirror.reports("waiting_for", "an open transaction")
+    source.cluster.kill(1, 2)
+    mirror.promote("--force")
+
+    for copy in (marked.at(here), unmarked.at(here)):
+        copy.wait_stable()
+        assert copy.read() == ["committed"]
+    assert [GroupOffset(marked.at(here), it.group).stable() for it in groups] == [1, -1]
+    assert producers[1].copy(brokers=here).end_txn(commit=True) in _FENCED
+    (successor := producers[1].copy(brokers=here).successor()).send(copy, "new")
+    successor.commit()
+    assert copy.read() == ["committed", "new"]
+
+
+def test_force_without_a_cut_needs_consent(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    keys = topic.fill(3000)
+    mirror = Mirror(source, here, topic, options="--throttle 30000")
+    until("the first records", lambda: 0 < (mirror.status()["lag_records"] or 0) < 3000)
+    assert "no consistent cut" in mirror.run("promote", "--force --yes", code=1)
+    assert mirror.status()["state"] == "copying"
+    mirror.promote("--force --accept-incomplete")
+    new = (copy := topic.at(here)).fill(1, "new")
+    assert copy.keys() == keys[: copy.offset() - 1] + new != new
+    mirror.reports("problems", "not copied before the promotion")
+
+
+def test_a_restore_after_a_forced_promotion_has_nothing_beyond_the_cut(source: Site, rig: Rig) -> None:
+    topic, here, producer = Topic(source), rig.start(BACKUP), Producer(source, V2).start()
+    keys, group = topic.fill(100), GroupOffset(topic)
+    group.commit(42)
+    mirror = Mirror(source, here, topic, options="--throttle 30000").wait()
+    # The copy and its backup get a part of these records, but no cut has them all.
+    topic.fill(3000, "open", producer)
+    until("records beyond the cut", lambda: topic.at(here).offset(committed=False) >= 300)
+    rig.next_point()
+    mirror.promote("--force")
+    producer.abort()
+    topic.at(here).wait_stable()
+    keys += topic.at(here).fill(100, "new")
+    before = contents(topic.at(here))
+    rig.next_point()
+    here.destroy()
+
+    copy = topic.at(rig.start(rig.restoring()))
+    topics.wait_in_sync(copy.brokers.cluster, topic.topic)
+    assert (contents(copy), GroupOffset(copy, group.group).stable()) == (before, 42)
+    keys += copy.fill(1, "restored")
+    assert copy.keys() == keys
+
+
+def test_a_promoted_standby_is_mirrored_back(start: Start) -> None:
+    first, second = start(brokers=1), start(brokers=1)
+    topic, producer = Topic(first), Producer(first, V2).start()
+    keys, group = [], GroupOffset(topic).group
+
+    def work(site: Site) -> None:
+        current = producer.copy(brokers=site).successor()
+        assert GroupOffset(topic.at(site), group).stable() == (len(keys) or -1)
+        keys.extend(topic.at(site).fill(10, producer=current))
+        current.send_offset(GroupOffset(topic.at(site), group), len(keys))
+        current.commit()
+        assert topic.at(site).keys() == keys
+
+    work(first)
+    mirror = Mirror(first, second, topic).wait()
+    first.kill()
+    mirror.promote("--force")
+    mirror.run("delete", "--yes")
+    work(second)
+    first.cluster.start()
+    first.operator.run(f"topic delete {topic.topic} --yes")
+    back = Mirror(second, first, topic)
+    back.check(topic.at(second))
+    back.promote()
+    work(first)

@@ -1,0 +1,125 @@
+"""A source with SASL and an authorizer: its ACLs, quotas and users, the mirror's password, and blocked writers."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from features.bucket.rig import Site, until
+from features.bucket.topic import Topic
+from features.mirror.rig import KAFKA, OTTLA, SETTINGS_LIMIT_S, Mirror, ottla
+from features.security.access.authorized import AuthorizedNode
+from features.transactions.producer import Producer
+from features.transactions.protocol import V2
+from harness import requests
+from harness.codec import errors
+from harness.plugins.failures import running
+from harness.security import jaas
+
+pytestmark = [pytest.mark.full, pytest.mark.kafka_home]
+
+_SCRAM, _SECRET = "SCRAM-SHA-256", "-s3cret"
+_DENIED = {requests.DENIED[requests.Kind.TOPIC]}
+
+
+class _Secured(AuthorizedNode):
+    """Users log in at `users`, also with SCRAM. Anonymous clients, at `bootstrap`, are super users."""
+
+    def __init__(self, kind: str, binary: Path) -> None:
+        super().__init__(kind, binary, {
+            "listener.name.users.sasl.enabled.mechanisms": f"PLAIN,{_SCRAM}",
+            f"listener.name.users.{_SCRAM.lower()}.sasl.jaas.config": jaas(_SCRAM),
+            "super.users": "User:admin;User:ANONYMOUS",
+        })
+        self.binary, self.users = binary, self.bootstrap
+        self.bootstrap, self.controller = (f"127.0.0.1:{self._port + it}" for it in (1, 2))
+
+    def login(self, user: str, password: str = "") -> Path:
+        """Returns a client properties file. At the controller listener, its user is `admin`."""
+        path = self.directory / f"{user}{len(password)}.properties"
+        path.write_text(
+            f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism={_SCRAM}\ncontroller.sasl.mechanism=PLAIN\n"
+            f"sasl.jaas.config={jaas(_SCRAM, username=user, password=password or user + _SECRET)}\n"
+            f"controller.sasl.jaas.config={jaas('PLAIN', username='admin', password='admin-secret')}\n"
+        )
+        return path
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(request: pytest.FixtureRequest, binary: Path) -> Iterator[_Secured]:
+    with running(_Secured(KAFKA, binary), request.session) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def source(shared_cluster: _Secured) -> Site:
+    """Kafka, where `mirror` may do what a mirror needs, and `viewer` may not read."""
+    site = Site(shared_cluster)
+    for user in ("mirror", "viewer"):
+        done = ottla(site, f"user set {user} --password-stdin -b {site.bootstrap}", user + _SECRET)
+        assert done.returncode == 0, done.stderr
+        site.operator.run(f"acl add {user} describe,describe-configs --topic * --group * --cluster")
+    for line in (
+        "acl add mirror read --topic *", "acl add mirror alter --cluster", "acl add alice write --topic *",
+        "quota set --user viewer consumer_byte_rate=5000000",
+    ):
+        site.operator.run(line)
+    until("the last change", lambda: site.operator.json("quota list"))
+    return site
+
+
+@pytest.fixture
+def here(request: pytest.FixtureRequest, binary: Path) -> Iterator[Site]:
+    with running(_Secured(OTTLA, binary), request.session) as cluster:
+        yield Site(cluster)
+
+
+def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, here: Site) -> None:
+    topic, theirs = Topic(source), source.cluster
+    topic.fill(10)
+    selection, config = f"--source {theirs.users} --topics {topic.topic}", f"--source-config {theirs.login('mirror')}"
+    shown = ""
+    for login, error in (
+        (theirs.login("viewer"), "authoriz"), (theirs.login("mirror", f"wrong{_SECRET}"), "authenticat")
+    ):
+        for line in (f"create refused -b {here.bootstrap}", "check"):
+            done = ottla(here, f"mirror {line} {selection} --source-config {login}")
+            assert done.returncode == 1 and error in (done.stdout + done.stderr).lower(), done
+            shown += done.stdout + done.stderr
+    controllers = f"{config} --source-controllers {theirs.controller}"
+    report = json.loads(ottla(here, f"mirror check {selection} {controllers} -o json").stdout)
+    assert [report[it] for it in ("acls", "quotas", "users", "problems")] == [theirs.count_acls(), 1, 2, []]
+
+    mirror = Mirror(theirs.users, here, topic, options=config)
+    mirror.check(topic)
+    mirror.reports("notices", "the SCRAM user viewer is missing here", SETTINGS_LIMIT_S)
+    mirror.run("alter", controllers)
+    mirror.promote()
+    for line in ("acl list", "quota list", "user list"):
+        assert here.operator.json(line) == source.operator.json(line)
+    done = ottla(here, f"topic list -b {here.cluster.users} --command-config {theirs.login('viewer')}")
+    assert topic.topic in done.stdout, done
+    shown += mirror.run("status") + str(mirror.status()) + here.logs()
+    assert _SECRET not in shown and "admin-secret" not in shown
+
+
+def test_block_writers_denies_writes_on_the_source_until_resume(source: Site, here: Site) -> None:
+    topic, theirs, producer = Topic(source), source.cluster, Producer(source, V2).start()
+    acls = theirs.count_acls()
+
+    def write(site: Site) -> set[int]:
+        return errors(site.cluster.connect("alice").call("Produce", 7, **requests.produce(topic.topic)))
+
+    producer.send(topic, "open")
+    mirror = Mirror(theirs.users, here, topic, options=f"--source-config {theirs.login('mirror')}").wait()
+    mirror.run("promote", "--block-writers --no-wait --yes")
+    mirror.reports("waiting_for", "an open transaction")
+    until("the block", lambda: write(source) == _DENIED)
+    mirror.run("resume")
+    until("the end of the block", lambda: not write(source))
+    assert theirs.count_acls() == acls
+    producer.commit()
+    mirror.promote("--block-writers")
+    assert topic.at(here).read() == topic.read()
+    assert (write(source), write(here), here.cluster.count_acls()) == (_DENIED, set(), acls)
