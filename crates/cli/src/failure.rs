@@ -195,7 +195,7 @@ const fn hint_for(code: ErrorCode) -> Option<&'static str> {
             "the timeout must be positive and at most the brokers' transaction.max.timeout.ms"
         }
         ErrorCode::TopicAlreadyExists => {
-            "inspect it with `ottla topic describe`, or use --if-not-exists"
+            "inspect it with `ottla topic describe`; `topic create` also has --if-not-exists"
         }
         ErrorCode::InvalidReplicationFactor => {
             "`ottla cluster describe` shows how many brokers are up"

@@ -29,6 +29,10 @@ pub enum OffsetSpec {
     Latest,
     /// The record with the greatest timestamp.
     MaxTimestamp,
+    /// The first offset on the leader's disk (KIP-405).
+    EarliestLocal,
+    /// The last offset in the bucket (KIP-1005).
+    LatestTiered,
     /// The first record with at least this timestamp, in Unix milliseconds.
     Timestamp(i64),
 }
@@ -39,6 +43,8 @@ impl OffsetSpec {
             OffsetSpec::Earliest => -2,
             OffsetSpec::Latest => -1,
             OffsetSpec::MaxTimestamp => -3,
+            OffsetSpec::EarliestLocal => -4,
+            OffsetSpec::LatestTiered => -5,
             OffsetSpec::Timestamp(timestamp) => timestamp,
         }
     }

@@ -219,3 +219,12 @@ def test_a_topics_objects_last_until_it_is_purged(rig: Rig, site: Site) -> None:
     site.crash()
     until("the deletion of the objects", lambda: not rig.store.names(folder))
     assert other.keys() == kept
+
+
+def test_local_retention_closes_the_first_segment_of_a_quiet_topic(site: Site) -> None:
+    topic = Topic(site, {"remote.storage.enable": "true", "local.retention.ms": "1"})
+    keys = topic.fill(10, time=int(time.time() * 1000))
+    until("the upload", lambda: topic.offset(EARLIEST_LOCAL) == 10)
+    specs = "earliest-local", "latest-tiered"
+    found = [site.operator.json(f"topic offsets {topic.topic} --spec {it}") for it in specs]
+    assert ([it[0]["offset"] for it in found], topic.keys()) == ([10, 9], keys)

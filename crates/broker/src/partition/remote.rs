@@ -122,9 +122,13 @@ impl Partition {
                     Arc::make_mut(remote).expired = expired;
                 }
             }
-            if self.settings.is_tiered && remote.log.is_tiered && remote.is_verified {
+            if self.settings.is_tiered {
+                // This closes an expired segment, which the first upload may be waiting for.
                 let limits = (topic.local_retention_ms, topic.local_retention_bytes);
-                start = start.max(log.expired_offset(time, below, limits)?.min(remote.log.end));
+                let expired = log.expired_offset(time, below, limits)?;
+                if remote.log.is_tiered && remote.is_verified {
+                    start = start.max(expired.min(remote.log.end));
+                }
             }
         }
         log.set_log_start_offset(start)

@@ -51,6 +51,10 @@ enum Spec {
     Latest,
     /// The offset of the record with the highest timestamp
     MaxTimestamp,
+    /// The first offset on the leader's disk
+    EarliestLocal,
+    /// The last offset in the bucket
+    LatestTiered,
 }
 
 #[derive(Serialize)]
@@ -79,6 +83,8 @@ pub(crate) async fn run(session: &Session, arguments: &OffsetsArguments) -> Outc
         (Some(Spec::Earliest), None) => Some(OffsetSpec::Earliest),
         (Some(Spec::Latest), None) => Some(OffsetSpec::Latest),
         (Some(Spec::MaxTimestamp), None) => Some(OffsetSpec::MaxTimestamp),
+        (Some(Spec::EarliestLocal), None) => Some(OffsetSpec::EarliestLocal),
+        (Some(Spec::LatestTiered), None) => Some(OffsetSpec::LatestTiered),
         (None, None) => None,
     };
     match spec {
