@@ -10,6 +10,10 @@ use crate::{
 /// The ACL principal that matches every client, including anonymous ones.
 const EVERYONE: &str = "User:*";
 
+/// The start of the names under which a mirror keeps the topics of the source's coordinators. They hold
+/// the offsets of all groups, so the ACLs of `__consumer_offsets` apply to them.
+pub const MIRROR_TOPIC_PREFIX: &str = "__mirror.";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Authorizer {
     /// `super.users`: principals that bypass all ACLs.
@@ -58,10 +62,13 @@ impl Authorizer {
         acls: &'a Acls,
         subject: Subject<'_>,
         operation: Operation,
-        resource: Resource<'_>,
+        mut resource: Resource<'_>,
     ) -> Decision<'a> {
         if self.is_super_user(subject.principal) {
             return Decision::SuperUser;
+        }
+        if resource.kind == ResourceType::Topic && resource.name.starts_with(MIRROR_TOPIC_PREFIX) {
+            resource.name = "__consumer_offsets";
         }
         let allowed = self.allow_if_no_acl;
         let (mut fallback, mut allowed_by) = (Decision::NoAcl { allowed }, None);

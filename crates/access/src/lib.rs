@@ -16,7 +16,7 @@ mod quotas;
 
 pub use acl::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 pub use acls::Acls;
-pub use authorizer::{Authorizer, Decision, Subject};
+pub use authorizer::{Authorizer, Decision, MIRROR_TOPIC_PREFIX, Subject};
 pub use filter::{AclFilter, PatternFilter};
 pub use meter::{Burst, RateMeter};
 pub use quotas::{ClientQuota, EntityName, QuotaEntity, QuotaKind, QuotaValue, Quotas};

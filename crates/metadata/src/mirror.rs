@@ -10,8 +10,7 @@ use ottla_types::{LeaderEpoch, Offset, ProducerId, ScramUser, SecretBytes, Topic
 
 use crate::ConfigResource;
 
-/// The start of the names under which a mirror keeps the topics of the source's coordinators.
-pub const MIRROR_TOPIC_PREFIX: &str = "__mirror.";
+pub use ottla_access::MIRROR_TOPIC_PREFIX;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -63,7 +62,7 @@ pub enum PromotionMode {
     BlockWriters,
     /// Takes the last cut, without the source.
     Forced,
-    /// Like `Forced`, but without a cut it takes whatever has been copied.
+    /// Like `Forced`, but takes whatever has been copied.
     Incomplete,
 }
 

@@ -8,5 +8,5 @@ const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_s
 
 /// Returns whether a topic is internal, and therefore not writable by ordinary clients.
 pub fn is_internal(name: &str) -> bool {
-    INTERNAL.contains(&name)
+    INTERNAL.contains(&name) || name.starts_with(ottla_metadata::MIRROR_TOPIC_PREFIX)
 }

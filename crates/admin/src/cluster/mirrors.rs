@@ -2,12 +2,13 @@
 
 use uuid::Uuid;
 
+use ottla_access::Resource;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{
     Command, Mirror, MirrorChange, MirrorCommand, MirrorOptions, MirrorState, PromotionMode,
 };
 use ottla_mirror::{MirrorStatus, Mirrors};
-use ottla_translate::{Rejection, reject};
+use ottla_translate::{Rejection, denial, reject};
 use ottla_types::{Level, SecretBytes, WallClockMs};
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -31,13 +32,14 @@ pub(crate) async fn alter(
     cx: &RequestContext,
     request: AlterMirrorRequest,
 ) -> Result<AlterMirrorResponse, Rejection> {
+    // A source can give any rights to any user.
+    cx.authorize_delegation().map_err(denial)?;
     let (image, name) = (cx.image(), request.name.to_string());
     item_result(image.require_level(Level::V2))?;
     let known = image.mirrors.get(&name).map(AsRef::as_ref);
     let change = match (request.action.as_str(), known) {
         ("create", None) => {
             let options = MirrorOptions {
-                topics: request.topics.as_ref().map(ToString::to_string),
                 skips_access: request.skip_access,
                 ..MirrorOptions::default()
             };
@@ -83,6 +85,11 @@ async fn changed_options(
     before: MirrorOptions,
 ) -> Result<MirrorOptions, Rejection> {
     let mut options = before.clone();
+    options.topics = request
+        .topics
+        .as_ref()
+        .map(ToString::to_string)
+        .or(options.topics);
     for (own, given) in [
         (&mut options.bootstrap, &request.source),
         (&mut options.controllers, &request.controllers),
@@ -143,14 +150,18 @@ pub(crate) async fn describe(
     let rows = image.mirrors.iter().map(|(name, mirror)| {
         let unknown = || MirrorStatus {
             problems: vec![NOT_CHECKED.to_owned()],
+            cut_time: image.mirror_cut(name).time,
             ..MirrorStatus::default()
         };
-        row(
+        let mut row = row(
             name,
             mirror,
             statuses.remove(name).unwrap_or_else(unknown),
             now,
-        )
+        );
+        row.topics
+            .retain(|it| cx.allows_item(Resource::topic(&it.name)));
+        row
     });
     Ok(DescribeMirrorsResponse::default().with_mirrors(rows.collect()))
 }

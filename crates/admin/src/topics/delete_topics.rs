@@ -121,6 +121,10 @@ fn check(
         (None, None) => return reject(ErrorCode::InvalidRequest, "neither name nor id is given"),
     };
     authorize(cx, &image, &topic_ref)?;
+    // Copying it again leaves all topics of the mirror without a cut for a while.
+    if id.is_some_and(|id| image.mirrored.contains_key(&id)) {
+        cx.authorize_delegation().map_err(denial)?;
+    }
     if id.is_some_and(|id| duplicates.contains(&id)) {
         return reject(ErrorCode::InvalidRequest, "duplicate topic in request");
     }
