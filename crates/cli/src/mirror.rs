@@ -69,9 +69,15 @@ enum MirrorCommand {
         #[command(flatten)]
         selection: Selection,
     },
-    /// Change a mirror's addresses, credentials or throttle
+    /// Change a mirror's addresses, credentials, topics or throttle
     #[command(after_help = SOURCE_EXAMPLES)]
-    Alter(Options),
+    Alter {
+        #[command(flatten)]
+        options: Options,
+        /// Regular expression for the whole names of the topics to copy; earlier copies stay
+        #[arg(long, value_name = "PATTERN")]
+        topics: Option<String>,
+    },
     /// Show the state, lag and problems of mirrors
     Status(status::StatusArguments),
     /// Stop copying until the mirror is resumed
@@ -82,7 +88,7 @@ enum MirrorCommand {
     Resume(Named),
     /// Stop copying for good, and make the topics writable
     Promote(promote::PromoteArguments),
-    /// Delete a mirror, and its topics unless it has been promoted
+    /// Delete a mirror, and its topics and settings unless it has been promoted
     #[command(after_help = EXAMPLES)]
     Delete {
         #[command(flatten)]
@@ -131,12 +137,16 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
             eprintln!("`ottla mirror status {name} --wait` waits until it has caught up");
             Ok(())
         }
-        MirrorCommand::Alter(it) if it.source.is_empty() && it.throttle.is_none() => {
-            Err(Failure::usage("nothing to change")
-                .hint("use --source, --source-config, --source-controllers or --throttle"))
-        }
-        MirrorCommand::Alter(it) => {
-            configure(common, &it, request(&it.name, "alter"), "altered").await
+        MirrorCommand::Alter {
+            options,
+            topics: None,
+        } if options.source.is_empty() && options.throttle.is_none() => Err(Failure::usage(
+            "nothing to change",
+        )
+        .hint("use --source, --source-config, --source-controllers, --topics or --throttle")),
+        MirrorCommand::Alter { options, topics } => {
+            let request = request(&options.name, "alter").with_topics(topics.map(Into::into));
+            configure(common, &options, request, "altered").await
         }
         MirrorCommand::Status(it) => status::run(&open().await?, &it).await,
         MirrorCommand::Pause(it) => {
@@ -150,7 +160,7 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
             let (session, name) = (open().await?, &mirror.name);
             if status::find(&session, name).await?.state.as_str() != "promoted" {
                 confirm.require(&format!(
-                    "delete mirror {name} and all topics that it has copied"
+                    "delete mirror {name} and all topics, ACLs, quotas and users that it has copied"
                 ))?;
             }
             send(&session, request(name, "delete"), "deleted").await
@@ -185,11 +195,12 @@ async fn configure(
         .with_properties(properties)
         .with_throttle_bytes(options.throttle.unwrap_or(-1));
     let mut common = common.clone();
-    if !options.source.is_empty() {
+    let is_inspected = !options.source.is_empty() || request.topics.is_some();
+    if is_inspected {
         common.connection.timeout += INSPECTION_TIMEOUT;
     }
     let session = Session::open(&common).await?;
-    if !options.source.is_empty() {
+    if is_inspected {
         eprintln!("waiting: a broker inspects the source");
     }
     send(&session, request, done).await

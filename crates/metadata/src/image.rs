@@ -249,9 +249,10 @@ impl Image {
 
     fn remove_topic(&mut self, topic_id: &TopicId) {
         if let Some(topic) = self.mirrored.get(topic_id) {
-            // The mirror copies it again, and has no consistent cut until then.
+            // The cut stays whole in the other topics, unless they lose their groups or transactions.
+            let is_data = self.topic_name(*topic_id) == Some(&topic.source_name);
             let cut = self.mirror_cuts.entry(topic.mirror.clone()).or_default();
-            (cut.version, cut.time) = (cut.version + 1, None);
+            (cut.version, cut.time) = (cut.version + 1, cut.time.filter(|_| is_data));
             Arc::make_mut(&mut self.mirrored).remove(topic_id);
         }
         if let Some(topic) = self.topics.remove(topic_id) {

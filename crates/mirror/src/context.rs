@@ -17,6 +17,7 @@ use ottla_types::{BrokerId, PartitionId};
 use crate::protocol::{Fault, MirrorStatus};
 
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const CHANGE_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
@@ -33,6 +34,12 @@ impl MirrorError {
     pub(crate) fn of_source(action: &str, error: &AdminError) -> MirrorError {
         let text = format!("cannot {action} on the source: {error}");
         match error {
+            // The message of Kafka 4.3.1 is a dump of the request, and differs each time.
+            AdminError::Rejected(it)
+                if it.code == ottla_client::ErrorCode::ClusterAuthorizationFailed =>
+            {
+                MirrorError::Refused(format!("cannot {action} on the source: {}", it.code))
+            }
             AdminError::Rejected(it) if !it.code.is_retriable() => MirrorError::Refused(text),
             AdminError::Request(ottla_client::RequestError::Authentication { .. }) => {
                 MirrorError::Refused(text)
@@ -52,6 +59,17 @@ pub(crate) struct Context {
     pub(crate) fetches: Mutex<BTreeMap<PartitionId, (Instant, Option<Fault>)>>,
     /// Of the mirrors that this broker runs.
     pub(crate) statuses: Mutex<BTreeMap<String, MirrorStatus>>,
+}
+
+/// Returns how many of the first items go into one command.
+pub(crate) fn fitting<T: serde::Serialize>(items: &[T]) -> usize {
+    let mut bytes = 0;
+    let fits = |item: &&T| {
+        let before = bytes;
+        bytes += ottla_metadata::codec::encode(*item).len();
+        before < CHANGE_BYTES
+    };
+    items.iter().take_while(fits).count()
 }
 
 /// Returns the broker that runs the rounds. For a moment, brokers may disagree.

@@ -133,7 +133,12 @@ impl Candidate {
                     .stables
                     .get(&id)
                     .map_or(old.stable, |it| old.stable.max(*it)),
-                end: reading.ends.get(&id).copied().unwrap_or(old.end),
+                // Of a topic that the source no longer has, all that was copied stays.
+                end: reading.ends.get(&id).copied().unwrap_or_else(|| {
+                    progress
+                        .get(&id)
+                        .map_or(old.end, |it| it.high_watermark.max(old.end))
+                }),
             });
             let (replaces, time) = (self.version, Some(self.time));
             let last = image.mirror_cut(name).time;

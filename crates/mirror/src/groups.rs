@@ -13,8 +13,8 @@ use crate::{
     context::{CALL_TIMEOUT, Context, MirrorError},
     cut::unreadable,
     member,
-    protocol::{Call, GroupImport, Reply, SourceOffset},
-    source::{Offsets, is_data, partitions},
+    protocol::{Call, GroupImport, Reply, Skipped, SourceOffset},
+    source::{Offsets, Partitions, is_data, partitions},
 };
 
 /// Bounds the size of a call, and its duration.
@@ -26,19 +26,29 @@ pub(crate) struct Groups {
     positions: Offsets,
     /// The copies whose groups have been imported. A new one gets those that were replayed before.
     topics: BTreeMap<TopicId, usize>,
-    /// The groups that are in use here.
-    pub(crate) kept: BTreeSet<String>,
+    /// The copies that the source had in the last round. The others keep their groups' offsets.
+    present: BTreeSet<TopicId>,
+    skipped: BTreeMap<String, Skipped>,
 }
 
 impl Groups {
-    /// Returns whether a group has moved in a mirrored topic since the last call that succeeded.
+    /// Describes the groups and transactional ids that differ from the source's.
+    pub(crate) fn notices(&self) -> impl Iterator<Item = String> {
+        self.skipped.iter().map(|(id, skipped)| match skipped {
+            Skipped::InUse => format!("the group {id} is in use here, and keeps its own offsets"),
+            Skipped::Refused(message) => message.clone(),
+        })
+    }
+
+    /// Returns a group that has moved in a mirrored topic since the last call that succeeded.
     pub(crate) async fn sync(
         &mut self,
         cx: &Context,
-        mirror: &str,
-        image: &Image,
-    ) -> Result<bool, MirrorError> {
+        (mirror, image): (&str, &Image),
+        present: &Partitions,
+    ) -> Result<Option<String>, MirrorError> {
         self.replay(cx, mirror, image).await?;
+        self.present = present.keys().map(|it| it.topic_id).collect();
         let topics = image
             .topics_of_mirror(mirror)
             .map(|(id, it)| (id, it.bounds.len()));
@@ -60,7 +70,15 @@ impl Groups {
     ) -> Result<(Vec<(PartitionId, ProducerId)>, Option<ProducerId>), MirrorError> {
         self.replay(cx, mirror, image).await?;
         self.state.finish();
+        self.skipped.clear();
         self.import(cx, mirror, image).await?;
+        if is_final {
+            self.require_all()?;
+        } else {
+            for broker in Vec::from_iter(image.live_brokers().map(|it| it.broker_id)) {
+                member::call(cx, broker, Call::Rewind(mirror.to_owned())).await?;
+            }
+        }
         let mut by_broker = BTreeMap::<BrokerId, Vec<_>>::new();
         for (id, state) in &self.state.transactions {
             let deadline = Instant::now() + CALL_TIMEOUT;
@@ -77,8 +95,12 @@ impl Groups {
         }
         for (broker, producers) in by_broker {
             for part in producers.chunks(ITEMS_PER_CALL) {
-                member::call(cx, broker, import_call(mirror, image, Vec::new(), part)).await?;
+                self.store(cx, broker, import_call(mirror, image, Vec::new(), part))
+                    .await?;
             }
+        }
+        if is_final {
+            self.require_all()?;
         }
         let mut committed = Vec::new();
         for transaction in self.state.committing() {
@@ -97,12 +119,39 @@ impl Groups {
         Ok((committed, ids.max()))
     }
 
+    fn require_all(&self) -> Result<(), MirrorError> {
+        self.skipped.values().try_for_each(|it| match it {
+            Skipped::InUse => Ok(()),
+            Skipped::Refused(message) => Err(MirrorError::Refused(message.clone())),
+        })
+    }
+
+    async fn store(
+        &mut self,
+        cx: &Context,
+        broker: BrokerId,
+        call: Call,
+    ) -> Result<(), MirrorError> {
+        if let Reply::Imported(skipped) = member::call(cx, broker, call).await? {
+            self.skipped.extend(skipped);
+        }
+        Ok(())
+    }
+
     async fn replay(
         &mut self,
         cx: &Context,
         mirror: &str,
         image: &Image,
     ) -> Result<(), MirrorError> {
+        // A copy that was deleted may have had records that the source has lost.
+        if self
+            .positions
+            .keys()
+            .any(|id| image.mirror_bounds(*id).is_none())
+        {
+            *self = Groups::default();
+        }
         for (id, partition) in partitions(image, mirror, |name| !is_data(name)) {
             let Some((topic, bounds)) =
                 StateTopic::named(&partition.topic).zip(image.mirror_bounds(id))
@@ -128,16 +177,18 @@ impl Groups {
         cx: &Context,
         mirror: &str,
         image: &Image,
-    ) -> Result<bool, MirrorError> {
+    ) -> Result<Option<String>, MirrorError> {
         let changes = self.changes(mirror, image);
-        let (has_changes, mut by_broker) =
-            (!changes.is_empty(), BTreeMap::<BrokerId, Vec<_>>::new());
+        let (moved, mut by_broker) = (
+            changes.keys().next().cloned(),
+            BTreeMap::<BrokerId, Vec<_>>::new(),
+        );
         for (group_id, mut group) in changes {
             let broker = cx
                 .groups
                 .find_coordinator(&group_id, Instant::now() + CALL_TIMEOUT)
                 .await;
-            self.kept.remove(&group_id);
+            self.skipped.remove(&group_id);
             group.group_id = group_id;
             by_broker
                 .entry(broker.map_err(|it| unavailable(&it))?)
@@ -147,14 +198,12 @@ impl Groups {
         for (broker, groups) in by_broker {
             for part in groups.chunks(ITEMS_PER_CALL) {
                 let call = import_call(mirror, image, part.to_vec(), &[]);
-                if let Reply::Imported(kept) = member::call(cx, broker, call).await? {
-                    self.kept.extend(kept);
-                }
+                self.store(cx, broker, call).await?;
             }
         }
         self.state.changed_offsets.clear();
         self.state.changed_shares.clear();
-        Ok(has_changes)
+        Ok(moved)
     }
 
     /// Returns the changes in mirrored partitions. No offset is beyond the cut.
@@ -194,6 +243,9 @@ impl Groups {
                 metadata: it.metadata.clone(),
                 committed_at: it.commit_timestamp,
             });
+            if offset.is_none() && !self.present.contains(&topic_id) {
+                continue;
+            }
             groups.entry(group_id.clone()).or_default().offsets.push((
                 name.clone(),
                 *partition,
@@ -208,6 +260,9 @@ impl Groups {
                 continue;
             };
             let share = self.state.shares.get(key).map(|it| it.up_to(end));
+            if share.is_none() && !self.present.contains(&topic_id) {
+                continue;
+            }
             groups
                 .entry(group_id.clone())
                 .or_default()

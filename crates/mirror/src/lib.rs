@@ -14,6 +14,7 @@
 mod context;
 mod cut;
 mod groups;
+mod import;
 mod member;
 mod promotion;
 mod protocol;
@@ -23,6 +24,7 @@ mod service;
 mod settings;
 mod source;
 mod survey;
+mod sync;
 mod topics;
 mod users;
 

@@ -3,29 +3,25 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, future::join_all, stream};
+use futures::future::join_all;
 use tokio::time::timeout;
 
-use ottla_coordinator_runtime::groups::{
-    AlterShareOffsets, CommitPartition, CommitRequest, CommitTopic, DeleteOffsets,
-    DescribeShareOffsets, FetchOffsetsRequest, GroupError, MirroredCommit, MirroredShares,
-};
+use ottla_broker::LedLog;
 use ottla_metadata::{MirrorState, codec};
 use ottla_records::{BatchHeader, batches};
 use ottla_rpc::peer::call::Body;
-use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
+use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
     context::{CALL_TIMEOUT, Context, MirrorError},
-    protocol::{Call, Fault, GroupImport, Progress, Reply},
+    import,
+    protocol::{Call, Fault, Progress, Reply},
     source::partitions,
 };
 
 const READ_BYTES: usize = 1 << 20;
 /// A failed fetch is reported only if it lasts longer than a failover.
 const FAILING_MIN: Duration = Duration::from_secs(10);
-const GROUPS_AT_A_TIME: usize = 64;
-const OFFSETS_PER_COMMIT: usize = 200;
 
 pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<Reply, MirrorError> {
     let reply = async {
@@ -107,15 +103,15 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, String> {
             if !is_open || image.mirror_cut(&mirror).version > version {
                 return Err("the mirror has changed".to_owned());
             }
-            for result in cx.transactions.coordinator().call_all(producers).await {
-                result.map_err(|error| format!("cannot store a transactional id: {error}"))?;
-            }
-            let imports = Vec::from_iter(groups.into_iter().map(|it| import_group(cx, it)));
-            let kept: Vec<_> = stream::iter(imports)
-                .buffered(GROUPS_AT_A_TIME)
-                .try_collect()
-                .await?;
-            Ok(Reply::Imported(kept.into_iter().flatten().collect()))
+            import::store(cx, groups, producers)
+                .await
+                .map(Reply::Imported)
+        }
+        Call::Rewind(mirror) => {
+            let rewound = import::rewind(cx, &mirror).await;
+            rewound
+                .map(|()| Reply::Imported(Vec::new()))
+                .map_err(|error| error.to_string())
         }
         Call::Status => Ok(Reply::Status(
             cx.statuses.lock().clone().into_iter().collect(),
@@ -152,6 +148,15 @@ async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<B
         .led_log(id)
         .filter(|it| it.is_mirrored && offsets.end <= it.high_watermark);
     let log = log.ok_or("it does not lead a copy that has these records")?;
+    read_log(cx, log, offsets).await
+}
+
+/// Returns the first of the local batches in a range.
+pub(crate) async fn read_log(
+    cx: &Context,
+    log: LedLog,
+    offsets: Range<Offset>,
+) -> Result<Bytes, String> {
     let start = offsets.start.max(log.local_start);
     if start >= offsets.end {
         return Ok(Bytes::new());
@@ -159,111 +164,4 @@ async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<B
     let read = move || log.reader.read(start, offsets.end, READ_BYTES, true);
     let read = cx.broker.on_io_pool(read).await.ok_or("it is stopping")?;
     read.map(|it| it.0).map_err(|error| error.to_string())
-}
-
-/// Returns the group's id if it keeps state of its own.
-async fn import_group(cx: &Context, group: GroupImport) -> Result<Option<String>, String> {
-    let both = async { Ok(import_offsets(cx, &group).await? & import_shares(cx, &group).await?) };
-    match both.await {
-        Ok(is_whole) => Ok((!is_whole).then_some(group.group_id)),
-        // It has members, or is of another type.
-        Err(
-            GroupError::UnknownMemberId
-            | GroupError::NonEmptyGroup
-            | GroupError::GroupSubscribedToTopic
-            | GroupError::GroupIdNotFound
-            | GroupError::InvalidGroupId,
-        ) => Ok(Some(group.group_id)),
-        Err(error) => Err(format!(
-            "cannot store the offsets of group {}: {error}",
-            group.group_id
-        )),
-    }
-}
-
-/// Returns false if a client of this cluster has committed one of the offsets later than the source's.
-async fn import_offsets(cx: &Context, group: &GroupImport) -> Result<bool, GroupError> {
-    let (group_id, mut is_whole) = (&group.group_id, true);
-    for part in group.offsets.chunks(OFFSETS_PER_COMMIT) {
-        let fetch = FetchOffsetsRequest {
-            group_id: group_id.clone(),
-            member: None,
-            topics: Some(part.iter().map(|it| (it.0.clone(), vec![it.1])).collect()),
-            require_stable: false,
-        };
-        let (mut topics, mut deleted) = (Vec::new(), Vec::new());
-        for ((name, partition, theirs), mut own) in part.iter().zip(cx.groups.call(fetch).await?) {
-            match (theirs, own.partitions.pop().and_then(|it| it.committed)) {
-                (Some(theirs), Some(own))
-                    if !own.is_mirrored && own.commit_timestamp >= theirs.committed_at =>
-                {
-                    is_whole = false;
-                }
-                (Some(theirs), _) => topics.push(CommitTopic {
-                    name: name.clone(),
-                    partitions: vec![CommitPartition {
-                        partition: *partition,
-                        offset: theirs.offset,
-                        leader_epoch: theirs.leader_epoch,
-                        metadata: theirs.metadata.clone(),
-                    }],
-                }),
-                (None, Some(own)) if own.is_mirrored => {
-                    deleted.push((name.clone(), vec![*partition]))
-                }
-                (None, _) => {}
-            }
-        }
-        if !deleted.is_empty() {
-            let (group_id, topics) = (group_id.clone(), deleted);
-            cx.groups.call(DeleteOffsets { group_id, topics }).await?;
-        }
-        if topics.is_empty() {
-            continue;
-        }
-        let commit = MirroredCommit(CommitRequest {
-            group_id: group_id.clone(),
-            generation: None,
-            member_id: None,
-            group_instance_id: None,
-            member_epoch_supported: false,
-            retention_ms: None,
-            topics,
-        });
-        let results = cx.groups.call(commit).await?.into_iter();
-        results
-            .flat_map(|it| it.partitions)
-            .try_for_each(|it| it.1)?;
-    }
-    Ok(is_whole)
-}
-
-/// Returns false if a consumer of this cluster has read one of the partitions.
-async fn import_shares(cx: &Context, group: &GroupImport) -> Result<bool, GroupError> {
-    if group.shares.is_empty() {
-        return Ok(true);
-    }
-    let group_id = group.group_id.clone();
-    let own = cx
-        .groups
-        .call(DescribeShareOffsets(group_id.clone()))
-        .await?;
-    let (mut offsets, mut runs, mut is_whole) = (BTreeMap::new(), BTreeMap::new(), true);
-    for (id, share) in &group.shares {
-        // A leader stores its epoch when it loads the state.
-        if own
-            .get(id)
-            .is_some_and(|it| it.leader_epoch > LeaderEpoch::ZERO)
-        {
-            is_whole = false;
-        } else if share.is_some() || own.contains_key(id) {
-            offsets.insert(*id, share.as_ref().map(|it| it.0));
-            runs.extend(share.as_ref().map(|it| (*id, it.1.clone())));
-        }
-    }
-    if !offsets.is_empty() {
-        let shares = MirroredShares(AlterShareOffsets { group_id, offsets }, runs);
-        cx.groups.call(shares).await?;
-    }
-    Ok(is_whole)
 }

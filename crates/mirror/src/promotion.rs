@@ -1,6 +1,6 @@
 //! The steps of a promotion that concern the source and the last cut.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -15,6 +15,7 @@ use crate::{
     cut::changed_bounds,
     groups::Groups,
     member,
+    pull::is_same_batch,
     settings::write_block,
     source::{Mark, Partitions, Source, is_data, partitions},
 };
@@ -37,6 +38,16 @@ pub(crate) async fn set_blocked(
     } else {
         "unblock the writers"
     };
+    // A principal that may not delete them has not been able to create them either.
+    if !blocks
+        && source
+            .admin
+            .acls()
+            .await
+            .is_ok_and(|all| BTreeSet::from_iter(&all).is_disjoint(&acls.iter().collect()))
+    {
+        return Ok(());
+    }
     for part in acls.chunks(ACLS_PER_REQUEST) {
         let change = async {
             match blocks {
@@ -104,23 +115,11 @@ async fn compare(
         .map_while(Result::ok)
         .next()
         .map(|it| it.0);
-    // Tiering may have moved the batch, and compaction on either side rewrites it.
-    let Some((own, theirs)) = own.zip(theirs) else {
-        return Ok(());
-    };
-    let identity = |it: &BatchHeader| {
-        (
-            it.base_offset,
-            it.next_offset(),
-            it.partition_leader_epoch,
-            it.producer_id,
-        )
-    };
-    let is_rewritten = (own.attributes, own.record_count)
-        != (theirs.attributes, theirs.record_count)
-        || own.attributes.has_delete_horizon()
-        || own.record_count <= own.last_offset_delta;
-    match identity(&own) == identity(&theirs) && (own.crc == theirs.crc || is_rewritten) {
+    // Tiering may have moved the batch.
+    match own
+        .zip(theirs)
+        .is_none_or(|(own, theirs)| is_same_batch(&own, &theirs))
+    {
         true => Ok(()),
         false => Err(MirrorError::Refused(format!(
             "the batch at offset {last} of {partition} differs from the source's: delete the topic here to copy it again"
@@ -135,13 +134,12 @@ pub(crate) async fn promote(
     mode: PromotionMode,
     groups: &mut Groups,
 ) -> Result<(), MirrorError> {
-    if cx.broker.image().mirror_cut(name).time.is_none() {
-        if mode != PromotionMode::Incomplete {
-            return Err(MirrorError::Refused(
-                "the mirror has no consistent cut".to_owned(),
-            ));
-        }
+    if mode == PromotionMode::Incomplete {
         cut_at_ends(cx, (name, mirror)).await?;
+    } else if cx.broker.image().mirror_cut(name).time.is_none() {
+        return Err(MirrorError::Refused(
+            "the mirror has no consistent cut".to_owned(),
+        ));
     }
     let image = cx.broker.image();
     let is_final = matches!(mode, PromotionMode::Planned | PromotionMode::BlockWriters);

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use ottla_coordinator::transaction::ImportProducer;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, WallClockMs};
 
+const CLOCK_SKEW_MS: i64 = 2_000;
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
     /// Asks for the [`Progress`] of the partitions of this mirror that the broker leads.
@@ -21,6 +23,8 @@ pub(crate) enum Call {
         groups: Vec<GroupImport>,
         producers: Vec<ImportProducer>,
     },
+    /// Moves the groups that have read beyond this mirror's cut back to it.
+    Rewind(String),
     Status,
 }
 
@@ -29,9 +33,17 @@ pub(crate) enum Reply {
     Progress(Vec<Progress>),
     /// Empty if the log has no batch in the range.
     Batches(Bytes),
-    /// The groups that are in use here, and so keep their own offsets.
-    Imported(Vec<String>),
+    /// The groups and transactional ids that were not stored.
+    Imported(Vec<(String, Skipped)>),
     Status(Vec<(String, MirrorStatus)>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Skipped {
+    /// The group has committed here, and keeps its own offsets.
+    InUse,
+    /// With a message. It holds up a planned promotion.
+    Refused(String),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -97,8 +109,10 @@ pub struct TopicLag {
 
 impl MirrorStatus {
     /// Returns the age of the last cut: what a forced promotion would lose if the source failed `now`.
+    /// It is unknown if a clock has put the cut in the future.
     pub fn lag_ms(&self, now: WallClockMs) -> Option<u64> {
-        Some(now.0.saturating_sub(self.cut_time?.0).max(0).unsigned_abs())
+        let age = now.0.saturating_sub(self.cut_time?.0);
+        (age > -CLOCK_SKEW_MS).then_some(age.max(0).unsigned_abs())
     }
 
     /// Returns the sum of the topics' lags, if all are known.

@@ -2,6 +2,7 @@
 //!
 //! # Invariant
 //! Each fetch names the epoch of the copy's last batch, so a source that has diverged gives no records.
+//! A source on an old copy of its disk reuses epochs, so after any failure that batch is compared first.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -15,11 +16,12 @@ use tokio::time::{Instant, timeout};
 use ottla_broker::{Download, Pulled};
 use ottla_client::{ErrorCode, FetchLimits, FetchedLog, LogPosition, Metadata};
 use ottla_metadata::{Image, MirrorOptions};
-use ottla_records::{BatchError, batches};
+use ottla_records::{BatchError, BatchHeader, batches};
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::{
     context::{Context, MirrorError},
+    member,
     protocol::Fault,
     source::{Source, partitions},
 };
@@ -40,6 +42,15 @@ struct Cursor {
     position: LogPosition,
     /// The ends of the latest appends.
     appended: VecDeque<Offset>,
+    /// Whether `position` is the copy's last offset, and not its end.
+    overlaps: bool,
+}
+
+impl Cursor {
+    fn at_end(mut self) -> Cursor {
+        (self.position.offset, self.overlaps) = (self.position.offset + 1, false);
+        self
+    }
 }
 
 struct Puller<'a> {
@@ -129,7 +140,7 @@ impl<'a> Puller<'a> {
         };
         self.idle.retain(|id, it| is_current(id, it.leader_epoch));
         let busy = BTreeSet::from_iter(self.in_flight.values().flatten().copied());
-        let all = partitions(&image, self.name, |_| true);
+        let all = partitions(&image, self.name, |it| self.source.selects(it));
         let leaders = all.keys().filter_map(|id| image.partition(*id)?.leader);
         let sharers = BTreeSet::from_iter(leaders).len().max(1) as u64;
         self.rate = self.source.options.throttle.map(|it| (it / sharers).max(1));
@@ -142,16 +153,18 @@ impl<'a> Puller<'a> {
             else {
                 continue;
             };
+            let overlaps = log.local_start < log.log_end_offset;
             let position = LogPosition {
                 partition,
                 topic_id: topic.source_id,
-                offset: log.log_end_offset.get(),
+                offset: log.log_end_offset.get() - i64::from(overlaps),
                 last_epoch: log.last_epoch.map(LeaderEpoch::get),
             };
             let cursor = Cursor {
                 leader_epoch: log.leader_epoch,
                 position,
                 appended: VecDeque::new(),
+                overlaps,
             };
             self.idle.insert(id, cursor);
         }
@@ -273,6 +286,13 @@ async fn fetch(
         .zip(results)
         .map(async |((id, mut cursor), result)| {
             let appended = match result {
+                Ok(log) if cursor.overlaps => match compare(cx, id, &cursor, &log).await {
+                    Ok(()) => return Some((id, cursor.at_end())),
+                    Err(fault) => Err(fault),
+                },
+                Err(ErrorCode::OffsetOutOfRange) if cursor.overlaps => {
+                    return Some((id, cursor.at_end()));
+                }
                 Ok(log) => append(cx, id, &mut cursor, log).await,
                 Err(ErrorCode::ThrottlingQuotaExceeded) => return Some((id, cursor)),
                 Err(ErrorCode::OffsetOutOfRange) => Err(Fault::OutOfRange),
@@ -291,6 +311,54 @@ async fn fetch(
     )
 }
 
+/// Fails if the source has another batch at the copy's last offset.
+async fn compare(
+    cx: &Context,
+    id: PartitionId,
+    cursor: &Cursor,
+    theirs: &FetchedLog,
+) -> Result<(), Fault> {
+    let last = Offset::saturating(cursor.position.offset);
+    let first = |bytes| {
+        BatchHeader::parse(bytes)
+            .ok()
+            .filter(|it| it.first_offset() <= last)
+    };
+    let Some((theirs, log)) = first(&theirs.batches).zip(cx.broker.led_log(id)) else {
+        return Ok(());
+    };
+    let own = member::read_log(cx, log, last..last.plus(1))
+        .await
+        .map_err(Fault::Failing)?;
+    match first(&own).is_none_or(|own| is_same_batch(&own, &theirs)) {
+        true => Ok(()),
+        false => Err(diverged(last.get())),
+    }
+}
+
+/// Allows for compaction, which rewrites a batch on either side.
+pub(crate) fn is_same_batch(own: &BatchHeader, theirs: &BatchHeader) -> bool {
+    let identity = |it: &BatchHeader| {
+        (
+            it.base_offset,
+            it.next_offset(),
+            it.partition_leader_epoch,
+            it.producer_id,
+        )
+    };
+    let is_rewritten = (own.attributes, own.record_count)
+        != (theirs.attributes, theirs.record_count)
+        || own.attributes.has_delete_horizon()
+        || own.record_count <= own.last_offset_delta;
+    identity(own) == identity(theirs) && (own.crc == theirs.crc || is_rewritten)
+}
+
+fn diverged(offset: i64) -> Fault {
+    Fault::Broken(format!(
+        "the source has diverged from the copy at offset {offset} or before"
+    ))
+}
+
 /// Returns whether the cursor is still at the end of the local log.
 async fn append(
     cx: &Context,
@@ -299,9 +367,7 @@ async fn append(
     log: FetchedLog,
 ) -> Result<bool, Fault> {
     if let Some(offset) = log.diverges_at {
-        return Err(Fault::Broken(format!(
-            "the source has diverged from the copy at offset {offset} or before"
-        )));
+        return Err(diverged(offset));
     }
     let from = Offset::saturating(cursor.position.offset);
     let (mut pulled, mut next, mut bytes, mut last_epoch) = (empty(cursor, from), from, 0, None);

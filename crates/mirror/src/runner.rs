@@ -8,9 +8,7 @@ use std::{
 use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
-use ottla_metadata::{
-    Image, Mirror, MirrorChange, MirrorState, PromotionMode, Setting, SettingValue, Settings,
-};
+use ottla_metadata::{Image, Mirror, MirrorChange, MirrorState, PromotionMode};
 use ottla_types::{PartitionId, WallClockMs};
 
 use crate::{
@@ -19,10 +17,9 @@ use crate::{
     groups::Groups,
     member, promotion,
     protocol::{MirrorStatus, Progress, TopicLag},
-    settings::{self, Target},
     source::{Listing, Mark, Offsets, Partitions, Source, is_data, partitions},
+    sync::Synced,
     topics,
-    users::{self, Users},
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -31,11 +28,10 @@ const PROMOTING_INTERVAL: Duration = Duration::from_millis(400);
 const QUIET: Duration = Duration::from_secs(5);
 /// How long a failure that may pass is not reported.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The least time between two readings of the settings, and the least multiple of their duration.
-const SETTINGS_INTERVAL: (Duration, u32) = (Duration::from_secs(5), 50);
-const USERS_INTERVAL: Duration = Duration::from_secs(300);
 /// Of the problems, and of the notices.
 const LINES_MAX: usize = 100;
+/// A line may quote a long name from the source.
+const LINE_CHARS_MAX: usize = 1 << 10;
 
 /// What outlasts a change of the mirror's state or options.
 #[derive(Default)]
@@ -56,20 +52,11 @@ struct Runner<'a> {
     /// When the readings of the last cut began, and when the source last moved.
     cut_at: Option<Instant>,
     moved_at: Instant,
+    last_group: Option<String>,
     /// The number of topics whose writers are blocked.
     blocked: usize,
     failing_since: Option<Instant>,
     settings: Synced,
-}
-
-/// The outcome of the last reading of the source's settings.
-#[derive(Default)]
-struct Synced {
-    due: Option<Instant>,
-    sent: Option<Settings>,
-    notices: Vec<String>,
-    error: Option<MirrorError>,
-    users: Option<(Instant, BTreeSet<String>, Users)>,
 }
 
 /// Runs until it is dropped, which must happen when `mirror` gets another state or other options.
@@ -82,6 +69,7 @@ pub(crate) async fn run(cx: &Context, (name, mirror): (&str, &Mirror), memory: &
         candidate: None,
         cut_at: None,
         moved_at: Instant::now(),
+        last_group: None,
         blocked: 0,
         failing_since: None,
         settings: Synced::default(),
@@ -136,8 +124,10 @@ impl Runner<'_> {
             .get(self.name)
             .is_some_and(|it| it.has_blocked_writers);
         if has_blocked && mode != Some(PromotionMode::BlockWriters) {
-            promotion::set_blocked(source, (self.name, &cx.broker.image()), false).await?;
-            cx.change(own, MirrorChange::WritersUnblocked).await?;
+            match promotion::set_blocked(source, (self.name, &cx.broker.image()), false).await {
+                Ok(()) => drop(cx.change(own, MirrorChange::WritersUnblocked).await?),
+                Err(error) => status.problems.push(error.to_string()),
+            }
         }
         let image = cx.broker.image();
         let expected = Vec::from_iter(
@@ -159,7 +149,7 @@ impl Runner<'_> {
         }
         let reports = (&mut *status, &mut self.memory.overtaken);
         topics::advance(cx, own, (source, &listing, &all), &progress, reports).await?;
-        self.sync_settings(source, &listing).await;
+        self.settings.sync(cx, own, (source, &listing)).await;
         if may_cut {
             self.cut(
                 source,
@@ -169,12 +159,12 @@ impl Runner<'_> {
             .await?;
         }
         let image = cx.broker.image();
-        let has_moved = self.memory.groups.sync(cx, self.name, &image).await;
+        let moved = self.memory.groups.sync(cx, (self.name, &image), &all).await;
         let open = obstacle(&image, &all, &ends);
-        if has_moved != Ok(false) || open.is_some() || !may_cut {
+        if moved != Ok(None) || open.is_some() || !may_cut {
             self.moved_at = Instant::now();
         }
-        has_moved?;
+        self.last_group = moved?.or(self.last_group.take());
         let Some(mode) = mode else { return Ok(()) };
         let count = image.topics_of_mirror(self.name).count();
         if mode == PromotionMode::BlockWriters && self.blocked != count {
@@ -185,16 +175,21 @@ impl Runner<'_> {
         status.waiting_for = open
             .or((!status.problems.is_empty()).then(|| "the problems to be solved".to_owned()))
             .or((!is_quiet).then(|| {
+                let last = self
+                    .last_group
+                    .as_ref()
+                    .map(|id| format!("; the last was {id}"));
                 format!(
-                    "{} s in which no group commits on the source",
-                    QUIET.as_secs()
+                    "{} s in which no group commits on the source{}",
+                    QUIET.as_secs(),
+                    last.unwrap_or_default()
                 )
             }));
         if status.waiting_for.is_some() {
             return Ok(());
         }
-        (self.settings.due, self.settings.users) = (None, None);
-        self.sync_settings(source, &listing).await;
+        self.settings.expire();
+        self.settings.sync(cx, own, (source, &listing)).await;
         self.settings.error.clone().map_or(Ok(()), Err)?;
         promotion::verify(cx, source, &image, &all).await?;
         self.promote(mode).await
@@ -248,91 +243,6 @@ impl Runner<'_> {
         Ok(())
     }
 
-    async fn sync_settings(&mut self, source: &Source, listing: &Listing) {
-        let began = Instant::now();
-        if self.settings.due.is_none_or(|due| due <= began) {
-            self.settings.error = self.send_settings(source, listing).await.err();
-            let (least, multiple) = SETTINGS_INTERVAL;
-            let pause = if self.settings.error.is_some() {
-                least
-            } else {
-                least.max(began.elapsed() * multiple)
-            };
-            self.settings.due = Some(Instant::now() + pause);
-        }
-    }
-
-    async fn send_settings(
-        &mut self,
-        source: &Source,
-        listing: &Listing,
-    ) -> Result<(), MirrorError> {
-        let (cx, topics) = (
-            self.cx,
-            Vec::from_iter(listing.topics.keys().map(String::as_str)),
-        );
-        let (mut settings, mut notices) = settings::read(source, &Target::of(cx), &topics).await?;
-        let mut names = BTreeSet::new();
-        if !source.options.skips_access {
-            names = users::names(source).await?;
-            let known = self
-                .settings
-                .users
-                .take()
-                .filter(|it| it.1 == names && it.0.elapsed() < USERS_INTERVAL);
-            let known = match known {
-                Some(known) => known,
-                None => (
-                    Instant::now(),
-                    names.clone(),
-                    users::read(&source.options).await?,
-                ),
-            };
-            let users = self.settings.users.insert(known).2.clone().into_iter();
-            settings
-                .extend(users.map(|(name, user)| (Setting::User(name), SettingValue::User(user))));
-        }
-        // The configs of a topic that the source has deleted stay with its copy.
-        let image = cx.broker.image();
-        let copied = image
-            .mirrors
-            .get(self.name)
-            .into_iter()
-            .flat_map(|it| &it.copied);
-        let is_orphan = |key: &Setting| matches!(key, Setting::Config(ottla_metadata::ConfigResource::Topic(it), _) if !listing.topics.contains_key(it));
-        settings.extend(
-            copied
-                .filter(|it| is_orphan(it.0))
-                .map(|(key, value)| (key.clone(), value.clone())),
-        );
-        if self.settings.sent.as_ref() != Some(&settings) {
-            cx.change(
-                (self.name, self.mirror),
-                MirrorChange::Sync(settings.clone()),
-            )
-            .await?;
-        }
-        let image = cx.broker.image();
-        let differing = settings
-            .iter()
-            .filter(|(key, value)| image.setting(key).as_ref() != Some(value));
-        notices.extend(differing.filter_map(|it| settings::differs(&image, it.0)));
-        names.retain(|name| !image.scram.users.contains_key(name));
-        notices.extend(
-            names
-                .iter()
-                .map(|name| format!("the SCRAM user {name} is missing here")),
-        );
-        if cx.server.authorizer.is_none() && settings.keys().any(|it| matches!(it, Setting::Acl(_)))
-        {
-            notices.push(
-                "the ACLs are copied, but not enforced: set authorizer.class.name".to_owned(),
-            );
-        }
-        (self.settings.sent, self.settings.notices) = (Some(settings), notices);
-        Ok(())
-    }
-
     fn publish(&mut self, mut status: MirrorStatus, result: Result<(), MirrorError>) {
         let (image, name) = (self.cx.broker.image(), self.name);
         let (cut, error) = (
@@ -368,13 +278,18 @@ impl Runner<'_> {
                 format!("the source has deleted records of {it} before they were copied")
             }),
         );
-        let kept = self.memory.groups.kept.iter();
-        status.notices.extend(
-            kept.map(|id| format!("the group {id} is in use here, and keeps its own offsets")),
-        );
+        status.notices.extend(self.memory.groups.notices());
         for lines in [&mut status.problems, &mut status.notices] {
             let more = lines.drain(lines.len().min(LINES_MAX)..).count();
             lines.extend((more > 0).then(|| format!("and {more} more")));
+        }
+        let lines = status.problems.iter_mut().chain(&mut status.notices);
+        for line in lines.chain(&mut status.waiting_for) {
+            line.truncate(
+                line.char_indices()
+                    .nth(LINE_CHARS_MAX)
+                    .map_or(line.len(), |it| it.0),
+            );
         }
         let mut statuses = self.cx.statuses.lock();
         match (
@@ -394,14 +309,11 @@ impl Runner<'_> {
 /// Returns the partitions whose topic the source still has.
 fn present(image: &Image, mirror: &str, listing: &Listing) -> Partitions {
     let mut all = partitions(image, mirror, |_| true);
-    all.retain(|id, partition| {
-        let (theirs, own) = (
-            listing.topics.get(&*partition.topic),
-            image.mirrored.get(&id.topic_id),
-        );
-        theirs
-            .zip(own)
-            .is_some_and(|(theirs, own)| theirs.id == own.source_id)
+    all.retain(|id, _| {
+        image
+            .mirrored
+            .get(&id.topic_id)
+            .is_some_and(|it| listing.has(it))
     });
     all
 }

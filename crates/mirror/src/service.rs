@@ -9,6 +9,7 @@ use tokio::{
 };
 
 use ottla_broker::{BrokerHandle, vital};
+use ottla_client::Topic;
 use ottla_config::ServerConfig;
 use ottla_coordinator_runtime::{
     PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
@@ -165,6 +166,13 @@ impl Mirrors {
     ) -> Result<Option<String>, MirrorError> {
         let (listing, mut survey) = inspect(&Source::open(options)?, &Target::of(&self.0)).await?;
         let image = self.0.broker.image();
+        let is_here =
+            |(name, topic): (&String, &Topic)| image.topic_ids.get(name).copied() == topic.id;
+        if listing.cluster_id == image.cluster_id && listing.topics.iter().all(is_here) {
+            return Err(MirrorError::Refused(
+                "the source is this cluster itself".to_owned(),
+            ));
+        }
         for local in listing.topics.keys().map(|it| local_name(name, it)) {
             let is_own = |id| image.mirrored.get(id).is_some_and(|it| it.mirror == name);
             if !image.mirrors.contains_key(name)

@@ -9,7 +9,7 @@ use ottla_client::{
     Properties, Topic, TopicPartition,
 };
 use ottla_coordinator::StateTopic;
-use ottla_metadata::{Image, MIRROR_TOPIC_PREFIX, MirrorOptions};
+use ottla_metadata::{Image, MIRROR_TOPIC_PREFIX, MirrorOptions, MirroredTopic};
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::context::MirrorError;
@@ -37,6 +37,27 @@ pub(crate) struct Listing {
     pub(crate) is_mirror: bool,
 }
 
+impl Listing {
+    /// Returns false if the source has deleted or recreated the topic, or it is no longer selected.
+    pub(crate) fn has(&self, own: &MirroredTopic) -> bool {
+        (self.topics.get(&own.source_name)).is_some_and(|it| it.id == own.source_id)
+    }
+
+    pub(crate) fn notices(&self) -> impl Iterator<Item = String> {
+        let all = [
+            (
+                self.is_mirror,
+                "the source has a mirror: its read-only topics lose their transactions in a forced promotion",
+            ),
+            (
+                !self.topics.keys().any(|it| is_data(it)),
+                "no topic is selected, or none may be described",
+            ),
+        ];
+        all.into_iter().filter(|it| it.0).map(|it| it.1.to_owned())
+    }
+}
+
 impl Source {
     /// Connects on first use.
     pub(crate) fn open(options: &MirrorOptions) -> Result<Source, MirrorError> {
@@ -54,7 +75,7 @@ impl Source {
         })
     }
 
-    fn selects(&self, name: &str) -> bool {
+    pub(crate) fn selects(&self, name: &str) -> bool {
         let is_excluded = name == REMOTE_LOG_METADATA || name.starts_with(MIRROR_TOPIC_PREFIX);
         StateTopic::named(name).is_some()
             || (!is_excluded && self.pattern.as_ref().is_none_or(|it| it.is_match(name)))

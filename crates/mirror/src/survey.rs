@@ -153,14 +153,7 @@ pub(crate) async fn inspect(
         .collect()
         .await;
     survey.problems.extend(problems.into_iter().flatten());
-    if listing.is_mirror {
-        survey.notices.push("the source has a mirror: its read-only topics lose their transactions in a forced promotion".to_owned());
-    }
-    if survey.topics.is_empty() {
-        survey
-            .notices
-            .push("no topic is selected, or none may be described".to_owned());
-    }
+    survey.notices.extend(listing.notices());
     if let Err(error) = count_settings(source, target, &listing, &mut survey).await {
         survey.problems.push(error.to_string());
     }

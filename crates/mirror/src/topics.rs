@@ -13,7 +13,7 @@ use ottla_metadata::{
 use ottla_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
 use crate::{
-    context::{Context, MirrorError},
+    context::{Context, MirrorError, fitting},
     protocol::{Fault, MirrorStatus, Progress},
     settings::{Target, topic_configs},
     source::{Listing, Mark, Partitions, Source, is_data},
@@ -45,22 +45,32 @@ pub(crate) async fn follow(
 ) -> Result<bool, MirrorError> {
     let image = cx.broker.image();
     let (mut missing, mut count, mut is_whole) = (Vec::new(), 0, true);
-    for (_, own) in image
-        .topics_of_mirror(name)
-        .filter(|it| !listing.topics.contains_key(&it.1.source_name))
-    {
+    status.notices.extend(listing.notices());
+    for (_, own) in image.topics_of_mirror(name).filter(|it| !listing.has(it.1)) {
         let topic = &own.source_name;
-        status.notices.push(format!(
-            "the source has deleted the topic {topic}; its copy stays until you delete it"
-        ));
+        // Following it now would also remove the copied ACLs and users.
+        if !is_data(topic) {
+            let local = local_name(name, topic);
+            return Err(MirrorError::Refused(format!(
+                "the source has lost {topic}, and perhaps its disks: promote with force, or delete {local} here to go on"
+            )));
+        }
+        if !listing.topics.contains_key(topic) {
+            status.notices.push(format!(
+                "the topic {topic} is deleted on the source, or no longer selected; its copy stays until you delete it"
+            ));
+        }
     }
     for (source_name, topic) in &listing.topics {
         let local = local_name(name, source_name);
         let id = image.topic_ids.get(&local);
         match id.map(|id| image.mirrored.get(id).filter(|it| it.mirror == name)) {
-            Some(None) => status.problems.push(format!(
-                "the topic {local} is not copied, because this cluster has one of that name"
-            )),
+            Some(None) => {
+                status.problems.push(format!(
+                    "the topic {local} is not copied, because this cluster has one of that name"
+                ));
+                is_whole &= is_data(source_name);
+            }
             Some(Some(own)) if own.source_id != topic.id => {
                 status.problems.push(format!("the source has recreated the topic {source_name}: delete {local} here to copy the new one"));
                 is_whole = false;
@@ -76,7 +86,9 @@ pub(crate) async fn follow(
     if missing.is_empty() {
         return Ok(is_whole);
     }
-    let topics = describe(cx, (name, source), &missing).await?;
+    let mut topics = describe(cx, (name, source), &missing).await?;
+    topics.truncate(fitting(&topics));
+    is_whole &= topics.len() == missing.len();
     let Outcome::CreatedPartitions(results) = cx
         .change((name, mirror), MirrorChange::AddTopics(topics))
         .await?
@@ -143,7 +155,11 @@ async fn describe(
                 assignments: BTreeMap::new(),
                 configs,
                 seed: unique.as_u64_pair().0,
-                owner: String::new(),
+                // Like the internal topics here, the source's count towards no tenant's share.
+                owner: match is_data(name) {
+                    true => format!("mirror:{mirror}"),
+                    false => String::new(),
+                },
             },
             source_name: name.to_owned(),
             source_id: topic.id,

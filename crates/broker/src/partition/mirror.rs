@@ -63,6 +63,13 @@ impl Partition {
         }
     }
 
+    /// Returns whether a promoted partition has the record from its source.
+    pub(super) fn was_copied(&self, offset: Offset) -> bool {
+        let epoch = lineage::epoch_at(&self.epochs, offset);
+        (self.metadata.promotion.as_ref())
+            .is_some_and(|it| offset < it.bounds.end && epoch <= Some(it.last_epoch))
+    }
+
     fn source_start(&self) -> Option<Offset> {
         let promoted = self.metadata.promotion.as_ref().map(|it| it.bounds.start);
         self.metadata

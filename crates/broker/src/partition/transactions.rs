@@ -73,14 +73,15 @@ impl Partition {
             return Ok(MarkerVerdict::Duplicate(*offset));
         }
         // The epochs of another cluster's coordinators say nothing here.
-        let copied_end = self.metadata.promotion.as_ref().map(|it| it.bounds.end);
         match log.producer(header.producer_id) {
             Some(producer) if header.producer_epoch < producer.producer_epoch.get() => {
                 Err(ProduceError::InvalidProducerEpoch)
             }
             Some(producer)
                 if Some(coordinator_epoch) < producer.coordinator_epoch
-                    && producer.last_marker_offset >= copied_end =>
+                    && !producer
+                        .last_marker_offset
+                        .is_some_and(|it| self.was_copied(it)) =>
             {
                 Err(ProduceError::CoordinatorFenced)
             }

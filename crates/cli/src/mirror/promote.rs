@@ -37,7 +37,7 @@ pub(super) struct PromoteArguments {
     /// Do without the source: return to the last consistent cut, and lose all later records
     #[arg(long)]
     force: bool,
-    /// If there is no consistent cut, take whatever has been copied
+    /// Take whatever has been copied, also parts of transactions, instead of the cut
     #[arg(long, requires = "force")]
     accept_incomplete: bool,
     /// Return as soon as the promotion has begun
@@ -81,10 +81,10 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
 /// Completes "This will ..." for a forced promotion.
 fn loss(mirror: &DescribedMirror, accepts_incomplete: bool) -> String {
     let point = match cut_age(mirror) {
-        Some(age) => format!("its last consistent cut, which is {age} old"),
-        None if accepts_incomplete => {
+        _ if accepts_incomplete => {
             "whatever has been copied, which may include parts of transactions".to_owned()
         }
+        Some(age) => format!("its last consistent cut, which is {age} old"),
         None => "its last consistent cut, whose age is unknown".to_owned(),
     };
     format!(

@@ -46,7 +46,7 @@ impl Coordinator {
                 last.is_some_and(|last| std::ptr::eq(*last, *partition))
             };
             for partition in topic.partitions.iter().filter(is_last) {
-                let mut result = self.check_offset(&topic.name, partition, topics);
+                let mut result = self.check_offset(&topic.name, partition, kind, topics);
                 if let (Ok(()), Some(error)) = (&result, &refusal)
                     && self.grows(&request.group_id, &topic.name, partition)
                 {
@@ -132,7 +132,7 @@ impl Coordinator {
         let stored = self.committed.group(group_id);
         let (mut growth, mut write_bytes, mut last_topic) = (Cost::default(), 0, None);
         for (&(topic, index), partition) in offsets {
-            if self.check_offset(topic, partition, topics).is_err() {
+            if self.check_offset(topic, partition, kind, topics).is_err() {
                 continue;
             }
             let known = stored.and_then(|group| group.offsets.get(topic));
@@ -174,12 +174,15 @@ impl Coordinator {
         &self,
         topic: &str,
         partition: &CommitPartition,
+        kind: CommitKind,
         topics: &dyn Topics,
     ) -> Result<(), GroupError> {
         if !topics.has_partition(topic, partition.partition) {
             return Err(GroupError::UnknownTopicOrPartition);
         }
-        if partition.metadata.len() > self.rules.offset_metadata_bytes_max {
+        if partition.metadata.len() > self.rules.offset_metadata_bytes_max
+            && kind != CommitKind::Mirrored
+        {
             return Err(GroupError::OffsetMetadataTooLarge);
         }
         Ok(())

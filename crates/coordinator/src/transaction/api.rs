@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use ottla_budget::Tenant;
 use ottla_types::{
     BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, WallClockMs,
 };
@@ -63,6 +64,10 @@ pub struct EndTxn {
     pub bump_epoch: bool,
 }
 
+/// The owner of an imported transactional id, until a producer starts with it. That one gets a new
+/// producer id, because two sources may have issued the same.
+pub(super) const IMPORTED: &str = "mirror";
+
 /// Takes over a transactional id from the source of a mirror, unless it was used here since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportProducer {
@@ -98,7 +103,7 @@ impl ImportProducer {
             started_at: None,
             updated_at: self.updated_at,
             client_version: 0,
-            tenant: None,
+            tenant: Some(Tenant::named(IMPORTED)),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{effect::CoordinatorError, memory::Charges};
 
 use super::{
     api::{
-        AddPartitions, Cluster, EndTxn, ImportProducer, InitProducer, TxnError, TxnReply,
+        AddPartitions, Cluster, EndTxn, IMPORTED, ImportProducer, InitProducer, TxnError, TxnReply,
         TxnRequest, TxnRules,
     },
     metadata::{Producer, TxnMetadata, TxnState},
@@ -86,7 +86,10 @@ impl Decider<'_> {
             }
         }
         let owner = self.current.and_then(|current| current.tenant.as_ref());
-        let has_epochs = |it: Producer| !it.is_exhausted() && !self.cluster.predates_restore(it.id);
+        let is_imported = owner.is_some_and(|it| it.as_str() == IMPORTED);
+        let has_epochs = |it: Producer| {
+            !is_imported && !it.is_exhausted() && !self.cluster.predates_restore(it.id)
+        };
         let producer = match (self.current, self.fresh_id) {
             (Some(current), _) if has_epochs(current.producer) => current.producer.bumped(),
             (_, Some(id)) => Producer::first(id),
@@ -102,7 +105,7 @@ impl Decider<'_> {
             started_at: None,
             updated_at: self.now,
             client_version: 0,
-            tenant: owner.or(self.caller).cloned(),
+            tenant: owner.filter(|_| !is_imported).or(self.caller).cloned(),
         };
         self.check_size(&request.transactional_id, &next)?;
         Ok(Decision::Update(next, TxnReply::Producer(producer)))

@@ -85,8 +85,14 @@ impl Draft<'_> {
     ) -> Result<(), CommandError> {
         match change {
             MirrorChange::Create(_) => {}
-            MirrorChange::SetOptions(options) => mirror.options = options.clone(),
-            MirrorChange::Delete(delay) => return self.delete_mirror(index, name, &mirror, *delay),
+            MirrorChange::SetOptions(options) => {
+                // The cut lacks the records of topics that are now selected too.
+                if options.topics != mirror.options.topics && !is_promoted(&mirror) {
+                    self.next_cut(name, None);
+                }
+                mirror.options = options.clone();
+            }
+            MirrorChange::Delete(delay) => return self.delete_mirror(index, name, mirror, *delay),
             MirrorChange::Promote { .. } if is_promoted(&mirror) => {}
             _ if is_promoted(&mirror) => {
                 return Err(invalid(format!("mirror {name} has been promoted")));
@@ -94,6 +100,9 @@ impl Draft<'_> {
             MirrorChange::AddTopics(_) | MirrorChange::SetState(MirrorState::Promoted) => {
                 return Err(invalid("not a change of this state".to_owned()));
             }
+            // Repeating the command without its option must not let the writers go on.
+            MirrorChange::SetState(MirrorState::Promoting(PromotionMode::Planned))
+                if blocks_writers(&mirror) => {}
             MirrorChange::SetState(state) => {
                 if *state == MirrorState::Promoting(PromotionMode::Forced) {
                     self.require_cut(name)?;
@@ -161,7 +170,7 @@ impl Draft<'_> {
         &mut self,
         index: u64,
         name: &str,
-        mirror: &Mirror,
+        mut mirror: Mirror,
         delay: Option<DeleteDelay>,
     ) -> Result<(), CommandError> {
         if matches!(mirror.state, MirrorState::Promoting(_)) {
@@ -169,12 +178,19 @@ impl Draft<'_> {
                 "mirror {name} is being promoted: resume it first"
             )));
         }
+        if mirror.has_blocked_writers && !is_promoted(&mirror) {
+            return Err(invalid(format!(
+                "the source of mirror {name} may still deny writes: try again, or force a promotion if it is lost"
+            )));
+        }
         for topic_id in Vec::from_iter(self.image.topics_of_mirror(name).map(|it| it.0)) {
-            match delay.filter(|_| !self.holds_source_state(topic_id)) {
+            match delay {
                 Some(delay) => self.retain_topic(Deletion { index, topic_id }, delay),
                 None => self.emit(Record::RemoveTopic { topic_id }),
             }
         }
+        let removals = Vec::from_iter(mirror.copied.keys().map(|key| (key.clone(), None)));
+        self.sync_settings(name, &mut mirror.copied, &removals);
         self.emit(Record::Mirror(name.to_owned(), None));
         Ok(())
     }
@@ -236,7 +252,10 @@ impl Draft<'_> {
                     source_id: source.source_id,
                     bounds: Vec::new(),
                 };
-                (self.create_copy(mirror, source, count, live)?, topic)
+                (
+                    self.create_copy((name, mirror), source, count, live)?,
+                    topic,
+                )
             }
         };
         let has_cut = self.image.mirror_cut(name).time.is_some();
@@ -263,7 +282,7 @@ impl Draft<'_> {
 
     fn create_copy(
         &mut self,
-        mirror: &mut Mirror,
+        (name, mirror): (&str, &mut Mirror),
         source: &SourceTopic,
         count: i32,
         live: &BTreeSet<BrokerId>,
@@ -274,6 +293,7 @@ impl Draft<'_> {
                 && !self.image.deleted_topics.contains(id)
         };
         let own = (source.source_id).filter(|_| source.source_name == source.topic.name);
+        let is_repeated = own.is_some_and(|id| !is_unused(&id));
         let topic_id = own
             .into_iter()
             .chain([source.topic.topic_id])
@@ -285,6 +305,10 @@ impl Draft<'_> {
         };
         if let Outcome::CreatedTopics(results) = self.create_topics(slice::from_ref(&topic), live) {
             results.into_iter().try_for_each(|it| it.map(drop))?;
+        }
+        if is_repeated {
+            // The source had records in it at the last cut.
+            self.next_cut(name, None);
         }
         let resource = ConfigResource::Topic(topic.name);
         (mirror.copied).retain(|it, _| !matches!(it, Setting::Config(own, _) if *own == resource));
@@ -389,22 +413,9 @@ impl Draft<'_> {
         let topics = Vec::from_iter(topics.map(|(id, it)| (id, it.bounds.clone())));
         let (state, topics): (Vec<_>, Vec<_>) =
             (topics.into_iter()).partition(|it| self.holds_source_state(it.0));
-        for &(topic_id, ref all) in &topics {
-            for (partition, &bounds) in (0..).map(PartitionIndex).zip(all) {
-                let id = PartitionId {
-                    topic_id,
-                    partition,
-                };
-                let own = committed.range((id, ProducerId(0))..=(id, ProducerId(i64::MAX)));
-                self.skip_epoch(id, None, |state| {
-                    state.promotion = Some(Box::new(Promotion {
-                        bounds,
-                        last_epoch: state.leader_epoch,
-                        committed: own.map(|it| it.1).collect(),
-                    }));
-                });
-            }
-            self.emit(Record::MirroredTopic(topic_id, None));
+        for (topic_id, bounds) in &topics {
+            self.end_copy(*topic_id, bounds, &committed);
+            self.emit(Record::MirroredTopic(*topic_id, None));
         }
         let cut = self.image.mirror_cut(name);
         for (topic_id, _) in state {
@@ -412,6 +423,40 @@ impl Draft<'_> {
         }
         self.next_cut(name, cut.time);
         topics.into_iter().map(|it| it.0).collect()
+    }
+
+    fn end_copy(
+        &mut self,
+        topic_id: TopicId,
+        all: &[Bounds],
+        committed: &BTreeSet<(PartitionId, ProducerId)>,
+    ) {
+        for (partition, &bounds) in (0..).map(PartitionIndex).zip(all) {
+            let id = PartitionId {
+                topic_id,
+                partition,
+            };
+            let own = committed.range((id, ProducerId(0))..=(id, ProducerId(i64::MAX)));
+            self.skip_epoch(id, None, |state| {
+                state.promotion = Some(Box::new(Promotion {
+                    bounds,
+                    last_epoch: state.leader_epoch,
+                    committed: own.map(|it| it.1).collect(),
+                }));
+            });
+        }
+    }
+
+    /// Returns whether a topic that is being deleted may be undeleted. A copy then has all its records,
+    /// and its open transactions are aborted.
+    pub(super) fn release_copy(&mut self, topic_id: TopicId) -> bool {
+        let Some(topic) = self.image.mirrored.get(&topic_id) else {
+            return true;
+        };
+        let end = Offset::MAX;
+        let bounds = Vec::from_iter(topic.bounds.iter().map(|it| Bounds { end, ..*it }));
+        self.end_copy(topic_id, &bounds, &BTreeSet::new());
+        !self.holds_source_state(topic_id)
     }
 }
 

@@ -3,7 +3,7 @@
 //! # Invariant
 //! A setting changes only if it has the value that the mirror gave it, or never had one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Draft;
 use crate::{
@@ -12,11 +12,15 @@ use crate::{
 };
 
 impl Draft<'_> {
-    pub(super) fn sync_settings(&mut self, name: &str, copied: &mut Settings, source: &Settings) {
-        let keys = BTreeSet::from_iter(copied.keys().chain(source.keys()).cloned());
+    pub(super) fn sync_settings(
+        &mut self,
+        name: &str,
+        copied: &mut Settings,
+        changes: &[(Setting, Option<SettingValue>)],
+    ) {
         let mut configs = BTreeMap::<ConfigResource, Vec<_>>::new();
-        for key in keys {
-            let (old, new) = (copied.get(&key), source.get(&key));
+        for (key, new) in changes {
+            let (key, old, new) = (key.clone(), copied.get(key), new.as_ref());
             if old == new || !self.may_copy(name, &key) {
                 continue;
             }

@@ -33,6 +33,10 @@ const MISSED_MARKERS_PER_TOPIC_MAX: usize = 10_000;
 impl Draft<'_> {
     /// Deletes a topic, and keeps what an undelete needs.
     pub(super) fn retain_topic(&mut self, deletion: Deletion, delay: DeleteDelay) {
+        if !self.release_copy(deletion.topic_id) {
+            let topic_id = deletion.topic_id;
+            return self.emit(Record::RemoveTopic { topic_id });
+        }
         let Some(topic) = self.image.topics.get(&deletion.topic_id) else {
             return;
         };

@@ -2,10 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use crate::{CommandError, Image};
+use crate::{CommandError, Image, MIRROR_TOPIC_PREFIX};
 
 /// The name of Kafka's metadata log, which no topic may have.
 pub(super) const CLUSTER_METADATA: &str = "__cluster_metadata";
+
+/// Rejects a name that could keep a mirror from copying its source's groups or transactions.
+pub(super) fn check_not_of_mirror(name: &str) -> Result<(), CommandError> {
+    match name.get(..MIRROR_TOPIC_PREFIX.len()).and_then(in_metrics)
+        == in_metrics(MIRROR_TOPIC_PREFIX)
+    {
+        true => Err(CommandError::InvalidTopic(format!(
+            "names like {name:?} are reserved for mirrors"
+        ))),
+        false => Ok(()),
+    }
+}
 
 /// Detects topic names that collide in metric names, where `.` becomes `_`.
 #[derive(Default)]

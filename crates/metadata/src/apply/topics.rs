@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use ottla_placement::Striping;
-use ottla_types::{BrokerId, TopicId, validate_topic_name};
+use ottla_types::{BrokerId, Level, TopicId, validate_topic_name};
 
 use super::configs::check_topic_configs;
 use super::partition_limit::cost_of_configs;
 use super::partitions::{Assignments, check_partition_total};
-use super::topic_names::{CLUSTER_METADATA, MetricNames};
+use super::topic_names::{CLUSTER_METADATA, MetricNames, check_not_of_mirror};
 use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::{Electable, startable};
 use crate::{
@@ -122,6 +122,9 @@ impl Draft<'_> {
         if topic.name == CLUSTER_METADATA {
             let reason = format!("{CLUSTER_METADATA} is reserved");
             return Err(CommandError::InvalidRequest(reason));
+        }
+        if self.image.level() >= Level::V2 && !topic.owner.is_empty() {
+            check_not_of_mirror(&topic.name)?;
         }
         validate_topic_name(&topic.name)
             .map_err(|reason| CommandError::InvalidTopic(reason.to_owned()))?;

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, WallClockMs};
 
 use super::CreateTopic;
-use crate::{Bounds, DeleteDelay, MirrorOptions, MirrorState, Settings};
+use crate::{Bounds, DeleteDelay, MirrorOptions, MirrorState, Setting, SettingValue};
 
 /// Each changes the mirror with this name and id, and can be repeated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -26,14 +26,14 @@ pub enum MirrorChange {
     SetState(MirrorState),
     /// The source no longer has the ACLs of a cancelled promotion.
     WritersUnblocked,
-    /// Also deletes the topics, unless they were promoted.
+    /// Also deletes the copied topics and settings, unless they were promoted.
     Delete(Option<DeleteDelay>),
     /// Creates or grows topics. The outcome is that of [`crate::Command::CreatePartitions`].
     AddTopics(Vec<SourceTopic>),
     /// Moves partitions past records that the source has deleted, or leader epochs that it has reached.
     Advance(Vec<(PartitionId, Option<Offset>, LeaderEpoch)>),
-    /// Takes all of the source's settings, and applies those that have changed.
-    Sync(Settings),
+    /// Applies the source's values of these settings. `None` removes one.
+    Sync(Vec<(Setting, Option<SettingValue>)>),
     /// Refused unless the cut still has the version `replaces`. Unlisted topics keep their bounds.
     Cut {
         replaces: u64,

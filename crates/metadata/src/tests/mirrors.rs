@@ -102,15 +102,16 @@ fn p65_a_promotion_takes_the_last_cut_and_needs_one() {
 }
 
 #[test]
-fn a_deleted_copy_ends_the_cut_and_comes_back_with_another_id() {
+fn a_deleted_copy_ends_the_cut_when_it_comes_back_with_another_id() {
     let mut world = mirroring();
     let first = cut(&world, 10);
     assert!(accepts(&mut world, first));
     let (topic, delay) = (TopicRef::Id(topic_id(7)), None);
     let topics = vec![DeleteTopic { topic, delay }];
     world.apply(Command::DeleteTopics { topics });
-    assert_eq!(world.folded.mirror_cut("m").time, None);
+    assert!(world.folded.mirror_cut("m").time.is_some());
     assert!(accepts(&mut world, add(3)));
+    assert_eq!(world.folded.mirror_cut("m").time, None);
     assert!(world.folded.mirror_bounds(part(3, 0)).is_some());
 }
 
@@ -132,8 +133,8 @@ fn a_mirror_leaves_alone_what_it_has_not_created() {
     );
     let value = |it: &str| SettingValue::Config(it.to_owned());
     let sync = |world: &mut World, theirs: Option<&str>| {
-        let settings = theirs.map(|it| (key.clone(), value(it))).into_iter();
-        assert!(accepts(world, MirrorChange::Sync(settings.collect())));
+        let changes = vec![(key.clone(), theirs.map(value))];
+        assert!(accepts(world, MirrorChange::Sync(changes)));
         world.folded.setting(&key)
     };
     for theirs in [Some("1"), Some("2"), None, Some("3")] {
@@ -143,4 +144,32 @@ fn a_mirror_leaves_alone_what_it_has_not_created() {
     for theirs in [Some("4"), None, Some("5")] {
         assert_eq!(sync(&mut world, theirs), Some(value("9")));
     }
+}
+
+#[test]
+fn a_mirror_goes_with_its_settings_but_not_while_it_blocks_writers() {
+    let mut world = mirroring();
+    let key = Setting::Config(
+        ConfigResource::Group("g".to_owned()),
+        "share.auto.offset.reset".to_owned(),
+    );
+    let value = Some(SettingValue::Config("earliest".to_owned()));
+    assert!(accepts(
+        &mut world,
+        MirrorChange::Sync(vec![(key.clone(), value.clone())])
+    ));
+    assert_eq!(world.folded.setting(&key), value);
+    let blocking = MirrorState::Promoting(PromotionMode::BlockWriters);
+    for state in [blocking, MirrorState::Promoting(PromotionMode::Planned)] {
+        assert!(accepts(&mut world, MirrorChange::SetState(state)));
+        assert_eq!(world.folded.mirrors["m"].state, blocking);
+    }
+    assert!(accepts(
+        &mut world,
+        MirrorChange::SetState(MirrorState::Copying)
+    ));
+    assert!(!accepts(&mut world, MirrorChange::Delete(None)));
+    assert!(accepts(&mut world, MirrorChange::WritersUnblocked));
+    assert!(accepts(&mut world, MirrorChange::Delete(None)));
+    assert_eq!(world.folded.setting(&key), None);
 }

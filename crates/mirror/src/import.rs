@@ -1,0 +1,263 @@
+//! Stores the source's groups and transactional ids in the coordinators of this broker.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use ottla_coordinator::transaction::ImportProducer;
+use ottla_coordinator_runtime::groups::{
+    AlterShareOffsets, CommitPartition, CommitRequest, CommitTopic, DeleteOffsets,
+    DescribeShareOffsets, FetchOffsetsRequest, GroupError, MirroredCommit, MirroredShares,
+};
+use ottla_metadata::Image;
+use ottla_types::{LeaderEpoch, PartitionId};
+
+use crate::{
+    context::Context,
+    protocol::{GroupImport, Skipped},
+};
+
+const GROUPS_AT_A_TIME: usize = 64;
+const OFFSETS_PER_COMMIT: usize = 200;
+
+/// Fails only if another attempt may work, so that no group or id holds up the others.
+pub(crate) async fn store(
+    cx: &Context,
+    groups: Vec<GroupImport>,
+    producers: Vec<ImportProducer>,
+) -> Result<Vec<(String, Skipped)>, String> {
+    let ids = Vec::from_iter(producers.iter().map(|it| it.transactional_id.clone()));
+    let results = cx.transactions.coordinator().call_all(producers).await;
+    let mut skipped = Vec::new();
+    for (id, result) in ids.into_iter().zip(results) {
+        let Err(error) = result else { continue };
+        let message = format!("cannot store a transactional id ({error}): {id}");
+        if error.is_retriable() {
+            return Err(message);
+        }
+        skipped.push((id, Skipped::Refused(message)));
+    }
+    let imports = stream::iter(Vec::from_iter(
+        groups.into_iter().map(|it| import_group(cx, it)),
+    ));
+    let groups: Vec<_> = imports.buffered(GROUPS_AT_A_TIME).try_collect().await?;
+    skipped.extend(groups.into_iter().flatten());
+    Ok(skipped)
+}
+
+async fn import_group(
+    cx: &Context,
+    group: GroupImport,
+) -> Result<Option<(String, Skipped)>, String> {
+    let mut is_behind = false;
+    let both = async {
+        let offsets = import_offsets(cx, &group, &mut is_behind).await?;
+        Ok(offsets & import_shares(cx, &group, &mut is_behind).await?)
+    };
+    let (result, id) = (both.await, group.group_id);
+    let skipped = match result {
+        Ok(true) => return Ok(None),
+        Err(GroupError::UnknownMemberId | GroupError::NonEmptyGroup) if is_behind => {
+            Skipped::Refused(format!(
+                "a group cannot get its offsets while it has members here: {id}"
+            ))
+        }
+        // It has members, or is of another type.
+        Ok(false)
+        | Err(
+            GroupError::UnknownMemberId
+            | GroupError::NonEmptyGroup
+            | GroupError::GroupSubscribedToTopic
+            | GroupError::GroupIdNotFound
+            | GroupError::InvalidGroupId,
+        ) => Skipped::InUse,
+        Err(error) if may_pass(&error) => return Err(error.to_string()),
+        Err(error) => Skipped::Refused(format!(
+            "cannot store the offsets of a group ({error}): {id}"
+        )),
+    };
+    Ok(Some((id, skipped)))
+}
+
+fn may_pass(error: &GroupError) -> bool {
+    use GroupError::{
+        CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition,
+    };
+    matches!(
+        error,
+        CoordinatorNotAvailable
+            | CoordinatorLoadInProgress
+            | NotCoordinator
+            | UnknownTopicOrPartition
+    )
+}
+
+fn commit(group_id: &str, topics: Vec<CommitTopic>) -> CommitRequest {
+    CommitRequest {
+        group_id: group_id.to_owned(),
+        generation: None,
+        member_id: None,
+        group_instance_id: None,
+        member_epoch_supported: false,
+        retention_ms: None,
+        topics,
+    }
+}
+
+/// Returns false if a client of this cluster has committed one of the offsets later than the source's.
+/// Sets `is_behind` if the group has never committed an offset here that differs from the source's.
+async fn import_offsets(
+    cx: &Context,
+    group: &GroupImport,
+    is_behind: &mut bool,
+) -> Result<bool, GroupError> {
+    let (group_id, mut is_whole) = (&group.group_id, true);
+    for part in group.offsets.chunks(OFFSETS_PER_COMMIT) {
+        let fetch = FetchOffsetsRequest {
+            group_id: group_id.clone(),
+            member: None,
+            topics: Some(part.iter().map(|it| (it.0.clone(), vec![it.1])).collect()),
+            require_stable: false,
+        };
+        let (mut topics, mut deleted) = (Vec::new(), Vec::new());
+        for ((name, partition, theirs), mut own) in part.iter().zip(cx.groups.call(fetch).await?) {
+            match (theirs, own.partitions.pop().and_then(|it| it.committed)) {
+                (Some(theirs), Some(own))
+                    if !own.is_mirrored && own.commit_timestamp >= theirs.committed_at =>
+                {
+                    is_whole = false;
+                }
+                (Some(theirs), own) => {
+                    *is_behind |= own.is_none_or(|it| it.is_mirrored && it.offset != theirs.offset);
+                    topics.push(CommitTopic {
+                        name: name.clone(),
+                        partitions: vec![CommitPartition {
+                            partition: *partition,
+                            offset: theirs.offset,
+                            leader_epoch: theirs.leader_epoch,
+                            metadata: theirs.metadata.clone(),
+                        }],
+                    });
+                }
+                (None, Some(own)) if own.is_mirrored => {
+                    deleted.push((name.clone(), vec![*partition]))
+                }
+                (None, _) => {}
+            }
+        }
+        if !deleted.is_empty() {
+            let (group_id, topics) = (group_id.clone(), deleted);
+            cx.groups.call(DeleteOffsets { group_id, topics }).await?;
+        }
+        if topics.is_empty() {
+            continue;
+        }
+        let commit = MirroredCommit(commit(group_id, topics));
+        let results = cx.groups.call(commit).await?.into_iter();
+        results
+            .flat_map(|it| it.partitions)
+            .try_for_each(|it| it.1)?;
+    }
+    Ok(is_whole)
+}
+
+/// Returns false if a consumer of this cluster has read one of the partitions.
+async fn import_shares(
+    cx: &Context,
+    group: &GroupImport,
+    is_behind: &mut bool,
+) -> Result<bool, GroupError> {
+    if group.shares.is_empty() {
+        return Ok(true);
+    }
+    let group_id = group.group_id.clone();
+    let own = cx
+        .groups
+        .call(DescribeShareOffsets(group_id.clone()))
+        .await?;
+    let (mut offsets, mut runs, mut is_whole) = (BTreeMap::new(), BTreeMap::new(), true);
+    for (id, share) in &group.shares {
+        // A leader stores its epoch when it loads the state.
+        if own
+            .get(id)
+            .is_some_and(|it| it.leader_epoch > LeaderEpoch::ZERO)
+        {
+            is_whole = false;
+        } else if share.is_some() || own.contains_key(id) {
+            *is_behind |= share.is_some();
+            offsets.insert(*id, share.as_ref().map(|it| it.0));
+            runs.extend(share.as_ref().map(|it| (*id, it.1.clone())));
+        }
+    }
+    if !offsets.is_empty() {
+        let shares = MirroredShares(AlterShareOffsets { group_id, offsets }, runs);
+        cx.groups.call(shares).await?;
+    }
+    Ok(is_whole)
+}
+
+/// Lowers the offsets beyond the cut, with which a group would skip the records that replace the lost
+/// ones. Members of a group see the truncation themselves (KIP-320).
+pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), GroupError> {
+    let (image, idle) = (
+        cx.broker.image(),
+        cx.groups.list(|it| it.members == 0).await?,
+    );
+    let all = Vec::from_iter(
+        idle.iter()
+            .map(|it| rewind_group(cx, (mirror, &image), &it.group_id)),
+    );
+    let mut results = stream::iter(all).buffer_unordered(GROUPS_AT_A_TIME);
+    while let Some(result) = results.next().await {
+        result.err().filter(may_pass).map_or(Ok(()), Err)?;
+    }
+    Ok(())
+}
+
+async fn rewind_group(
+    cx: &Context,
+    (mirror, image): (&str, &Image),
+    group_id: &str,
+) -> Result<(), GroupError> {
+    let fetch = FetchOffsetsRequest {
+        group_id: group_id.to_owned(),
+        member: None,
+        topics: None,
+        require_stable: false,
+    };
+    for topic in cx.groups.call(fetch).await? {
+        let is_copy = |id: &&_| {
+            image
+                .mirrored
+                .get(*id)
+                .is_some_and(|it| it.mirror == mirror)
+        };
+        let Some(&topic_id) = image.topic_ids.get(&topic.name).filter(is_copy) else {
+            continue;
+        };
+        let beyond = topic.partitions.into_iter().filter_map(|it| {
+            let (partition, own) = (it.partition, it.committed?);
+            let offset = image
+                .mirror_bounds(PartitionId {
+                    topic_id,
+                    partition,
+                })?
+                .end
+                .get();
+            let (leader_epoch, metadata) = (None, String::new());
+            (own.offset > offset).then_some(CommitPartition {
+                partition,
+                offset,
+                leader_epoch,
+                metadata,
+            })
+        });
+        let (name, partitions) = (topic.name, Vec::from_iter(beyond));
+        if !partitions.is_empty() {
+            cx.groups
+                .call(commit(group_id, vec![CommitTopic { name, partitions }]))
+                .await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! Sends the changes of the source's settings to the controller, and reports those that do not apply.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::Instant;
+
+use ottla_metadata::{ConfigResource, Mirror, MirrorChange, Setting, SettingValue, Settings};
+
+use crate::{
+    context::{Context, MirrorError, fitting},
+    settings::{self, Target},
+    source::{Listing, Source},
+    users::{self, Users},
+};
+
+/// The least time between two readings, and the least multiple of their duration.
+const INTERVAL: (Duration, u32) = (Duration::from_secs(5), 50);
+const USERS_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The outcome of the last reading of the source's settings.
+#[derive(Default)]
+pub(crate) struct Synced {
+    due: Option<Instant>,
+    sent: Option<Settings>,
+    users: Option<(Instant, BTreeSet<String>, Users)>,
+    pub(crate) notices: Vec<String>,
+    pub(crate) error: Option<MirrorError>,
+}
+
+impl Synced {
+    /// Makes the next [`Synced::sync`] read everything.
+    pub(crate) fn expire(&mut self) {
+        (self.due, self.users) = (None, None);
+    }
+
+    pub(crate) async fn sync(
+        &mut self,
+        cx: &Context,
+        own: (&str, &Mirror),
+        source: (&Source, &Listing),
+    ) {
+        let (began, (least, multiple)) = (Instant::now(), INTERVAL);
+        if self.due.is_none_or(|due| due <= began) {
+            self.error = self.send(cx, own, source).await.err();
+            let pause = self.error.is_none().then(|| began.elapsed() * multiple);
+            self.due = Some(Instant::now() + least.max(pause.unwrap_or_default()));
+        }
+    }
+
+    async fn send(
+        &mut self,
+        cx: &Context,
+        (name, mirror): (&str, &Mirror),
+        (source, listing): (&Source, &Listing),
+    ) -> Result<(), MirrorError> {
+        // A copy keeps its configs if the source has deleted or recreated the topic.
+        let image = cx.broker.image();
+        let topics = image.topics_of_mirror(name).filter(|it| listing.has(it.1));
+        let topics = BTreeSet::from_iter(topics.map(|it| it.1.source_name.as_str()));
+        let names = Vec::from_iter(topics.iter().copied());
+        let (mut settings, mut notices) = settings::read(source, &Target::of(cx), &names).await?;
+        let again = source.list(&names).await?;
+        if names.iter().any(|it| {
+            again.topics.get(*it).map(|it| it.id) != listing.topics.get(*it).map(|it| it.id)
+        }) {
+            return Err(MirrorError::Interrupted(
+                "the source has deleted a topic".to_owned(),
+            ));
+        }
+        let mut users = self.add_users(source, &mut settings).await?;
+        if self.sent.as_ref() != Some(&settings) {
+            let copied = image.mirrors.get(name).map(|it| &it.copied);
+            let follows = |key: &&Setting| match key {
+                Setting::Config(ConfigResource::Topic(topic), _) => topics.contains(topic.as_str()),
+                _ => true,
+            };
+            let keys = BTreeSet::from_iter(
+                settings
+                    .keys()
+                    .chain(copied.into_iter().flat_map(Settings::keys)),
+            );
+            let changed = (keys.into_iter().filter(follows))
+                .filter(|key| copied.and_then(|it| it.get(*key)) != settings.get(*key));
+            let mut changes =
+                Vec::from_iter(changed.map(|key| (key.clone(), settings.get(key).cloned())));
+            while !changes.is_empty() {
+                let part = Vec::from_iter(changes.drain(..fitting(&changes)));
+                cx.change((name, mirror), MirrorChange::Sync(part)).await?;
+            }
+        }
+        let image = cx.broker.image();
+        let differing =
+            (settings.iter()).filter(|(key, value)| image.setting(key).as_ref() != Some(value));
+        notices.extend(differing.filter_map(|it| settings::differs(&image, it.0)));
+        users.retain(|name| !image.scram.users.contains_key(name));
+        notices.extend(
+            users
+                .iter()
+                .map(|name| format!("the SCRAM user {name} is missing here")),
+        );
+        if cx.server.authorizer.is_none() && settings.keys().any(|it| matches!(it, Setting::Acl(_)))
+        {
+            notices.push(
+                "the ACLs are copied, but not enforced: set authorizer.class.name".to_owned(),
+            );
+        }
+        (self.sent, self.notices) = (Some(settings), notices);
+        Ok(())
+    }
+
+    /// Returns the names of all the source's SCRAM users, also of those whose credentials are unreadable.
+    async fn add_users(
+        &mut self,
+        source: &Source,
+        settings: &mut Settings,
+    ) -> Result<BTreeSet<String>, MirrorError> {
+        if source.options.skips_access {
+            return Ok(BTreeSet::new());
+        }
+        let names = users::names(source).await?;
+        let known = match self
+            .users
+            .take()
+            .filter(|it| it.1 == names && it.0.elapsed() < USERS_INTERVAL)
+        {
+            Some(known) => known,
+            None => (
+                Instant::now(),
+                names.clone(),
+                users::read(&source.options).await?,
+            ),
+        };
+        let users = self.users.insert(known).2.clone().into_iter();
+        settings.extend(users.map(|(name, user)| (Setting::User(name), SettingValue::User(user))));
+        Ok(names)
+    }
+}
