@@ -2,6 +2,8 @@
 
 import json
 import os
+import shutil
+from pathlib import Path
 
 import pytest
 
@@ -20,7 +22,7 @@ from features.mirror.rig import (
     of,
     ottla,
 )
-from features.transactions.partition import COMPACT, EARLIEST, batch
+from features.transactions.partition import COMPACT, EARLIEST, GroupOffset, batch
 from features.transactions.producer import Producer
 from features.transactions.protocol import V1, V2
 from harness import topics, waiting
@@ -181,6 +183,8 @@ def test_check_reports_what_would_move_and_create_overwrites_nothing(source: Sit
 
     here.operator.run(f"topic create {topic.topic} -p 1")
     assert f"this cluster has a topic {topic.topic}" in here.operator.run(f"mirror create taken {selection}", 1)
+    assert "this cluster itself" in here.operator.run(f"mirror create own --source {here.bootstrap}", 1)
+    assert "reserved" in here.operator.run("topic create __mirror_taken_consumer_offsets -p 1", 1)
     assert "on the source" in here.operator.run("mirror create unreachable --source 127.0.0.1:1", 1)
     assert here.operator.json("mirror status") == []
 
@@ -210,6 +214,60 @@ def test_a_source_that_lost_its_tail_stops_the_mirror(source: Site, here: Site) 
     _stops_and_refills(mirror, topic, COPY_AGAIN, ["kept", "lost"])
 
 
+def test_a_source_on_an_old_copy_of_its_disk_stops_the_mirror(start: Start, here: Site, tmp_path: Path) -> None:
+    source = start(brokers=1)
+    topic, disk = Topic(source), source.cluster.data_dir(1)
+    topic.append("kept")
+    source.cluster.stop(1)
+    shutil.copytree(disk, tmp_path / "old")
+    source.cluster.restart(1)
+    topic.append("lost")
+    mirror = Mirror(source, here, topic).wait()
+    mirror.pause()
+    source.cluster.stop(1)
+    shutil.rmtree(disk)
+    shutil.move(tmp_path / "old", disk)
+    source.cluster.restart(1)
+    # These get the leader epoch of the lost record.
+    topic.append("else")
+    topic.append("more")
+    mirror.run("resume")
+    _stops_and_refills(mirror, topic, "diverged", ["kept", "lost"])
+
+
+@pytest.mark.kafka_home
+def test_a_source_that_lost_its_groups_is_a_problem(start: Start, here: Site) -> None:
+    source = start(KAFKA, brokers=1)
+    GroupOffset(topic := Topic(source)).commit(0)
+    mirror = Mirror(source, here, topic).wait()
+    source.operator.run("topic delete __consumer_offsets --yes")
+    mirror.reports("problems", "the source has lost __consumer_offsets")
+
+
+def test_an_undeleted_copy_has_all_records_and_no_open_transaction(source: Site, start: Start) -> None:
+    topic, here = Topic(source), start(extra={"log.segment.delete.delay.ms": "600000"}, brokers=1)
+    (producer := Producer(source, V2).start()).send(topic, "open")
+    topic.append("plain")
+    Mirror(source, here, topic).wait().run("delete", "--yes")
+    producer.abort()
+    here.operator.run(f"topic undelete {topic.topic}")
+    (copy := topic.at(here)).wait_stable()
+    copy.append("new")
+    assert copy.read() == ["plain", "new"]
+
+
+def test_other_topics_can_be_selected(source: Site, here: Site) -> None:
+    first, second = Topic(source), Topic(source)
+    keys = first.fill(1)
+    second.fill(1)
+    mirror = Mirror(source, here, first).wait()
+    mirror.run("alter", f"--topics {second.topic}")
+    mirror.check(second)
+    first.fill(1)
+    mirror.promote()
+    assert first.at(here).keys() == keys
+
+
 def test_an_unclean_election_stops_the_mirror(start: Start, here: Site) -> None:
     source = start(brokers=2, controllers=1)
     topic = Topic(source, {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"})
@@ -226,13 +284,20 @@ def test_an_unclean_election_stops_the_mirror(start: Start, here: Site) -> None:
 
 @of(KAFKA, OTTLA)
 def test_a_recreated_topic_stops_the_mirror(source: Site, here: Site) -> None:
-    topic = Topic(source)
+    topic, other = Topic(source, {"retention.ms": "-1"}), Topic(source)
     topic.append("old")
-    mirror = Mirror(source, here, topic).wait()
+    (group := GroupOffset(topic)).commit(1)
+    mirror = Mirror(source, here, topic, other).wait()
     source.operator.run(f"topic delete {topic.topic} --yes")
     mirror.reports("notices", "its copy stays")
-    source.operator.run(f"topic create {topic.topic} -p 1")
+    mirror.wait().wait()
+    source.operator.run(f"topic create {topic.topic} -p 1 -c retention.ms=60000")
     topic.append("new", "newer")
+    other.configure({"retention.ms": "987654321"})
+    waiting.until(
+        "the config", SETTINGS_LIMIT_S, lambda: other.at(here).configs()["retention.ms"] == "987654321", poll_s=0.25
+    )
+    assert (topic.at(here).configs()["retention.ms"], GroupOffset(topic.at(here), group.group).stable()) == ("-1", 1)
     _stops_and_refills(mirror, topic, "recreated", ["old"])
 
 

@@ -80,6 +80,7 @@ def test_producers_and_consumers_go_on_although_the_sources_epochs_are_higher(so
         producer.send(copy, "same")
         producer.commit()
         (successor := producer.successor()).send(copy, "next")
+        assert successor.producer_id != producer.producer_id
         successor.commit()
     unread = ["old", "same", "next", "same", "next"]
     java = GroupOffset(copy, groups.pop("java").group)
@@ -130,6 +131,66 @@ def test_an_active_group_keeps_its_offsets_and_none_is_past_the_end(source: Site
         mirror.reports("notices", f"the group {active.group} is in use here")
         mirror.promote()
     assert [GroupOffset(copy, it.group).stable() for it in (active, ahead)] == [3, 10]
+
+
+def test_a_promotion_waits_for_a_group_that_has_joined_too_early(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.fill(10)
+    (group := GroupOffset(topic)).commit(2)
+    mirror = Mirror(source, here, topic).wait()
+    config = {"group.id": group.group, "enable.auto.commit": False}
+    with closing(Consumer(clients.client_config(here.bootstrap) | config)) as consumer:
+        consumer.subscribe([topic.topic])
+        until("a record", lambda: consumer.poll(0.2))
+        group.commit(7)
+        mirror.run("promote", "--no-wait")
+        mirror.reports("problems", f"while it has members here: {group.group}")
+    mirror.promote()
+    assert GroupOffset(topic.at(here), group.group).stable() == 7
+
+
+def test_what_a_source_may_hold_holds_up_no_promotion(start: Start, here: Site) -> None:
+    source = start(extra={"offset.metadata.max.bytes": "8192"}, brokers=1)
+    group = GroupOffset(topic := Topic(source))
+    entry = topic.entry(CommittedOffset=0, CommittedLeaderEpoch=-1, CommittedMetadata="m" * 8000)
+    group.call("OffsetCommit", 8, GenerationIdOrMemberEpoch=-1, GroupInstanceId=None, Topics=entry)
+    long = GroupOffset(topic, "g" * 32_760)
+    long.commit(0)
+    mirror = Mirror(source, here, topic).wait()
+    GroupOffset(topic.at(here), long.group).commit(0)
+    mirror.promote()
+    mirror.reports("notices", "the group ggg")
+    assert GroupOffset(topic.at(here), group.group).stable() == 0
+
+
+def test_the_copy_of_a_deleted_topic_is_promoted_whole(source: Site, here: Site) -> None:
+    topic, other = Topic(source), Topic(source)
+    topic.fill(3000)
+    mirror = Mirror(source, here, topic, other, options="--throttle 30000")
+    until("the first records", lambda: 0 < (mirror.status()["lag_records"] or 0) < 3000)
+    keys = topic.at(here).keys()
+    source.operator.run(f"topic delete {topic.topic} --yes")
+    mirror.promote()
+    assert topic.at(here).keys()[: len(keys)] == keys != []
+
+
+@pytest.mark.parametrize("options", ["--force", "--force --accept-incomplete"])
+def test_force_leaves_no_group_beyond_the_records(source: Site, here: Site, options: str) -> None:
+    topic, unwanted = Topic(source), Topic(source)
+    topic.fill(10)
+    mirror, copy = Mirror(source, here, topic, unwanted, options="--throttle 30000").wait(), topic.at(here)
+    source.operator.run(f"topic delete {unwanted.topic} --yes")
+    mirror.reports("notices", "its copy stays")
+    (producer := Producer(source, V2).start()).send(topic, "open")
+    topic.fill(3000)
+    until("records beyond the cut", lambda: copy.offset(committed=False) >= 300)
+    (group := GroupOffset(copy)).commit(300)
+    mirror.pause()
+    here.operator.run(f"topic delete {unwanted.topic} --yes")
+    mirror.promote(options)
+    producer.abort()
+    copy.wait_stable()
+    assert group.stable() == 300 if "incomplete" in options else group.stable() <= copy.offset() < 300
 
 
 @of(KAFKA, OTTLA)

@@ -10,6 +10,7 @@ from features.bucket.rig import Site, until
 from features.bucket.topic import Topic
 from features.mirror.rig import KAFKA, OTTLA, SETTINGS_LIMIT_S, Mirror, ottla
 from features.security.access.authorized import AuthorizedNode
+from features.transactions.partition import GroupOffset
 from features.transactions.producer import Producer
 from features.transactions.protocol import V2
 from harness import requests
@@ -20,17 +21,17 @@ from harness.security import jaas
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home]
 
 _SCRAM, _SECRET = "SCRAM-SHA-256", "-s3cret"
-_DENIED = {requests.DENIED[requests.Kind.TOPIC]}
+_DENIED, _CLUSTER_DENIED = ({requests.DENIED[it]} for it in (requests.Kind.TOPIC, requests.Kind.CLUSTER))
 
 
 class _Secured(AuthorizedNode):
     """Users log in at `users`, also with SCRAM. Anonymous clients, at `bootstrap`, are super users."""
 
-    def __init__(self, kind: str, binary: Path) -> None:
+    def __init__(self, kind: str, binary: Path, is_open: bool = False) -> None:
         super().__init__(kind, binary, {
             "listener.name.users.sasl.enabled.mechanisms": f"PLAIN,{_SCRAM}",
             f"listener.name.users.{_SCRAM.lower()}.sasl.jaas.config": jaas(_SCRAM),
-            "super.users": "User:admin;User:ANONYMOUS",
+            "super.users": "User:admin;User:ANONYMOUS", "allow.everyone.if.no.acl.found": str(is_open).lower(),
         })
         self.binary, self.users = binary, self.bootstrap
         self.bootstrap, self.controller = (f"127.0.0.1:{self._port + it}" for it in (1, 2))
@@ -54,15 +55,15 @@ def shared_cluster(request: pytest.FixtureRequest, binary: Path) -> Iterator[_Se
 
 @pytest.fixture(scope="module")
 def source(shared_cluster: _Secured) -> Site:
-    """Kafka, where `mirror` may do what a mirror needs, and `viewer` may not read."""
+    """Kafka, where `mirror` may do what a mirror needs, `reader` may not block writers, and `viewer` may not read."""
     site = Site(shared_cluster)
-    for user in ("mirror", "viewer"):
+    for user in ("mirror", "reader", "viewer"):
         done = ottla(site, f"user set {user} --password-stdin -b {site.bootstrap}", user + _SECRET)
         assert done.returncode == 0, done.stderr
         site.operator.run(f"acl add {user} describe,describe-configs --topic * --group * --cluster")
     for line in (
         "acl add mirror read --topic *", "acl add mirror alter --cluster", "acl add alice write --topic *",
-        "quota set --user viewer consumer_byte_rate=5000000",
+        "acl add reader read --topic *", "quota set --user viewer consumer_byte_rate=5000000",
     ):
         site.operator.run(line)
     until("the last change", lambda: site.operator.json("quota list"))
@@ -89,7 +90,7 @@ def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, he
             shown += done.stdout + done.stderr
     controllers = f"{config} --source-controllers {theirs.controller}"
     report = json.loads(ottla(here, f"mirror check {selection} {controllers} -o json").stdout)
-    assert [report[it] for it in ("acls", "quotas", "users", "problems")] == [theirs.count_acls(), 1, 2, []]
+    assert [report[it] for it in ("acls", "quotas", "users", "problems")] == [theirs.count_acls(), 1, 3, []]
 
     mirror = Mirror(theirs.users, here, topic, options=config)
     mirror.check(topic)
@@ -123,3 +124,29 @@ def test_block_writers_denies_writes_on_the_source_until_resume(source: Site, he
     mirror.promote("--block-writers")
     assert topic.at(here).read() == topic.read()
     assert (write(source), write(here), here.cluster.count_acls()) == (_DENIED, set(), acls)
+
+
+def test_a_block_that_the_source_refuses_can_be_cancelled(source: Site, here: Site) -> None:
+    topic, theirs = Topic(source), source.cluster
+    mirror = Mirror(theirs.users, here, topic, options=f"--source-config {theirs.login('reader')}").wait()
+    mirror.run("promote", "--block-writers --no-wait --yes")
+    mirror.reports("problems", "cannot block the writers on the source: CLUSTER_AUTHORIZATION_FAILED']")
+    mirror.run("resume")
+    mirror.wait().promote()
+
+
+def test_a_tenant_can_neither_create_a_mirror_nor_harm_one(
+    request: pytest.FixtureRequest, binary: Path, source: Site
+) -> None:
+    GroupOffset(topic := Topic(source)).commit(0)
+    with running(_Secured(OTTLA, binary, is_open=True), request.session) as cluster:
+        here, alice = Site(cluster), cluster.connect("alice")
+        assert errors(alice.call("AlterMirror", 0, Name="own", Action="create")) == _CLUSTER_DENIED
+        mirror = Mirror(source, here, topic, options="--skip-access").wait()
+        assert cluster.count_acls() == 0
+        deleted = alice.call("DeleteTopics", 5, TopicNames=[topic.topic], TimeoutMs=20_000)
+        assert errors(deleted) == _CLUSTER_DENIED
+        here.operator.run("acl add bob describe --topic __consumer_offsets")
+        wanted = requests.metadata(f"__mirror.{mirror.name}.consumer_offsets")
+        assert errors(alice.call("Metadata", 12, **wanted)) == _DENIED
+        assert cluster.connect("bob").call("Metadata", 12, **wanted)["Topics"][0]["IsInternal"]
