@@ -18,6 +18,7 @@ mod changed;
 pub mod clock;
 pub mod codec;
 mod command;
+mod config_resource;
 mod disk_fault;
 mod elections;
 mod error;
@@ -51,6 +52,7 @@ pub use command::{
     MirrorChange, MirrorCommand, Outcome, PlannedMove, Reassignment, Registration, RemoteCommand,
     Restoration, SourceTopic, StraySource, TopicRef,
 };
+pub use config_resource::ConfigResource;
 pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};
@@ -63,8 +65,8 @@ pub use mirror::{
 };
 pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
 pub use record::{
-    AbsentLog, BrokerFlag, BrokerRecord, ConfigResource, DirectoryEpoch, Endpoint, InternalTopic,
-    LogEnd, PartitionRecord, QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
+    AbsentLog, BrokerFlag, BrokerRecord, DirectoryEpoch, Endpoint, InternalTopic, LogEnd,
+    PartitionRecord, QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
 };
 pub use remote::{ObjectId, PointId, RemoteLog, RestoreSource, Restored};
 pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker};

@@ -11,7 +11,7 @@ use ottla_types::{
     PartitionIndex, ProducerId, ScramUser, SecretBytes, TopicId,
 };
 
-use crate::{DeleteDelay, Deletion, MissedMarker};
+use crate::{ConfigResource, DeleteDelay, Deletion, MissedMarker};
 
 /// One metadata change. Each record carries the complete new value, so applying it is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -387,18 +387,6 @@ impl BrokerRecord {
         let lost = || format!("broker {} is lost", self.broker_id);
         self.refusal().or_else(|| self.is_leaving().then(lost))
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ConfigResource {
-    Topic(String),
-    Broker(BrokerId),
-    ClusterDefault,
-    /// The active controller's static configuration, which every dynamic config overrides.
-    ControllerFile,
-    /// The defaults in one broker's static configuration that delete records (P-35).
-    BrokerFile(BrokerId),
-    Group(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,17 @@
+//! The owners of dynamic configs.
+
+use serde::{Deserialize, Serialize};
+
+use ottla_types::BrokerId;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ConfigResource {
+    Topic(String),
+    Broker(BrokerId),
+    ClusterDefault,
+    /// The active controller's static configuration, which every dynamic config overrides.
+    ControllerFile,
+    /// The defaults in one broker's static configuration that delete records (P-35).
+    BrokerFile(BrokerId),
+    Group(String),
+}
