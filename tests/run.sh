@@ -45,8 +45,8 @@ step_unit() {
         in_profile test --config "profile.$OTTLA_PROFILE.package.ottla-placement.opt-level=3" \
             --package ottla-placement --lib -- --ignored --nocapture || return
     fi
-    if [ -n "$full" ] && [ -z "${KAFKA_HOME:-}" ]; then
-        echo "!! SKIPPED the comparison with Kafka's codecs: KAFKA_HOME is not set"
+    if [ -n "$full" ] && [ -z "${KAFKA44_HOME:-}" ]; then
+        echo "!! SKIPPED the comparison with Kafka's codecs: KAFKA44_HOME is not set"
     elif [ -n "$full" ]; then
         in_profile test --package ottla-wire --test versions -- --ignored
     fi

@@ -21,6 +21,12 @@ def kafka_home() -> Path | None:
     return Path(home) if home else None
 
 
+def kafka_4_4_home() -> Path | None:
+    """Returns the installation of Kafka 4.4, or None if KAFKA44_HOME is not set."""
+    home = os.environ.get("KAFKA44_HOME")
+    return Path(home) if home else None
+
+
 #: JVM options for short-lived tools: a small heap and fast startup, without the optimizing compiler.
 QUICK_JVM = {"KAFKA_HEAP_OPTS": "-Xmx128M", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseSerialGC -XX:TieredStopAtLevel=1"}
 #: JVM options for benchmark tools, which keep Kafka's default performance options.

@@ -1,7 +1,8 @@
 //! An ACL binding and its parts, with Kafka's names and wire codes (KIP-140, KIP-290).
 
-use std::{fmt, str::FromStr};
+use std::{fmt, net::IpAddr, str::FromStr};
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 /// The literal resource name, or the host, that matches every value.
@@ -178,7 +179,7 @@ pub struct Acl {
     pub pattern_type: PatternType,
     /// A principal such as `User:alice`, or `User:*` for everyone.
     pub principal: String,
-    /// The client's IP address, or `*` for every address.
+    /// The client's IP address, a range such as `10.0.0.0/8` (KIP-1276), or `*` for every address.
     pub host: String,
     pub operation: Operation,
     pub permission: Permission,
@@ -202,6 +203,35 @@ impl Acl {
             return Err("the principal must have the form type:name, such as User:alice");
         }
         Ok(())
+    }
+
+    /// Checks the host of a new ACL. Returns whether it is a range, which version 0.2 never matches.
+    ///
+    /// # Errors
+    /// The host is empty, or a malformed range.
+    pub fn check_host(&self) -> Result<bool, &'static str> {
+        let is_range = self.host.contains('/');
+        if self.host.is_empty() {
+            return Err("the host is empty");
+        }
+        if is_range && self.host.parse::<IpNet>().is_err() {
+            return Err("the host is not an address range such as 10.0.0.0/8");
+        }
+        Ok(is_range)
+    }
+
+    pub(crate) fn covers_address(&self, address: IpAddr) -> bool {
+        let is_client = |host: IpAddr| host.to_canonical() == address.to_canonical();
+        let has_client = |range: IpNet| match (range, address.to_canonical()) {
+            // A range of IPv4-mapped addresses (RFC 4291).
+            (IpNet::V6(range), IpAddr::V4(client)) => {
+                range.prefix_len() >= 96 && range.contains(&client.to_ipv6_mapped())
+            }
+            (range, client) => range.contains(&client),
+        };
+        self.host == WILDCARD
+            || self.host.parse().is_ok_and(is_client)
+            || (self.host.contains('/') && self.host.parse().is_ok_and(has_client))
     }
 
     pub(crate) fn covers(&self, name: &str) -> bool {

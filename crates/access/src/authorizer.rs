@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 use crate::{
-    acl::{Acl, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD},
+    acl::{Acl, Operation, PatternType, Permission, Resource, ResourceType},
     acls::Acls,
 };
 
@@ -124,9 +124,8 @@ fn applies(acl: &Acl, address: IpAddr, operation: Operation) -> bool {
         (acl.operation, operation),
         (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
     );
-    let is_client = |host: IpAddr| host.to_canonical() == address.to_canonical();
     ([All, operation].contains(&acl.operation) || (implied && acl.permission == Permission::Allow))
-        && (acl.host == WILDCARD || acl.host.parse().is_ok_and(is_client))
+        && acl.covers_address(address)
 }
 
 impl Decision<'_> {

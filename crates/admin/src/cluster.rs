@@ -12,5 +12,6 @@ pub(crate) mod mirrors;
 pub(crate) mod remove_raft_voter;
 pub(crate) mod scrub;
 pub(crate) mod unregister_broker;
+pub(crate) mod unregister_controller;
 pub(crate) mod update_features;
 mod voter_change;

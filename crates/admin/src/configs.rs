@@ -32,6 +32,7 @@ pub(crate) const fn source(source: ConfigSource) -> i8 {
         ConfigSource::StaticBroker => 4,
         ConfigSource::Default => 5,
         ConfigSource::DynamicBrokerLogger => 6,
+        ConfigSource::DynamicClientMetrics => 7,
         ConfigSource::DynamicGroup => 8,
     }
 }

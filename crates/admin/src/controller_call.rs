@@ -86,14 +86,13 @@ async fn submit<T>(
     validate_only: bool,
     extract: impl FnOnce(Outcome) -> Result<T, Outcome>,
 ) -> Result<T, Rejection> {
-    let call = cx.broker().execute(command, deadline);
-    let executed = cx.call_controller(deadline, call).await;
+    let executed = cx.execute(command, deadline).await;
     let (index, outcome) =
         executed.map_err(|error| (error_code::controller(&error), error.to_string()))?;
     match extract(outcome) {
         Ok(payload) => {
             if !validate_only {
-                cx.broker().wait_for_image(index, deadline).await;
+                cx.image_until(|image| image.index >= index, deadline).await;
             }
             Ok(payload)
         }

@@ -35,6 +35,8 @@ top_level_error! {
     ListPartitionReassignmentsRequest with_error_message,
     OffsetDeleteRequest,
     RemoveRaftVoterRequest with_error_message,
+    StreamsGroupTopologyDescriptionUpdateRequest with_error_message,
     UnregisterBrokerRequest with_error_message,
+    UnregisterControllerRequest with_error_message,
     UpdateFeaturesRequest with_error_message,
 }

@@ -10,3 +10,4 @@ pub(crate) mod list_groups;
 mod membership;
 pub(crate) mod offset_delete;
 pub(crate) mod streams_group_describe;
+pub(crate) mod topology_description;

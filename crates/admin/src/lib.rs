@@ -7,6 +7,7 @@
 mod acls;
 mod audit;
 mod change_summary;
+mod clients;
 mod cluster;
 mod configs;
 mod controller_call;

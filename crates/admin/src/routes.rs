@@ -6,9 +6,11 @@ use ottla_wire::Api;
 
 use crate::{
     acls::{create_acls, delete_acls, describe_acls},
+    clients::{get_telemetry_subscriptions, push_telemetry},
     cluster::{
         add_raft_voter, alter_replica_log_dirs, describe_cluster, describe_log_dirs,
-        describe_quorum, remove_raft_voter, unregister_broker, update_features,
+        describe_quorum, remove_raft_voter, unregister_broker, unregister_controller,
+        update_features,
     },
     configs::{alter_configs, describe_configs, incremental_alter_configs, list_config_resources},
     denied,
@@ -16,6 +18,7 @@ use crate::{
         alter_share_group_offsets, delete_groups, delete_share_group_offsets, describe_groups,
         describe_members::{consumer_group_describe, share_group_describe},
         describe_share_group_offsets, list_groups, offset_delete, streams_group_describe,
+        topology_description,
     },
     topics::{
         alter_partition_reassignments, create_partitions, create_topics, delete_records,
@@ -45,7 +48,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     AlterReplicaLogDirs 1..=2 => alter_replica_log_dirs [Alter Cluster];
     DescribeLogDirs 0..=5 => describe_log_dirs [Describe Cluster];
     CreatePartitions 0..=3 => create_partitions [each Alter Topic];
-    DeleteGroups 0..=2 => delete_groups [each Delete Group];
+    DeleteGroups 0..=3 => delete_groups [each Delete Group];
     ElectLeaders 0..=2 => elect_leaders [Alter Cluster];
     IncrementalAlterConfigs 0..=1 => incremental_alter_configs
         [each AlterConfigs Topic | Group | Cluster];
@@ -64,15 +67,19 @@ pub(crate) static ROUTES: &[Route] = routes! {
     DescribeTransactions 0..=0 => describe_transactions [each Describe TransactionalId | Topic];
     ListTransactions 0..=2 => list_transactions [each Describe TransactionalId];
     ConsumerGroupDescribe 0..=1 => consumer_group_describe [each Describe Group | Topic];
+    GetTelemetrySubscriptions 0..=0 => get_telemetry_subscriptions [open];
+    PushTelemetry 0..=0 => push_telemetry [open];
     ListConfigResources 0..=1 => list_config_resources [DescribeConfigs Cluster];
     DescribeTopicPartitions 0..=0 => describe_topic_partitions [each Describe Topic];
     ShareGroupDescribe 1..=1 => share_group_describe [each Describe Group | Topic];
     AddRaftVoter 0..=1 => add_raft_voter [Alter Cluster];
     RemoveRaftVoter 0..=0 => remove_raft_voter [Alter Cluster];
-    StreamsGroupDescribe 0..=0 => streams_group_describe [each Describe Group | Topic];
+    StreamsGroupDescribe 0..=1 => streams_group_describe [each Describe Group | Topic];
     DescribeShareGroupOffsets 0..=1 => describe_share_group_offsets [each Describe Group | Topic];
     AlterShareGroupOffsets 0..=0 => alter_share_group_offsets
         [Read Group(group_id), each Read Topic];
     DeleteShareGroupOffsets 0..=0 => delete_share_group_offsets
         [Delete Group(group_id), each Read Topic];
+    StreamsGroupTopologyDescriptionUpdate 0..=0 => topology_description [Read Group(group_id)];
+    UnregisterController 0..=0 => unregister_controller [Alter Cluster];
 };

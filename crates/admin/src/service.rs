@@ -9,6 +9,7 @@ use ottla_translate::denial;
 use ottla_wire::{Api, ErrorCode};
 
 use crate::{
+    clients::describe_clients,
     cluster::{balancer, events, health, mirrors, scrub},
     topics::{restore, strays, undelete},
 };
@@ -61,4 +62,5 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     AdoptTopics 0..=0 => balancer::adopt [Alter Cluster];
     DescribeEvents 0..=0 => events::describe [each Describe Topic | Group | Cluster];
     DescribeHealth 0..=0 => health::describe [open];
+    DescribeClients 0..=0 => describe_clients::describe [each Describe Cluster];
 };

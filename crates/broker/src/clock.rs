@@ -29,7 +29,7 @@ pub enum Clock {
 pub struct Elapsed;
 
 impl Clock {
-    pub(crate) fn new() -> Clock {
+    pub fn system() -> Clock {
         Clock::System(Instant::now())
     }
 

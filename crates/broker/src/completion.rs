@@ -175,7 +175,7 @@ mod tests {
     async fn batches_without_a_result_time_out_at_the_deadline() {
         let completion = Completion::new(2);
         let deadline = Instant::now() + Duration::from_millis(20);
-        let result = ProduceFuture::new(Arc::clone(&completion), Clock::new(), deadline);
+        let result = ProduceFuture::new(Arc::clone(&completion), Clock::system(), deadline);
         completion.complete(1, Err(ProduceError::NoSpace));
         completion.complete(1, Err(ProduceError::Storage));
         assert_eq!(

@@ -138,6 +138,10 @@ impl BrokerHandle {
         self.shared.image.changes()
     }
 
+    pub fn metadata(&self) -> MetadataCache {
+        self.shared.image.clone()
+    }
+
     /// Waits until the local metadata shows this broker as unfenced under its current broker epoch.
     pub async fn wait_live(&self) {
         let is_live = |image: &Image| {

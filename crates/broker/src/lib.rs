@@ -84,8 +84,8 @@ pub use metrics::{
     TopicMetrics,
 };
 pub use ottla_link::{
-    Connectors, ControllerError, QuorumDescription, QuorumReplica, SilentLeader, Staleness,
-    check_cluster,
+    Connectors, ControllerError, ControllerLink, MetadataCache, QuorumDescription, QuorumReplica,
+    SilentLeader, Staleness, check_cluster,
 };
 pub use ottla_storage::{
     AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,

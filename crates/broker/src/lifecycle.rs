@@ -56,7 +56,7 @@ impl Broker {
             }
         };
         let platform = Platform {
-            clock: Clock::new(),
+            clock: Clock::system(),
             disk_pools: config
                 .log_dirs
                 .iter()

@@ -284,7 +284,7 @@ mod tests {
             config,
             (0, &log_dir),
             &router,
-            &Clock::new(),
+            &Clock::system(),
             &stop,
             &mut found,
         )

@@ -83,6 +83,7 @@ impl TopicSettings {
         let limit = |ms: u64| (ms < i64::MAX.unsigned_abs()).then_some(ms);
         ProduceRules {
             max_message_bytes: self.config.max_message_bytes as usize,
+            max_decompressed_message_bytes: self.config.max_decompressed_message_bytes as usize,
             timestamp_type: self.log.timestamp_type,
             timestamp_before_max_ms: limit(self.config.message_timestamp_before_max_ms),
             timestamp_after_max_ms: limit(self.config.message_timestamp_after_max_ms),
@@ -216,7 +217,7 @@ fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
     for resource in b.changed_configs(a) {
         match resource {
             ConfigResource::Topic(name) => topics.push(name.as_str()),
-            ConfigResource::Group(_) => {}
+            ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => {}
             _ => return None,
         }
     }
@@ -227,7 +228,7 @@ fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
 fn warn_of_invalid_values(before: &Image, image: &Image) {
     for resource in image.changed_configs(before) {
         let key_of = match resource {
-            ConfigResource::Group(_) => continue,
+            ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => continue,
             ConfigResource::Topic(_) => config::topic_key,
             _ => config::dynamic_key,
         };

@@ -79,22 +79,26 @@ struct Rules {
     /// Deny the operations, which overrides any ACL that allows them
     #[arg(long)]
     deny: bool,
-    /// Apply only to clients with this IP address
-    #[arg(long, value_name = "ADDRESS")]
-    host: Option<IpAddr>,
+    /// Apply only to clients with this IP address, or in a range such as 10.0.0.0/8
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_host)]
+    host: Option<String>,
+}
+
+fn parse_host(text: &str) -> Result<String, String> {
+    if text.contains('/') {
+        return Ok(text.to_owned()); // The broker checks a range.
+    }
+    let host: IpAddr = text.parse().map_err(|error| format!("{error}"))?;
+    Ok(match host.to_canonical() {
+        // Kafka compares hosts as text, and Java does not abbreviate IPv6 addresses.
+        IpAddr::V6(host) => host.segments().map(|it| format!("{it:x}")).join(":"),
+        IpAddr::V4(host) => host.to_string(),
+    })
 }
 
 impl Rules {
     fn acls(&self) -> Outcome<Vec<Acl>> {
-        let host = match self.host.map(|host| host.to_canonical()) {
-            None => "*".to_owned(),
-            // Kafka compares hosts as text, and Java does not abbreviate IPv6 addresses.
-            Some(IpAddr::V6(host)) => host
-                .segments()
-                .map(|segment| format!("{segment:x}"))
-                .join(":"),
-            Some(IpAddr::V4(host)) => host.to_string(),
-        };
+        let host = self.host.clone().unwrap_or_else(|| "*".to_owned());
         let mut acls = Vec::new();
         for resource in self.resources.required()? {
             acls.extend(self.operations.iter().map(|operation| Acl {

@@ -2,6 +2,7 @@
 
 mod balance;
 mod brokers;
+mod clients;
 mod debug_check;
 mod events;
 mod features;
@@ -56,6 +57,9 @@ enum ClusterCommand {
     DescribeQuorum,
     /// Show the history of failures, elections, rebalances and administrative changes
     Events(events::EventsArguments),
+    /// List the connected clients, their software and their risky settings (Ottla only)
+    #[command(after_help = "Examples:\n  ottla cluster clients")]
+    Clients,
     /// Show, start or pause the moves that repair and level the cluster (Ottla only)
     Balance(balance::BalanceArguments),
     /// Show log directories and their disk usage
@@ -90,6 +94,7 @@ pub(crate) async fn run(arguments: ClusterArguments) -> Outcome {
         ClusterCommand::Describe => brokers::describe(&session).await,
         ClusterCommand::DescribeQuorum => quorum::describe(&session).await,
         ClusterCommand::Events(arguments) => events::run(&session, arguments).await,
+        ClusterCommand::Clients => clients::run(&session).await,
         ClusterCommand::Balance(arguments) => balance::run(&session, arguments).await,
         ClusterCommand::LogDirs(arguments) => brokers::log_dirs(&session, &arguments).await,
         ClusterCommand::MoveReplica(arguments) => move_replica::run(&session, &arguments).await,

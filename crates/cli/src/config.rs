@@ -77,7 +77,7 @@ enum Kind {
 #[command(after_help = "Examples:\n  ottla config describe topic/orders\n  \
     ottla config describe brokers broker/1 --all --key 'log.*' --docs")]
 struct DescribeArguments {
-    /// topic/NAME, broker/ID, brokers or group/NAME
+    /// topic/NAME, broker/ID, brokers, group/NAME or client-metrics/NAME
     #[arg(required = true, value_name = "RESOURCE")]
     resources: Vec<Resource>,
     /// Include configs that have their default value
@@ -99,7 +99,7 @@ struct DescribeArguments {
     ottla config subtract topic/orders cleanup.policy=compact"
 )]
 struct PairsArguments {
-    /// topic/NAME, broker/ID, brokers or group/NAME
+    /// topic/NAME, broker/ID, brokers, group/NAME or client-metrics/NAME
     #[arg(value_name = "RESOURCE")]
     resource: Resource,
     /// Config keys and values
@@ -113,7 +113,7 @@ struct PairsArguments {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  ottla config unset topic/orders retention.ms")]
 struct UnsetArguments {
-    /// topic/NAME, broker/ID, brokers or group/NAME
+    /// topic/NAME, broker/ID, brokers, group/NAME or client-metrics/NAME
     #[arg(value_name = "RESOURCE")]
     resource: Resource,
     /// Config keys to remove
@@ -142,7 +142,7 @@ impl FromStr for Resource {
             None if text == "brokers" => ConfigResource::BrokerDefaults,
             _ => {
                 return Err(format!(
-                    "{text:?} is not topic/NAME, broker/ID, brokers or group/NAME"
+                    "{text:?} is not topic/NAME, broker/ID, brokers, group/NAME or client-metrics/NAME"
                 ));
             }
         };

@@ -73,6 +73,9 @@ pub(crate) fn explain(failure: Failure, mut matches: &ArgMatches) -> Failure {
         .filter_map(|id| matches.try_get_raw(id).ok()?);
     let mut options = String::new();
     for value in values.flatten().filter_map(|value| value.to_str()) {
+        if *kind == "topic" && value.starts_with("group/") {
+            return failure.hint("naming a dead-letter topic needs WRITE on that topic");
+        }
         // `topic/NAME` in config commands, and `NAME:PARTITIONS` for topics.
         let name = value.strip_prefix(&format!("{kind}/")).unwrap_or(value);
         let name = name

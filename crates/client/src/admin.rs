@@ -6,6 +6,7 @@
 
 mod acls;
 mod blocking_transactions;
+mod clients;
 mod cluster;
 mod configs;
 mod consumer_groups;
@@ -36,6 +37,7 @@ use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, StrBytes};
 
 pub use blocking_transactions::BlockingTransaction;
+pub use clients::{ConnectedClients, explain_risk};
 pub use cluster::{
     ClusterDescription, LogDir, LogDirReplica, QuorumDescription, QuorumReplica, VoterEndpoint,
 };

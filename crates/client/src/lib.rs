@@ -44,12 +44,12 @@ mod producer;
 pub use admin::{
     Admin, AdminError, AlterConfig, ApiRange, BalancerScope, BlockingTransaction, BrokerError,
     BrokerVersions, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym,
-    EVENT_KINDS, ElectionType, EventFilter, EventHistory, FeatureRange, FeatureUpdate, FetchLimits,
-    FetchedBatches, FetchedLog, FinalizedFeature, GroupDescription, GroupListing, GroupMember,
-    LogDir, LogDirReplica, LogPosition, MemberToRemove, NewTopic, PartitionDescription,
-    PlannedReset, ProducerState, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment,
-    ReplicaLog, ResetTarget, ShareOffset, TransactionDescription, TransactionListing, UpgradeType,
-    VoterEndpoint, limit_events, summarize_events,
+    ConnectedClients, EVENT_KINDS, ElectionType, EventFilter, EventHistory, FeatureRange,
+    FeatureUpdate, FetchLimits, FetchedBatches, FetchedLog, FinalizedFeature, GroupDescription,
+    GroupListing, GroupMember, LogDir, LogDirReplica, LogPosition, MemberToRemove, NewTopic,
+    PartitionDescription, PlannedReset, ProducerState, QuorumDescription, QuorumReplica,
+    QuotaEntity, Reassignment, ReplicaLog, ResetTarget, ShareOffset, TransactionDescription,
+    TransactionListing, UpgradeType, VoterEndpoint, explain_risk, limit_events, summarize_events,
 };
 pub use cluster::TopicError;
 pub use config::{ClientConfig, LocalBroker};
@@ -73,9 +73,11 @@ pub use ottla_wire::{
     messages::{
         AlterMirrorRequest as MirrorRequest, DescribeBalancerResponse as BalancerStatus,
         DescribeScrubResponse as ScrubStatus, alter_mirror_request::SourceProperty,
-        describe_balancer_response::BalancedPartition, describe_events_response::ClusterEvent,
-        describe_mirrors_response::DescribedMirror, describe_scrub_response::DamagedReplica,
-        list_deleted_topics_response::DeletedTopic, list_strays_response::StrayPartition,
+        describe_balancer_response::BalancedPartition, describe_clients_response::DescribedClient,
+        describe_events_response::ClusterEvent, describe_mirrors_response::DescribedMirror,
+        describe_scrub_response::DamagedReplica, list_deleted_topics_response::DeletedTopic,
+        list_strays_response::StrayPartition,
+        streams_group_describe_response::TopologyDescriptionNode as TopologyNode,
     },
 };
 pub use producer::{

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     dynamic::Update,
-    key::{ConfigKey, Kind},
+    key::{ConfigKey, Importance, Kind},
     layers::{ConfigSource, ConfigSynonym, Layers, fallback_group},
     server::ServerConfig,
     tables::{broker_key, broker_keys, dynamic_key, topic_key, topic_keys},
@@ -25,6 +25,29 @@ pub struct ConfigEntry {
     pub read_only: bool,
     pub sensitive: bool,
     pub doc: &'static str,
+}
+
+impl ConfigEntry {
+    pub(crate) fn unless_hidden(self, key: &ConfigKey) -> Option<ConfigEntry> {
+        (key.importance != Importance::Internal || self.source != ConfigSource::Default)
+            .then_some(self)
+    }
+
+    /// Describes a key of a group or subscription. Without `synonyms`, it has its own default.
+    pub(crate) fn of_key(key: &ConfigKey, synonyms: Vec<ConfigSynonym>) -> ConfigEntry {
+        let first = synonyms.first();
+        let value = first.map_or(key.default_text(), |it| it.value.as_deref());
+        ConfigEntry {
+            name: key.name.to_owned(),
+            value: value.map(|it| it.trim().to_owned()),
+            source: first.map_or(ConfigSource::Default, |it| it.source),
+            synonyms,
+            kind: Some(key.kind),
+            read_only: false,
+            sensitive: false,
+            doc: key.doc,
+        }
+    }
 }
 
 /// Cluster state on which automatic defaults, such as the replication factor, depend.
@@ -79,8 +102,8 @@ fn topic_entry(
     auto: &str,
 ) -> ConfigEntry {
     let mut synonyms = layers.synonyms(&key.synonyms, Some(auto));
-    let own = overrides.and_then(|overrides| overrides.get(key.name));
-    if let Some(value) = own {
+    let own = overrides.and_then(|overrides| Some(overrides.get(key.name)?.trim().to_owned()));
+    if let Some(value) = &own {
         let source = ConfigSource::DynamicTopic;
         let synonym = ConfigSynonym {
             name: key.name.to_owned(),
@@ -94,7 +117,6 @@ fn topic_entry(
     ConfigEntry {
         name: key.name.to_owned(),
         value: own
-            .cloned()
             .or_else(|| layers.topic_default(key, Some(auto)))
             .map(|value| key.normalized(value)),
         source: synonyms
@@ -125,7 +147,7 @@ pub fn describe_broker<'a>(
     let layers = server.layers(dynamic_broker.into(), dynamic_default.into());
     let mut entries: Vec<ConfigEntry> = broker_keys()
         .iter()
-        .map(|key| broker_entry(key, &layers, facts))
+        .filter_map(|key| broker_entry(key, &layers, facts).unless_hidden(key))
         .collect();
     for entry in &mut entries {
         fill_node_id(entry, server);
@@ -310,7 +332,7 @@ mod tests {
     fn a_topic_without_overrides_shows_ottla_defaults() {
         let server = server_with("");
         let entries = describe_topic(None, None, None, &server, 3);
-        assert_eq!(entries.len(), 33);
+        assert_eq!(entries.len(), 37);
         for entry in &entries {
             assert_eq!(entry.source, ConfigSource::Default, "{}", entry.name);
             assert!(entry.value.is_some(), "{}", entry.name);

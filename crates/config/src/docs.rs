@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::{
     dynamic::Update,
     key::{ConfigKey, DefaultValue, Effect},
-    tables::{THROTTLE, broker_keys, group_key, group_keys, topic_keys},
+    tables::{SUBSCRIPTION, THROTTLE, broker_keys, group_key, group_keys, topic_keys},
 };
 
 const INTRODUCTION: &str = "# Configuration
@@ -92,6 +92,8 @@ pub fn configuration_markdown() -> String {
     let note =
         "Set for a group id at any time, within the broker's `group.*.min.*` and `group.*.max.*`.";
     section(&mut page, "Group keys", note, group_keys().iter());
+    let note = "Set for a subscription to [client metrics](../guide/clients.md#client-metrics).";
+    section(&mut page, "Subscription keys", note, SUBSCRIPTION.iter());
     let note = "These features are not available, so only the default value is accepted.";
     let rejected = topic_keys()
         .iter()
@@ -176,9 +178,13 @@ mod tests {
             assert!(page.contains(&row), "{}", key.name);
         }
         let rows = page.lines().filter(|line| line.starts_with("| `")).count();
-        assert_eq!(
-            rows,
-            broker_keys().len() + THROTTLE.len() + topic_keys().len() + group_keys().len()
-        );
+        let tables = [
+            broker_keys(),
+            &THROTTLE,
+            topic_keys(),
+            group_keys(),
+            &SUBSCRIPTION,
+        ];
+        assert_eq!(rows, tables.map(<[_]>::len).iter().sum::<usize>());
     }
 }

@@ -11,8 +11,14 @@ use crate::{
     server::ServerConfig,
     statics::StaticConfig,
     tables::{group_key, group_keys, nearest},
-    text::parse_bool,
+    text::{parse_bool, split_list},
 };
+
+/// The group config that names a share group's dead-letter topic (KIP-1191).
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+/// The group config of version 0.2, with `SOURCE:TARGET` pairs. It can only be deleted.
+pub const DEAD_LETTER_PAIRS: &str = "ottla.share.dead.letter.topics";
 
 type Level<'a> = Option<&'a BTreeMap<String, String>>;
 
@@ -60,6 +66,10 @@ impl<'a> GroupSettings<'a> {
         value.max(*bounds.start()).min(*bounds.end())
     }
 
+    pub fn list(&self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        split_list(self.text(name))
+    }
+
     pub fn flag(&self, name: &str) -> bool {
         parse_bool(self.text(name)).unwrap_or_default()
     }
@@ -70,7 +80,7 @@ impl<'a> GroupSettings<'a> {
     }
 
     pub fn describe(&self) -> Vec<ConfigEntry> {
-        let entries = group_keys().iter().map(|key| {
+        let entries = group_keys().iter().filter_map(|key| {
             let own = self.overrides.and_then(|overrides| overrides.get(key.name));
             let mut synonyms = Vec::from_iter(own.map(|value| ConfigSynonym {
                 name: key.name.to_owned(),
@@ -78,18 +88,13 @@ impl<'a> GroupSettings<'a> {
                 source: ConfigSource::DynamicGroup,
             }));
             synonyms.extend(self.layers.synonyms(&key.synonyms, None));
-            ConfigEntry {
+            let default = key.default_text().filter(|_| key.synonyms.is_empty());
+            synonyms.extend(default.map(|value| ConfigSynonym {
                 name: key.name.to_owned(),
-                value: Some(self.text(key.name).to_owned()),
-                source: synonyms
-                    .first()
-                    .map_or(ConfigSource::Default, |first| first.source),
-                synonyms,
-                kind: Some(key.kind),
-                read_only: false,
-                sensitive: false,
-                doc: key.doc,
-            }
+                value: Some(value.to_owned()),
+                source: ConfigSource::Default,
+            }));
+            ConfigEntry::of_key(key, synonyms).unless_hidden(key)
         });
         entries.collect()
     }
@@ -104,17 +109,25 @@ pub fn check_group_config(
     crate::alter::check_length(name, value)?;
     let Some(key) = group_key(name) else {
         let mut error = ConfigError::new(name, value, "unknown group config");
-        // A consumer's own setting, and the dead-letter settings that KIP-1191 adds to Kafka.
-        let meant = match name.starts_with("errors.deadletterqueue.") {
-            true => group_key("ottla.share.dead.letter.topics"),
-            false => group_key(&format!("consumer.{name}")),
-        };
+        let meant = group_key(&format!("consumer.{name}")); // A consumer's own setting.
         error.nearest = meant
             .map(|key| key.name)
             .or_else(|| nearest(name, group_keys()));
         return Err(error);
     };
     key.check(value)?;
+    let value = value.trim();
+    let problem = match name {
+        DEAD_LETTER_PAIRS => {
+            Some("replaced by errors.deadletterqueue.topic.name, from ottla.version 2")
+        }
+        DEAD_LETTER_TOPIC if value.starts_with("__") => Some("the name must not start with __"),
+        DEAD_LETTER_TOPIC if !value.is_empty() => ottla_types::validate_topic_name(value).err(),
+        _ => None,
+    };
+    if let Some(problem) = problem {
+        return Err(key.reject(value, problem.to_owned()));
+    }
     check_bounds(server.statics(), name, value).map_err(|reason| key.reject(value, reason))
 }
 

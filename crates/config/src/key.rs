@@ -48,6 +48,8 @@ pub enum Importance {
     High,
     Medium,
     Low,
+    /// DescribeConfigs lists the key only while it is set.
+    Internal,
 }
 
 /// Kafka's dynamic update mode of a broker key.

@@ -19,6 +19,7 @@ pub enum ConfigSource {
     /// A log level set dynamically on one broker.
     DynamicBrokerLogger,
     DynamicGroup,
+    DynamicClientMetrics,
 }
 
 /// A config's value at one precedence level, called a synonym in DescribeConfigs.

@@ -43,6 +43,7 @@ mod roles;
 mod security;
 mod server;
 mod statics;
+mod subscription;
 mod tables;
 mod text;
 mod tiering;
@@ -63,9 +64,11 @@ pub use describe::{
     ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic, list_base,
 };
 pub use docs::configuration_markdown;
-pub use dynamic::{CORDONED_LOG_DIRS, Update};
+pub use dynamic::{CORDONED_LOG_DIRS, Update, level_of_key};
 pub use error::{ConfigError, ConfigErrors};
-pub use group::{GroupSettings, check_group_config};
+pub use group::{
+    DEAD_LETTER_PAIRS, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings, check_group_config,
+};
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};
 pub use layers::{ConfigSource, ConfigSynonym};
 pub use listeners::{Listener, Listeners, address};
@@ -83,6 +86,10 @@ pub use server::{
     TransactionConfig,
 };
 pub use statics::{Origin, Setting, StaticConfig};
+pub use subscription::{
+    SELECTORS, Subscription, SubscriptionError, check_subscription_config, describe_subscription,
+    is_subscription_list,
+};
 pub use tables::{
     broker_key, broker_keys, dynamic_key, group_key, group_keys, topic_key, topic_keys,
 };

@@ -1,6 +1,6 @@
 //! The settings that limit the size of the `/metrics` page.
 
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
 
 use crate::{error::ConfigError, statics::StaticConfig};
 
@@ -25,15 +25,19 @@ pub struct NamePattern(Option<Regex>);
 impl NamePattern {
     pub(crate) fn read(statics: &StaticConfig, key: &str) -> Result<NamePattern, ConfigError> {
         let compile = |pattern| {
-            Regex::new(pattern)
-                .and_then(|_| Regex::new(&format!("^(?s:{pattern})$")))
+            NamePattern::new(pattern, 10 << 20)
                 .map_err(|error| ConfigError::new(key, pattern, error.to_string()))
         };
         statics
             .non_empty(key)
-            .map(compile)
-            .transpose()
-            .map(NamePattern)
+            .map_or(Ok(NamePattern(None)), compile)
+    }
+
+    /// `bytes_max` limits the compiled form.
+    pub(crate) fn new(pattern: &str, bytes_max: usize) -> Result<NamePattern, regex::Error> {
+        let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(bytes_max).build();
+        compile(pattern)?;
+        compile(&format!("^(?s:{pattern})$")).map(|regex| NamePattern(Some(regex)))
     }
 
     /// Returns whether the pattern matches all of `name`.

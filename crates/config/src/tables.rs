@@ -1,4 +1,4 @@
-//! The broker, topic and group key tables, parsed once from the embedded TSV files.
+//! The key tables, parsed once from the embedded TSV files.
 
 use std::sync::LazyLock;
 
@@ -29,6 +29,8 @@ static TOPIC: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/topic.tsv"), true));
 static GROUP: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| rows(include_str!("keys/group.tsv"), true));
+pub(crate) static SUBSCRIPTION: LazyLock<Vec<ConfigKey>> =
+    LazyLock::new(|| rows(include_str!("keys/subscription.tsv"), true));
 
 /// Returns all broker keys, sorted by name.
 pub fn broker_keys() -> &'static [ConfigKey] {
@@ -90,7 +92,7 @@ pub(crate) fn is_open_ended(key: &str) -> bool {
     PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
-fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
+pub(crate) fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
     table
         .binary_search_by(|key| key.name.cmp(name))
         .ok()
@@ -177,6 +179,7 @@ fn parse_importance(text: &str) -> Option<Importance> {
         "high" => Importance::High,
         "medium" => Importance::Medium,
         "low" => Importance::Low,
+        "internal" => Importance::Internal,
         _ => return None,
     })
 }
@@ -210,6 +213,7 @@ mod tests {
             (THROTTLE.as_slice(), include_str!("keys/throttle.tsv")),
             (topic_keys(), include_str!("keys/topic.tsv")),
             (group_keys(), include_str!("keys/group.tsv")),
+            (&SUBSCRIPTION[..], include_str!("keys/subscription.tsv")),
         ] {
             assert_eq!(table.len() + 1, text.lines().count());
             assert!(table.is_sorted_by(|a, b| a.name < b.name));
@@ -223,12 +227,12 @@ mod tests {
     }
 
     #[test]
-    fn kafka_4_3_has_340_broker_keys_and_33_topic_keys() {
+    fn kafka_4_4_has_359_broker_keys_and_37_topic_keys() {
         assert_eq!(
             broker_keys().iter().filter(|key| !key.is_ours()).count(),
-            340 + 2 // Kafka's authorizer defines two keys outside the broker's table.
+            359 + 2 // Kafka's authorizer defines two keys outside the broker's table.
         );
-        assert_eq!(topic_keys().iter().filter(|key| !key.is_ours()).count(), 33);
+        assert_eq!(topic_keys().iter().filter(|key| !key.is_ours()).count(), 37);
     }
 
     #[test]

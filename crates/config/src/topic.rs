@@ -90,6 +90,8 @@ pub struct TopicConfig {
     pub compression_zstd_level: i32,
     /// `delete.retention.ms`.
     pub delete_retention_ms: u64,
+    /// `errors.deadletterqueue.group.enable`.
+    pub accepts_dead_letters: bool,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: u64,
     /// `flush.messages`; 1 means fsync before acknowledging (flush mode `ack`).
@@ -100,6 +102,8 @@ pub struct TopicConfig {
     pub index_interval_bytes: u32,
     /// `max.compaction.lag.ms`; `None` is no limit.
     pub max_compaction_lag_ms: Option<u64>,
+    /// `max.decompressed.message.bytes`.
+    pub max_decompressed_message_bytes: u32,
     /// `max.message.bytes`.
     pub max_message_bytes: u32,
     /// `message.timestamp.after.max.ms`.
@@ -163,6 +167,7 @@ impl TopicConfig {
             compression_type: values.compression(),
             compression_zstd_level: values.level("compression.zstd.level"),
             delete_retention_ms: values.long("delete.retention.ms"),
+            accepts_dead_letters: values.flag("errors.deadletterqueue.group.enable"),
             file_delete_delay_ms: values.long("file.delete.delay.ms"),
             flush_messages: values.long("flush.messages"),
             flush_ms: values.long("flush.ms"),
@@ -170,6 +175,7 @@ impl TopicConfig {
             max_compaction_lag_ms: values
                 .limit("max.compaction.lag.ms")
                 .filter(|ms| *ms < i64::MAX.unsigned_abs()),
+            max_decompressed_message_bytes: values.int("max.decompressed.message.bytes"),
             max_message_bytes: values.int("max.message.bytes"),
             message_timestamp_after_max_ms: values.long("message.timestamp.after.max.ms"),
             message_timestamp_before_max_ms: values.long("message.timestamp.before.max.ms"),

@@ -7,6 +7,7 @@
 mod balancer;
 mod brokers;
 mod chart;
+mod clients;
 mod deleted_topics;
 mod events;
 mod groups;
@@ -60,6 +61,9 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/groups/view", get(groups::show))
         .route("/groups/delete", post(groups::delete))
         .route("/groups/reset", get(reset::preview).post(reset::apply))
+        .route("/groups/topology", get(groups::topology::show))
+        .route("/clients", get(clients::list))
+        .route("/clients/{instance}", get(clients::show))
         .route("/mirrors", get(mirrors::show))
         .route("/events", get(events::list))
         .route("/registry", get(schemas::list))

@@ -118,6 +118,11 @@ impl ControllerHandle {
         self.cluster.read(|image, _| read(image))
     }
 
+    /// Returns a receiver of the applied index.
+    pub fn image_changes(&self) -> watch::Receiver<u64> {
+        self.cluster.index_changes()
+    }
+
     /// Returns whether this controller knows a leader and has applied its whole log.
     pub fn is_caught_up(&self) -> bool {
         let state = self.quorum.state();

@@ -159,15 +159,16 @@ impl Leadership {
             return self.restore(&restoration).await;
         }
         let level = self.formation.founding_level().await;
+        // Kafka's 4.4-IV2, or 4.3-IV0.
+        let (metadata, share) = if level >= Level::V2 { (33, 2) } else { (30, 1) };
         let features = BTreeMap::from([
             (Level::FEATURE.to_owned(), level.0),
-            // Kafka's 4.3-IV0.
-            ("metadata.version".to_owned(), 30),
+            ("metadata.version".to_owned(), metadata),
             ("eligible.leader.replicas.version".to_owned(), 1),
             ("kraft.version".to_owned(), 1),
             ("transaction.version".to_owned(), 2),
             ("group.version".to_owned(), 1),
-            ("share.version".to_owned(), 1),
+            ("share.version".to_owned(), share),
             ("streams.version".to_owned(), 1),
         ]);
         let cluster_id = self.cluster_id.clone().unwrap_or_else(random_cluster_id);

@@ -16,7 +16,10 @@ pub(crate) use self::service::serve_encoded;
 pub use self::{
     exchange::{Delivery, FetchLimits, PartitionError, PartitionOutcome, ShareRequest},
     handle::ShareHandle,
-    host::{OffsetReset, PeerReply, PeerRequest, ShareConfig, ShareConfigOf, ShareHost},
+    host::{
+        DeadLetterTopic, DeadLetterTopicOf, OffsetReset, PeerReply, PeerRequest, ShareConfig,
+        ShareConfigOf, ShareHost,
+    },
     metrics::{ShareCounters, ShareMetrics},
 };
 pub use ottla_coordinator::share::{

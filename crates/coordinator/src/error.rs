@@ -72,6 +72,8 @@ pub enum GroupError {
          its own into assignments, or a subscription is malformed"
     )]
     NotUpgradable,
+    #[error("the topology description is larger than 4 MiB")]
+    DescriptionTooLarge,
     /// The operation requires a group without members.
     #[error("the group is not empty")]
     NonEmptyGroup,

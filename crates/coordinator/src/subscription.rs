@@ -68,9 +68,10 @@ pub(crate) fn decode_assignment(assignment: &[u8]) -> Option<Partitions> {
     })
 }
 
-/// Encodes an assignment as version 0; later versions have the same fields.
-pub(crate) fn encode_assignment(partitions: &Partitions) -> Option<Bytes> {
-    let mut out = vec![0, 0];
+/// Encodes an assignment in the version of the member's subscription. Versions 0 to 3 are alike.
+pub(crate) fn encode_assignment(subscription: &[u8], partitions: &Partitions) -> Option<Bytes> {
+    let version = version(&mut Reader::new(subscription, false)).unwrap_or(0);
+    let mut out = Vec::from(version.min(3).to_be_bytes());
     out.put_i32(partitions.len().try_into().ok()?);
     for (topic, indexes) in partitions {
         put_string(&mut out, topic).ok()?;

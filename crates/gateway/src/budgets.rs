@@ -90,7 +90,7 @@ impl Budgets {
             Api::ListGroups | Api::ListTransactions | Api::DescribeProducers => {
                 Some(&self.listings)
             }
-            Api::DeleteGroups => Some(&self.bulk_requests),
+            Api::DeleteGroups | Api::DescribeClients => Some(&self.bulk_requests),
             _ => is_bulk_description(api).then_some(&self.bulk_requests),
         }
     }

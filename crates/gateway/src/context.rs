@@ -1,6 +1,7 @@
 //! The context passed to request handlers: broker handle, configuration and client identity.
 
 mod access;
+mod role;
 mod route;
 
 use std::{any::Any, sync::Arc, time::Duration};
@@ -9,20 +10,17 @@ use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
-use ottla_broker::{BrokerHandle, ControllerError, SilentLeader};
+use ottla_broker::{Clock, MetadataCache, SilentLeader};
 use ottla_budget::Usage;
-use ottla_coordinator_runtime::{
-    groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
-};
 use ottla_fetch_session::FetchSessions;
-use ottla_metadata::Image;
 use ottla_quota::{QuotaManager, Throttle};
+use ottla_telemetry::{Clients, Identity};
 use ottla_translate::error_code;
 use ottla_wire::{ErrorCode, Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
-    budgets::{Budgets, in_slot},
+    budgets::Budgets,
     connection::Response,
     limits::Connections,
     metrics::{BudgetOwner, GatewayMetrics},
@@ -33,6 +31,7 @@ use crate::{
     share_connection::ShareConnection,
 };
 
+pub(crate) use role::{BrokerParts, Role};
 pub(crate) use route::Routes;
 pub use route::{Administration, Route};
 
@@ -40,10 +39,10 @@ pub use route::{Administration, Route};
 const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) struct Shared {
-    pub(crate) broker: BrokerHandle,
-    pub(crate) groups: GroupsHandle,
-    pub(crate) transactions: TransactionsHandle,
-    pub(crate) shares: ShareHandle,
+    pub(crate) role: Role,
+    pub(crate) metadata: MetadataCache,
+    pub(crate) clock: Clock,
+    pub(crate) clients: Arc<Clients>,
     pub(crate) config: GatewayConfig,
     pub(crate) metrics: Arc<GatewayMetrics>,
     pub(crate) sessions: FetchSessions,
@@ -62,7 +61,8 @@ impl BudgetOwner for Shared {
         let mut all = self.budgets.usage();
         all.extend(self.connections.usage());
         all.extend(self.sessions.usage());
-        all.extend(self.shares.session_usage());
+        all.extend(self.role.parts().shares.session_usage());
+        all.push(self.clients.usage());
         all
     }
 }
@@ -90,20 +90,22 @@ pub struct RequestContext {
 pub(crate) type ItemRule = (Operation, &'static [ResourceType]);
 
 impl RequestContext {
-    pub fn broker(&self) -> &BrokerHandle {
-        &self.shared.broker
+    pub fn clock(&self) -> &Clock {
+        &self.shared.clock
     }
 
-    pub fn groups(&self) -> &GroupsHandle {
-        &self.shared.groups
+    /// Returns the clients that are connected to this node.
+    pub fn clients(&self) -> &Clients {
+        &self.shared.clients
     }
 
-    pub fn transactions(&self) -> &TransactionsHandle {
-        &self.shared.transactions
-    }
-
-    pub fn image(&self) -> Arc<Image> {
-        self.shared.broker.image()
+    pub fn identity(&self) -> Identity {
+        Identity {
+            principal: self.peer.principal.as_str().to_owned(),
+            tenant: self.peer.tenant.clone(),
+            address: (self.peer.address, self.peer.client.port).into(),
+            client_id: self.peer.client.first_id(self.client_id()).to_owned(),
+        }
     }
 
     pub fn config(&self) -> &GatewayConfig {
@@ -144,20 +146,6 @@ impl RequestContext {
 
     pub fn admin(&self) -> &dyn Any {
         &*self.shared.admin
-    }
-
-    pub fn shares(&self) -> &ShareHandle {
-        &self.shared.shares
-    }
-
-    /// Runs a call that writes to the metadata log in one of the tenant's slots.
-    pub async fn call_controller<T>(
-        &self,
-        deadline: Instant,
-        call: impl Future<Output = Result<T, ControllerError>>,
-    ) -> Result<T, ControllerError> {
-        let slots = &self.shared.budgets.controller_calls;
-        in_slot(slots, &self.peer.tenant, deadline, call).await
     }
 
     /// Mutes the connection if the client is over a quota, and returns `throttle_time_ms`.

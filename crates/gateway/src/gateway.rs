@@ -1,53 +1,38 @@
-//! Starts and stops the gateway, and accepts connections on its listeners.
+//! Starts and stops the gateway.
 
+mod acceptor;
+mod controller;
 mod local;
 mod socket;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use socket2::SockRef;
-use tokio::{
-    net::{TcpListener, TcpStream},
-    sync::mpsc,
-    time::Instant,
-};
+use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tracing::Instrument as _;
 
-use ottla_broker::BrokerHandle;
-use ottla_config::{ConnectionLimits, ListenerLimits};
+use ottla_broker::{BrokerHandle, Clock};
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
 use ottla_fetch_session::FetchSessions;
 use ottla_quota::QuotaManager;
-use ottla_security::{
-    AuthError, ListenerSecurity, Principal, SecurityProtocol, Stream, audit_login,
-};
-use ottla_translate::{config_layers::DynamicLayers, share_config::start_shares};
+use ottla_security::{ListenerSecurity, Principal, Stream};
+use ottla_telemetry::Clients;
+use ottla_translate::share_config::start_shares;
 
 use crate::{
     GatewayConfig,
     budgets::Budgets,
-    connection::{Closed, Connection, ConnectionSettings},
-    context::{Administration, Routes, Shared},
-    handlers::{Handlers, ROUTES},
-    limits::{ConnectionRate, ConnectionSlot, Connections},
+    context::{Administration, BrokerParts, Role, Routes, Shared},
+    handlers::ROUTES,
+    limits::{ConnectionRate, Connections},
     metrics::GatewayMetrics,
-    peer::Peer,
     rejection_log::RejectionLog,
-    shared_port::{self, OverLimit, Protocol},
+    revocations::Revocations,
 };
 
-use socket::{set_buffer_sizes, set_tcp_options};
-
-/// Back-off after a failed `accept`, for example when file descriptors are exhausted.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-const LISTEN_BACKOFF: Duration = Duration::from_secs(1);
+use acceptor::Acceptor;
+pub use controller::ControllerGateway;
 
 /// A bound socket on which the gateway accepts Kafka clients.
 #[derive(Debug)]
@@ -84,56 +69,90 @@ impl Gateway {
         listeners: Vec<GatewayListener>,
         shutdown: CancellationToken,
     ) -> Gateway {
-        let network = &config.server.network;
-        let slots = network.max_incremental_fetch_session_cache_slots;
-        let budgets = Budgets::new(network);
-        let routes = Routes::join(ROUTES, admin.routes());
-        let apis = routes.0.iter().map(|route| route.api);
-        let names = listeners.iter().map(|listener| listener.name.clone());
-        let metrics = Arc::new(GatewayMetrics::new(names.collect(), apis));
-        let quotas = Arc::new(QuotaManager::new(
-            config.server.quotas,
-            Arc::clone(&metrics.quotas),
-        ));
-        let revocations = crate::revocations::Revocations::new(broker.clone());
-        let shared = Arc::new(Shared {
-            shares: start_shares(
-                transactions.peers(),
-                groups.clone(),
-                Arc::clone(&config.server),
-            ),
+        let shares = start_shares(
+            transactions.peers(),
+            groups.clone(),
+            Arc::clone(&config.server),
+        );
+        let role = Role::Broker(BrokerParts {
             broker,
             groups,
             transactions,
-            config,
+            shares,
+        });
+        let names = listeners.iter().map(|listener| listener.name.clone());
+        let gateway = Gateway::new(role, admin, config, names.collect(), shutdown);
+        let shared = &gateway.shared;
+        (shared.metrics.gateway).get_or_init(|| Arc::<Shared>::downgrade(shared));
+        let rate = Arc::new(ConnectionRate::default());
+        for GatewayListener {
+            name,
+            security,
+            socket,
+            replication,
+        } in listeners
+        {
+            let acceptor = Acceptor::new(
+                (shared, &gateway.shutdown),
+                (name, security),
+                replication,
+                Arc::clone(&rate),
+            );
+            shared.tasks.spawn(acceptor.run(socket));
+        }
+        gateway
+    }
+
+    fn new(
+        role: Role,
+        admin: Box<dyn Administration>,
+        config: GatewayConfig,
+        listeners: Vec<String>,
+        shutdown: CancellationToken,
+    ) -> Gateway {
+        let mut routes = Routes::join(ROUTES, admin.routes());
+        let (metadata, connections) = match &role {
+            Role::Broker(parts) => (
+                parts.broker.metadata(),
+                Connections::within(open_files_max()),
+            ),
+            Role::Controller(link) => {
+                routes
+                    .0
+                    .retain(|route| controller::APIS.contains(&route.api));
+                let connections =
+                    Connections::new(controller::CONNECTIONS_MAX, controller::LOGINS_MAX);
+                (link.metadata.clone(), connections)
+            }
+        };
+        let network = &config.server.network;
+        let apis = routes.0.iter().map(|route| route.api);
+        let metrics = Arc::new(GatewayMetrics::new(listeners, apis));
+        let quotas = QuotaManager::new(config.server.quotas, Arc::clone(&metrics.quotas));
+        let shared = Arc::new(Shared {
+            role,
+            revocations: Revocations::new(metadata.clone()),
+            metadata,
+            clock: Clock::system(),
+            clients: Arc::default(),
             metrics,
-            quotas,
-            revocations,
-            sessions: FetchSessions::new(slots),
+            quotas: Arc::new(quotas),
+            sessions: FetchSessions::new(network.max_incremental_fetch_session_cache_slots),
             routes,
             admin,
             rejections: RejectionLog::default(),
             tasks: TaskTracker::new(),
-            connections: Arc::new(Connections::new(open_files_max())),
-            budgets,
+            connections: Arc::new(connections),
+            budgets: Budgets::new(network),
+            config,
         });
-        (shared.metrics.gateway).get_or_init(|| Arc::<Shared>::downgrade(&shared));
-        let rate = Arc::new(ConnectionRate::default());
-        for listener in listeners {
-            let accept = Acceptor {
-                listener: listener.name,
-                security: listener.security,
-                replication: listener.replication,
-                over_limit: OverLimit::default(),
-                shared: Arc::clone(&shared),
-                own_rate: ConnectionRate::default(),
-                rate: Arc::clone(&rate),
-                shutdown: shutdown.clone(),
-            };
-            shared.tasks.spawn(Arc::new(accept).run(listener.socket));
-        }
         (shared.tasks).spawn(shared.revocations.clone().run(shutdown.clone()));
         Gateway { shared, shutdown }
+    }
+
+    /// Returns the connected clients, and the clock of their times.
+    pub fn clients(&self) -> (Arc<Clients>, Clock) {
+        (Arc::clone(&self.shared.clients), self.shared.clock.clone())
     }
 
     pub fn metrics(&self) -> Arc<GatewayMetrics> {
@@ -141,7 +160,7 @@ impl Gateway {
     }
 
     pub fn shares(&self) -> ShareHandle {
-        self.shared.shares.clone()
+        self.shared.role.parts().shares.clone()
     }
 
     /// Stops accepting, waits up to the drain timeout for in-flight requests, and closes all
@@ -165,306 +184,4 @@ impl Gateway {
 fn open_files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     (limit.and_then(|limit| limit.try_into().ok())).unwrap_or(usize::MAX)
-}
-
-struct Acceptor {
-    listener: String,
-    security: Arc<ListenerSecurity>,
-    replication: Option<mpsc::Sender<(Stream, Principal)>>,
-    over_limit: OverLimit,
-    shared: Arc<Shared>,
-    own_rate: ConnectionRate,
-    /// The creation rate of all listeners together.
-    rate: Arc<ConnectionRate>,
-    shutdown: CancellationToken,
-}
-
-impl Acceptor {
-    async fn run(self: Arc<Self>, socket: std::net::TcpListener) {
-        let opened = async {
-            self.shared.broker.wait_live().await;
-            self.shared.admin.prepare(&self.shared.broker).await;
-            self.open(socket).await
-        };
-        let Some(listener) = self.shutdown.run_until_cancelled(opened).await else {
-            return;
-        };
-        loop {
-            let accepted = tokio::select! {
-                biased;
-                () = self.shutdown.cancelled() => return,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, address)) => {
-                    self.admit(stream, address);
-                    // Yield so that a flood of new connections does not starve established ones.
-                    tokio::task::yield_now().await;
-                }
-                Err(error) => {
-                    tracing::warn!(listener = self.listener, %error, "accept connection");
-                    tokio::time::sleep(ACCEPT_BACKOFF).await;
-                }
-            }
-        }
-    }
-
-    /// Starts listening on a bound socket, retrying until it succeeds.
-    async fn open(&self, socket: std::net::TcpListener) -> TcpListener {
-        let backlog = self.shared.config.server.network.socket_listen_backlog_size;
-        loop {
-            // Call `listen` before registering with tokio, which treats a non-listening socket as
-            // closed. Accepted connections inherit SO_REUSEADDR, so they do not block the port
-            // after a restart.
-            let opened = SockRef::from(&socket)
-                .set_reuse_address(true)
-                .and_then(|()| SockRef::from(&socket).listen(backlog))
-                .and_then(|()| socket.try_clone())
-                .and_then(TcpListener::from_std);
-            match opened {
-                Ok(listener) => {
-                    self.shared.metrics.listener_opened();
-                    tracing::info!(listener = self.listener, "kafka listener started");
-                    return listener;
-                }
-                // Another process may have bound the same port and started listening first.
-                Err(error) => {
-                    tracing::error!(listener = self.listener, %error, "open the listener");
-                    tokio::time::sleep(LISTEN_BACKOFF).await;
-                }
-            }
-        }
-    }
-
-    /// Returns the current connection limits, including dynamic config overrides.
-    fn limits(&self) -> (ConnectionLimits, ListenerLimits) {
-        let broker = &self.shared.broker;
-        let image = broker.image();
-        let layers = DynamicLayers::new(&image, broker.broker_id());
-        let server = &self.shared.config.server;
-        (
-            server.connection_limits(layers.broker, layers.cluster),
-            server.listener_limits(&self.listener, layers.broker, layers.cluster),
-        )
-    }
-
-    /// Spawns the task for an accepted connection. Never waits, because a follower's connection may
-    /// be next in the accept backlog.
-    fn admit(self: &Arc<Self>, stream: TcpStream, address: SocketAddr) {
-        if let Err(error) = set_tcp_options(&stream) {
-            tracing::debug!(%address, %error, "set TCP options");
-            return;
-        }
-        let (limits, own) = self.limits();
-        let rates = [
-            limits.max_connection_creation_rate,
-            own.max_connection_creation_rate,
-        ];
-        let needs_login = self.security.protocol() != SecurityProtocol::Plaintext;
-        let (this, tasks) = (Arc::clone(self), &self.shared.tasks);
-        let span = tracing::debug_span!("connection", listener = self.listener, %address);
-        let (connections, listener) = (&self.shared.connections, (self.listener.as_str(), own));
-        if let Some(slot) = connections.try_register(address.ip(), listener, &limits, needs_login) {
-            tasks.spawn(this.serve(stream, address, rates, slot).instrument(span));
-        } else if self.replication.is_some() {
-            tasks.spawn(this.serve_over_limit(stream, address).instrument(span));
-        } else {
-            self.count_over_limit(address);
-        }
-    }
-
-    fn count_over_limit(&self, address: SocketAddr) {
-        self.shared
-            .metrics
-            .connections_refused
-            .fetch_add(1, Relaxed);
-        tracing::debug!(listener = self.listener, %address, "connection limit reached");
-    }
-
-    /// Closes a connection that exceeds the limits, unless it is a replication connection.
-    async fn serve_over_limit(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
-        let detected = self.over_limit.run(self.handshake(stream, address)).await;
-        match (&self.replication, detected) {
-            (Some(replication), Some(Ok((accepted, Protocol::Grpc)))) => {
-                // The send fails only after broker shutdown.
-                let _ = replication.send(accepted).await;
-            }
-            _ => self.count_over_limit(address),
-        }
-    }
-
-    async fn serve(
-        self: Arc<Self>,
-        stream: TcpStream,
-        address: SocketAddr,
-        rates: [usize; 2],
-        mut slot: ConnectionSlot,
-    ) {
-        let metrics = &self.shared.metrics;
-        metrics.connection_opened(&self.listener);
-        let evicted = slot.evicted.clone();
-        let served = async {
-            let routed = self.route(stream, address, rates);
-            let (stream, principal) = match self.shutdown.run_until_cancelled(routed).await? {
-                Ok(client) => client?,
-                Err(closed) => return Some(closed),
-            };
-            let peer = self.peer(address, principal);
-            if self.security.sasl().is_none() && !slot.log_in(&peer.tenant) {
-                return Some(Closed::Evicted);
-            }
-            let handlers =
-                Handlers::new(Arc::clone(&self.shared), peer, &self.security, Some(slot));
-            Some(
-                connection(&self.shared, stream, handlers, &self.shutdown)
-                    .run()
-                    .await,
-            )
-        };
-        let closed = evicted.run_until_cancelled(Box::pin(served)).await;
-        let closed = closed.unwrap_or(Some(Closed::Evicted));
-        metrics.connection_closed(&self.listener);
-        let Some(closed) = closed else { return };
-        if let Closed::Frame(error) = &closed {
-            self.shared.rejections.log(
-                &self.peer(address, Principal::anonymous()),
-                None,
-                None,
-                error,
-            );
-        }
-        match &closed {
-            Closed::Idle | Closed::Stalled | Closed::Reclaimed | Closed::LoginTimeout => {
-                metrics.idle_closed.fetch_add(1, Relaxed);
-            }
-            Closed::Rejected | Closed::Frame(_) => {
-                metrics.requests_refused.fetch_add(1, Relaxed);
-            }
-            Closed::Evicted => self.count_over_limit(address),
-            Closed::ByPeer | Closed::Stopping | Closed::ByHandler | Closed::Socket(_) => {}
-        }
-        tracing::debug!(reason = %closed, "connection closed");
-    }
-
-    /// Returns the socket of a Kafka client once the connection rate allows it; `None` if the socket
-    /// went to replication, or too many connections are already delayed.
-    async fn route(
-        &self,
-        stream: TcpStream,
-        address: SocketAddr,
-        rates: [usize; 2],
-    ) -> Result<Option<(Stream, Principal)>, Closed> {
-        // The rate limit precedes the costly TLS handshake, unless the peer may be a follower.
-        if self.replication.is_none() && !self.wait_for_rate(address, rates).await {
-            return Ok(None);
-        }
-        let ((stream, principal), protocol) = self.handshake(stream, address).await?;
-        if let Some(replication) = &self.replication {
-            if protocol == Protocol::Grpc {
-                // The send fails only after broker shutdown.
-                let _ = replication.send((stream, principal)).await;
-                return Ok(None);
-            }
-            if !self.wait_for_rate(address, rates).await {
-                return Ok(None);
-            }
-        }
-        if self.security.protocol() == SecurityProtocol::Ssl {
-            self.report_tls_login(address, Ok(&principal));
-        }
-        set_buffer_sizes(stream.tcp(), &self.shared.config.server.network)?;
-        Ok(Some((stream, principal)))
-    }
-
-    /// Waits for the `rates` of the broker and the listener. `false` if the connection must close.
-    async fn wait_for_rate(&self, address: SocketAddr, rates: [usize; 2]) -> bool {
-        let quotas = self.shared.broker.image().quotas.clone();
-        if !self
-            .shared
-            .quotas
-            .admit_connection(&quotas, address.ip())
-            .await
-        {
-            self.count_over_limit(address);
-            return false;
-        }
-        let network = &self.shared.config.server.network;
-        let delayed_max = network.socket_listen_backlog_size.unsigned_abs();
-        let admit = |rate: &ConnectionRate, limit| rate.admit(Instant::now(), limit, delayed_max);
-        // The listener comes first, so that the connections it refuses do not use the broker's rate.
-        let delay = admit(&self.own_rate, rates[1]);
-        let Some(delay) = delay.and_then(|own| Some(own.max(admit(&self.rate, rates[0])?))) else {
-            self.count_over_limit(address);
-            return false;
-        };
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
-        }
-        true
-    }
-
-    /// Performs the TLS handshake, if any, and detects the protocol on the inter-broker listener.
-    async fn handshake(
-        &self,
-        socket: TcpStream,
-        address: SocketAddr,
-    ) -> Result<((Stream, Principal), Protocol), Closed> {
-        let (mut stream, principal) = self.security.accept(socket).await.inspect_err(|error| {
-            // A health check that only opens and closes the port is not a failed login.
-            if error.kind() == std::io::ErrorKind::InvalidData {
-                self.report_tls_login(address, Err(&AuthError::new(error.to_string())));
-            }
-        })?;
-        if self.replication.is_none() {
-            return Ok(((stream, principal), Protocol::Kafka));
-        }
-        let idle_ms = self.shared.config.server.network.connections_max_idle_ms;
-        let timeout = match self.security.sasl() {
-            Some(_) => self.security.login_timeout(),
-            None => idle_ms.map_or(Duration::MAX, Duration::from_millis),
-        };
-        let detected = tokio::time::timeout(timeout, shared_port::detect(&mut stream)).await;
-        Ok(((stream, principal), detected.map_err(|_| Closed::Idle)??))
-    }
-
-    fn report_tls_login(&self, address: SocketAddr, result: Result<&Principal, &AuthError>) {
-        self.shared.metrics.logins.record(result.is_ok(), false);
-        audit_login(&self.listener, address.ip().to_canonical(), "TLS", result);
-    }
-
-    fn peer(&self, address: SocketAddr, principal: Principal) -> Peer {
-        let address = address.ip().to_canonical();
-        Peer::new(self.listener.clone(), address, principal)
-    }
-}
-
-fn connection(
-    shared: &Arc<Shared>,
-    stream: Stream,
-    handlers: Handlers,
-    shutdown: &CancellationToken,
-) -> Connection<Handlers> {
-    Connection::new(
-        stream,
-        handlers,
-        settings(shared),
-        Arc::clone(&shared.metrics),
-        Arc::clone(&shared.budgets.memory),
-        shutdown.clone(),
-    )
-}
-
-fn settings(shared: &Shared) -> ConnectionSettings {
-    let config = &shared.config;
-    let network = &config.server.network;
-    ConnectionSettings {
-        frame_bytes_max: network.socket_request_max_bytes,
-        requests_max: network.connection_requests_max.max(1),
-        bytes_max: config.connection_bytes_max,
-        unsent_bytes_max: config.unsent_bytes_max,
-        idle_limit: network.connections_max_idle_ms.map(Duration::from_millis),
-        stall_limit: config.stall_limit,
-        drain_limit: config.drain_limit,
-        turns: shared.budgets.network_turns.clone(),
-    }
 }

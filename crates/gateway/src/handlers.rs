@@ -18,6 +18,7 @@ use ottla_broker::SilentLeader;
 use ottla_budget::{Budget, Tenant};
 use ottla_quota::{ConnectionThrottle, Throttle};
 use ottla_security::ListenerSecurity;
+use ottla_telemetry::{Connected, Listing};
 use ottla_wire::{Api, HeaderError, HeaderSummary, decoded_bytes_of_frame, take_header};
 
 use crate::{
@@ -77,7 +78,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     LeaveGroup 0..=5 => leave_group [Read Group(group_id)];
     SyncGroup 0..=5 => sync_group [Read Group(group_id)];
     SaslHandshake 0..=1 => sasl_handshake [open] no_throttle_field;
-    ApiVersions 0..=4 => api_versions [open];
+    ApiVersions 0..=5 => api_versions [open];
     InitProducerId 0..=5 => init_producer_id [each Write TransactionalId];
     OffsetForLeaderEpoch 0..=4 => offset_for_leader_epoch [each Describe Topic];
     AddPartitionsToTxn 0..=3 => add_partitions_to_txn
@@ -85,7 +86,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     AddOffsetsToTxn 0..=4 => add_offsets_to_txn
         [Write TransactionalId(transactional_id), Read Group(group_id)];
     EndTxn 0..=5 => end_txn [Write TransactionalId(transactional_id)];
-    TxnOffsetCommit 0..=5 => txn_offset_commit
+    TxnOffsetCommit 0..=6 => txn_offset_commit
         [Write TransactionalId(transactional_id), Read Group(group_id), each Read Topic];
     SaslAuthenticate 0..=2 => sasl_authenticate [open] no_throttle_field;
     ConsumerGroupHeartbeat 0..=1 => consumer_group_heartbeat
@@ -93,7 +94,7 @@ pub(crate) static ROUTES: &[Route] = routes! {
     ShareGroupHeartbeat 1..=1 => share_group_heartbeat [Read Group(group_id), each Describe Topic];
     ShareFetch 1..=2 => share_fetch::admit [each Read Group | Topic];
     ShareAcknowledge 1..=2 => share_acknowledge [each Read Group | Topic];
-    StreamsGroupHeartbeat 0..=0 => streams_group_heartbeat
+    StreamsGroupHeartbeat 0..=1 => streams_group_heartbeat
         [Read Group(group_id), each Create Topic | Cluster];
 };
 
@@ -108,7 +109,10 @@ pub(crate) struct Handlers {
     throttle: Option<Arc<Mutex<ConnectionThrottle>>>,
     /// Created by the first request of a share session.
     share_connection: Option<Arc<ShareConnection>>,
-    silent_leaders: watch::Receiver<Arc<Vec<SilentLeader>>>,
+    /// `None` on a controller.
+    silent_leaders: Option<watch::Receiver<Arc<Vec<SilentLeader>>>>,
+    /// Created by the first request after the login.
+    listing: Option<Listing>,
     last_api: Option<Api>,
 }
 
@@ -125,7 +129,8 @@ impl Handlers {
             slot,
             throttle: None,
             share_connection: None,
-            silent_leaders: shared.broker.silent_leaders(),
+            silent_leaders: (shared.role.as_broker()).map(|it| it.broker.silent_leaders()),
+            listing: None,
             last_api: None,
             shared,
             peer,
@@ -138,14 +143,18 @@ impl Handlers {
         if self.peer.is_node || self.login_bytes_max().is_some() {
             return None;
         }
-        let (image, user) = (self.shared.broker.image(), self.peer.principal.name());
+        let (image, user) = (self.shared.metadata.load_full(), self.peer.principal.name());
         self.shared
             .quotas
             .throttle(&image.quotas, user, client_id, &mut self.throttle)
     }
 
     fn share_connection_for(&mut self, api: Api) -> Option<Arc<ShareConnection>> {
-        let open = || Arc::new(ShareConnection::new(self.shared.shares.clone()));
+        let open = || {
+            Arc::new(ShareConnection::new(
+                self.shared.role.parts().shares.clone(),
+            ))
+        };
         matches!(api, Api::ShareFetch | Api::ShareAcknowledge)
             .then(|| Arc::clone(self.share_connection.get_or_insert_with(open)))
     }
@@ -153,10 +162,23 @@ impl Handlers {
     /// Returns the silent leaders once after each new one. A Metadata request counts, because a
     /// client that sends it needs no prompt. Stale metadata could name a leader that is back.
     fn silent_leaders_for(&mut self, api: Api) -> Option<Arc<Vec<SilentLeader>>> {
-        let is_due = self.silent_leaders.has_changed().unwrap_or(false)
+        let leaders = self.silent_leaders.as_mut()?;
+        let is_due = leaders.has_changed().unwrap_or(false)
             && matches!(api, Api::Produce | Api::Fetch | Api::Metadata)
-            && self.shared.broker.staleness().is_none();
-        is_due.then(|| Arc::clone(&self.silent_leaders.borrow_and_update()))
+            && self.shared.role.parts().broker.staleness().is_none();
+        is_due.then(|| Arc::clone(&leaders.borrow_and_update()))
+    }
+
+    /// Adds the connection to the table of clients, unless it is a node's or has not logged in.
+    fn list(&mut self, cx: &RequestContext) {
+        let is_client = self.slot.is_some() && cx.peer.forwarded_by.is_none();
+        if is_client && cx.header.api != Api::ApiVersions {
+            self.listing = Some(self.shared.clients.list(Connected {
+                identity: cx.identity(),
+                since: cx.clock().now(),
+                client: Arc::clone(&cx.peer.client),
+            }));
+        }
     }
 
     /// Decodes and answers a large request on blocking threads.
@@ -309,6 +331,9 @@ impl Service for Handlers {
             Ok(None) => {}
             Ok(Some(peer)) => self.peer = peer,
             Err(reason) => return self.reject(Some(&summary()), &reason),
+        }
+        if self.listing.is_none() {
+            self.list(&cx);
         }
         if large::is_large(&cx, &frame, decoded_bytes) {
             return self.offload(route, cx, frame);

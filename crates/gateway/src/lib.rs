@@ -37,7 +37,7 @@ mod silent_leaders;
 
 pub use config::GatewayConfig;
 pub use context::{Administration, RequestContext, Route};
-pub use gateway::{Gateway, GatewayListener};
+pub use gateway::{ControllerGateway, Gateway, GatewayListener};
 pub use handlers::api_versions::supported_levels;
 pub use metrics::{
     ApiSnapshot, GatewayMetrics, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, LatencyBuckets,

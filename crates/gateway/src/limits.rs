@@ -79,7 +79,7 @@ pub(crate) struct ConnectionSlot {
 
 impl Connections {
     /// Divides the half of `descriptors`, the limit on open files, that the logs do not use.
-    pub(crate) fn new(descriptors: usize) -> Connections {
+    pub(crate) fn within(descriptors: usize) -> Connections {
         let sockets = descriptors / 2 - (descriptors / 8).min(RESERVED_MAX);
         let logins_max = (sockets / 4).clamp(1, LOGINS_MAX);
         let default_max = sockets.saturating_sub(logins_max);
@@ -89,6 +89,10 @@ impl Connections {
             unfinished_logins = logins_max,
             "the limit on open files (ulimit -n) sets the default of max.connections"
         );
+        Connections::new(default_max, logins_max)
+    }
+
+    pub(crate) fn new(default_max: usize, logins_max: usize) -> Connections {
         Connections {
             default_max,
             logins_max,
@@ -335,7 +339,7 @@ mod tests {
                 max_connections: usize::MAX,
                 max_connection_creation_rate: 1,
             };
-            Broker(Arc::new(Connections::new(64)), limits, listener)
+            Broker(Arc::new(Connections::within(64)), limits, listener)
         }
 
         fn open(&self, address: &str, needs_login: bool) -> Option<ConnectionSlot> {

@@ -126,6 +126,7 @@ impl LoginGate {
                 let peer = Peer {
                     is_node: peer.is_node,
                     forwarded_by: peer.forwarded_by.clone(),
+                    client: Arc::clone(&peer.client),
                     ..Peer::new(peer.listener.clone(), peer.address, principal)
                 };
                 self.context.peer = Arc::new(peer);
@@ -286,7 +287,7 @@ impl LoginContext {
         message: &[u8],
     ) -> Option<(Vec<u8>, Option<Login>)> {
         exchange.prepare(message).await;
-        let result = match exchange.step(message, self.shared.broker.image().scram()) {
+        let result = match exchange.step(message, self.shared.metadata.load_full().scram()) {
             Ok(Step::Challenge(bytes)) => return Some((bytes, None)),
             Ok(Step::Done(_, login))
                 if self.mechanism.is_some() && login.principal != self.peer.principal =>

@@ -4,6 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use ottla_budget::Tenant;
 use ottla_security::Principal;
+use ottla_telemetry::Client;
 
 #[derive(Clone, Debug)]
 pub struct Peer {
@@ -15,6 +16,7 @@ pub struct Peer {
     pub principal: Principal,
     /// Who is charged for what the client makes this node hold.
     pub tenant: Tenant,
+    pub client: Arc<Client>,
     /// Whether this is a node's internal client, to which no ACLs or quotas apply.
     pub(crate) is_node: bool,
     /// The node that opened the connection, if it has declared this identity.
@@ -29,6 +31,7 @@ impl Peer {
             listener,
             address,
             principal,
+            client: Arc::default(),
             is_node: false,
             forwarded_by: None,
         }

@@ -14,7 +14,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use ottla_broker::BrokerHandle;
+use ottla_broker::MetadataCache;
 use ottla_security::{Login, Principal};
 use ottla_types::{ScramMechanism, ScramUsers};
 
@@ -23,15 +23,15 @@ type Credential = (Principal, ScramMechanism);
 /// One flag for each credential of the cluster metadata that has been used. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Revocations {
-    broker: BrokerHandle,
+    metadata: MetadataCache,
     flags: Arc<Mutex<BTreeMap<Credential, Arc<AtomicBool>>>>,
 }
 
 impl Revocations {
-    pub(crate) fn new(broker: BrokerHandle) -> Revocations {
+    pub(crate) fn new(metadata: MetadataCache) -> Revocations {
         Revocations {
             flags: Arc::default(),
-            broker,
+            metadata,
         }
     }
 
@@ -41,17 +41,19 @@ impl Revocations {
         let credential = (login.principal.clone(), proof.mechanism);
         // Both methods read the image under the lock, so neither acts on an older one.
         let mut flags = self.flags.lock();
-        Some(match exists(self.broker.image().scram(), &credential) {
-            true => Arc::clone(flags.entry(credential).or_default()),
-            false => Arc::new(AtomicBool::new(true)),
-        })
+        Some(
+            match exists(self.metadata.load_full().scram(), &credential) {
+                true => Arc::clone(flags.entry(credential).or_default()),
+                false => Arc::new(AtomicBool::new(true)),
+            },
+        )
     }
 
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        let (mut changes, mut users) = (self.broker.image_changes(), Arc::default());
+        let (mut changes, mut users) = (self.metadata.changes(), Arc::default());
         while let Some(Ok(())) = shutdown.run_until_cancelled(changes.changed()).await {
             let mut flags = self.flags.lock();
-            let image = self.broker.image();
+            let image = self.metadata.load_full();
             if !Arc::ptr_eq(&users, &image.scram) {
                 users = Arc::clone(&image.scram);
                 flags.retain(|credential, revoked| {

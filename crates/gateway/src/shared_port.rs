@@ -1,19 +1,14 @@
 //! Distinguishes replication gRPC from the Kafka protocol on the inter-broker listener.
-//!
-//! The HTTP/2 preface is unambiguous: as a Kafka frame length it would mean 1.3 GB. Detection only
-//! peeks at the socket, so it adds no cost per request.
 
 use std::{collections::VecDeque, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{io::AsyncBufReadExt as _, sync::oneshot};
+use tokio::sync::oneshot;
 
 use ottla_security::Stream;
 
 use crate::connection::Closed;
 
-/// The HTTP/2 client connection preface (RFC 9113, section 3.4).
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Time allowed for an over-limit connection to send the HTTP/2 preface, as followers do
 /// immediately.
 const OVER_LIMIT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -26,20 +21,11 @@ pub(crate) enum Protocol {
     Grpc,
 }
 
-/// Detects the protocol from the first bytes. A partial HTTP/2 preface counts as gRPC.
 pub(crate) async fn detect(stream: &mut Stream) -> Result<Protocol, Closed> {
-    let mut peeked = [0; PREFACE.len()];
-    let first = match stream {
-        Stream::Plain(socket) => {
-            let count = socket.peek(&mut peeked).await?;
-            &peeked[..count]
-        }
-        Stream::Tls(tls) => tls.fill_buf().await?,
-    };
-    match first.len().min(PREFACE.len()) {
-        0 => Err(Closed::ByPeer),
-        count if PREFACE.starts_with(&first[..count]) => Ok(Protocol::Grpc),
-        _ => Ok(Protocol::Kafka),
+    match stream.starts_with_http2().await? {
+        None => Err(Closed::ByPeer),
+        Some(true) => Ok(Protocol::Grpc),
+        Some(false) => Ok(Protocol::Kafka),
     }
 }
 
@@ -77,6 +63,7 @@ mod tests {
     };
 
     use super::*;
+    use ottla_security::HTTP2_PREFACE as PREFACE;
 
     /// Returns the client and server ends of a connection on which the client has sent `bytes`.
     async fn connection(bytes: &[u8]) -> (TcpStream, Stream) {
@@ -91,7 +78,7 @@ mod tests {
     #[tokio::test]
     async fn protocol_detection_consumes_no_bytes() {
         for (bytes, protocol) in [
-            (PREFACE, Protocol::Grpc),
+            (&PREFACE[..], Protocol::Grpc),
             (b"P", Protocol::Grpc),
             (b"\0", Protocol::Kafka),
             (b"\0\0\0\x0a\0\x12", Protocol::Kafka),

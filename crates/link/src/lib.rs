@@ -13,6 +13,7 @@ mod api;
 mod barrier;
 mod cache;
 mod cluster_check;
+mod controller_link;
 mod controllers;
 mod link;
 mod outbox;
@@ -25,6 +26,7 @@ pub use api::{
 };
 pub use cache::MetadataCache;
 pub use cluster_check::check_cluster;
+pub use controller_link::ControllerLink;
 pub use link::{Link, SilentLeader, Staleness};
 pub use outbox::{Report, RequestId, Subject};
 pub use retry::RetriedCommand;

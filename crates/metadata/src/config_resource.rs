@@ -14,4 +14,6 @@ pub enum ConfigResource {
     /// The defaults in one broker's static configuration that delete records (P-35).
     BrokerFile(BrokerId),
     Group(String),
+    /// A subscription to client metrics (KIP-714).
+    ClientMetrics(String),
 }

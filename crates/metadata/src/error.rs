@@ -125,4 +125,6 @@ pub enum CommandError {
     /// produces this error, never the controller.
     #[error("the request may or may not have been applied")]
     OutcomeUnknown,
+    #[error("controller {0} is not registered")]
+    ControllerNotRegistered(BrokerId),
 }

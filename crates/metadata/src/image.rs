@@ -309,6 +309,17 @@ impl Image {
         (self.configs.iter()).map(|(resource, configs)| (&**resource, &**configs))
     }
 
+    /// Returns the names and configs of the subscriptions to client metrics.
+    pub fn subscriptions(&self) -> impl Iterator<Item = (&str, &Arc<BTreeMap<String, String>>)> {
+        let first = ConfigResource::ClientMetrics(String::new());
+        (self.configs.range::<ConfigResource, _>(first..)).map_while(|(resource, configs)| {
+            match &**resource {
+                ConfigResource::ClientMetrics(name) => Some((name.as_str(), configs)),
+                _ => None,
+            }
+        })
+    }
+
     /// Returns the resources whose dynamic configs differ from those in `other`. For images of one
     /// lineage, this compares little more than pointers.
     pub fn changed_configs<'a>(&'a self, other: &'a Image) -> Vec<&'a ConfigResource> {

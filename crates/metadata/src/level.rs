@@ -8,7 +8,7 @@
 
 use ottla_types::Level;
 
-use crate::{Command, CommandError, Image, QuorumCommand, Record};
+use crate::{Command, CommandError, ConfigResource::ClientMetrics, Image, QuorumCommand, Record};
 
 impl Image {
     /// Returns the finalized level: the highest whose formats may be written.
@@ -68,6 +68,11 @@ impl Command {
             Command::Quorum(command) => command.since(),
             Command::Balance(..) | Command::Remote(..) | Command::Mirror(..) => Level::V2,
             Command::ReportReplicas { .. } => Level::V2,
+            Command::AlterConfigs { alterations, .. }
+                if (alterations.iter()).any(|it| matches!(it.resource, ClientMetrics(_))) =>
+            {
+                Level::V2
+            }
             Command::RegisterBroker(it) if !it.directory_epochs.is_empty() => Level::V2,
             Command::Barrier
             | Command::AlterScram { .. }
@@ -112,6 +117,7 @@ impl QuorumCommand {
             | QuorumCommand::RemoveVoter { .. }
             | QuorumCommand::SetVoters(..)
             | QuorumCommand::Recover { .. } => Level::V1,
+            QuorumCommand::Unregister(_) => Level::V2,
         }
     }
 }
@@ -126,12 +132,17 @@ impl Record {
             | Record::MirrorCut(..)
             | Record::MirroredTopic(..)
             | Record::Restored(_)
+            | Record::Config {
+                resource: ClientMetrics(_),
+                ..
+            }
             | Record::Bucket(_) => Level::V2,
             Record::Partition { state, .. }
                 if state.restoring.is_some() || state.promotion.is_some() =>
             {
                 Level::V2
             }
+            Record::Quorum(quorum) if !quorum.unregistered.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.former_directory_ids.is_empty() => Level::V2,
             Record::Partition { state, .. } if state.has_balancer_fields() => Level::V2,

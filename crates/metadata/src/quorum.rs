@@ -43,6 +43,9 @@ pub struct QuorumRecord {
     pub added: BTreeMap<BrokerId, ControllerAddress>,
     /// The nodes whose last request was RemoveRaftVoter, whatever `controller.quorum.voters` says.
     pub removed: BTreeSet<BrokerId>,
+    /// The former voters that UnregisterController has named. They observe only while they run.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unregistered: BTreeSet<BrokerId>,
     /// Every `ottla quorum recover` that led to this metadata, oldest first.
     pub recoveries: Vec<Recovery>,
 }
@@ -84,6 +87,8 @@ pub enum QuorumCommand {
         /// The node id of the surviving controller.
         survivor: BrokerId,
     },
+    /// Declares that a former voter will not return (KIP-1312). Validated like a voter change.
+    Unregister(BrokerId),
 }
 
 impl QuorumRecord {

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_access::{Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, ResourceType};
 use ottla_client::{AdminError, ConfigEntry, ConfigResource as Resource, ErrorCode, RequestError};
 use ottla_config::{
-    REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, describe_topic,
-    group_key,
+    DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config,
+    check_topic_config, describe_topic, group_key,
 };
 use ottla_metadata::{ConfigResource, Image, Setting, SettingValue, Settings};
 
@@ -21,11 +21,12 @@ pub(crate) const BY_DEFAULT: i8 = 5;
 const OF_GROUP: i8 = 8;
 const RESOURCES_PER_REQUEST: usize = 200;
 /// What the source's brokers set for these becomes a topic config, because applications depend on it.
-const INHERITED: [&str; 11] = [
+const INHERITED: [&str; 12] = [
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",
     "max.compaction.lag.ms",
+    "max.decompressed.message.bytes",
     "max.message.bytes",
     "message.timestamp.after.max.ms",
     "message.timestamp.before.max.ms",
@@ -189,6 +190,13 @@ async fn read_groups(
                 Err(reason) => notices.push(format!("not copied for the group {group}: {reason}")),
             }
         }
+        let prefix = (target.server.as_ref()).and_then(|it| it.statics().value(DEAD_LETTER_PREFIX));
+        let prefix = prefix.unwrap_or("dlq.");
+        if (configs.get(DEAD_LETTER_TOPIC))
+            .is_some_and(|it| !it.is_empty() && !it.starts_with(prefix))
+        {
+            notices.push(format!("the dead letters of the group {group} wait until {DEAD_LETTER_PREFIX} admits their topic"));
+        }
         add_configs(settings, &ConfigResource::Group(group), configs);
     }
     Ok(())
@@ -221,6 +229,7 @@ async fn read_acls(
         let is_block = acl == write_block(&acl.resource_name);
         match acl
             .validate()
+            .and(acl.check_host())
             .and((!is_block).then_some(()).ok_or("it stops all writers"))
         {
             Ok(()) => drop(settings.insert(Setting::Acl(acl), SettingValue::Acl)),

@@ -103,6 +103,7 @@ mod tests {
             zstd_allowed: true,
             compacted: true,
             allow_control: false,
+            max_decompressed_message_bytes: usize::MAX,
         };
         let mut builder = BatchBuilder::new(5).codec(Codec::Zstd);
         builder.push(5, Some(b"key"), Some(&[0; 100_000]), &[]);

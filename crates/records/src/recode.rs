@@ -56,6 +56,7 @@ pub(crate) fn stream(
     let max_bytes = budget.remaining_bytes();
     with_source(codec, body, max_bytes, |source| {
         let mut records = RecordStream::new(source, max_bytes, output);
+        records.record_bytes_max = rules.max_decompressed_message_bytes;
         let mut validator = RecordValidator::new(header, rules);
         let end = records.validate_all(&mut validator, header.record_count);
         budget.charge(records.bytes_read);
@@ -185,6 +186,7 @@ impl Output {
 }
 
 struct RecordStream<'a> {
+    record_bytes_max: usize,
     source: &'a mut dyn Decoded,
     /// Number of decompressed bytes read so far, limited by `max_bytes`.
     bytes_read: usize,
@@ -199,6 +201,7 @@ struct RecordStream<'a> {
 impl<'a> RecordStream<'a> {
     fn new(source: &'a mut dyn Decoded, max_bytes: usize, output: Output) -> RecordStream<'a> {
         RecordStream {
+            record_bytes_max: usize::MAX,
             source,
             bytes_read: 0,
             max_bytes,
@@ -232,6 +235,9 @@ impl<'a> RecordStream<'a> {
             Ok(_) | Err(_) => return self.record_in_chunks(index),
         };
         let size = buffered.len() - rest.len();
+        if size > self.record_bytes_max {
+            return self.record_in_chunks(index);
+        }
         self.output
             .write(buffered.get(..size).unwrap_or_default())?;
         self.source.consume(size);
@@ -239,12 +245,17 @@ impl<'a> RecordStream<'a> {
         Ok(summary)
     }
 
-    /// Slow path for a record that is only partly buffered, needs a new offset delta, or is
-    /// malformed.
+    /// Slow path for a record that is only partly buffered, needs a new offset delta, or may be
+    /// invalid.
     fn record_in_chunks(&mut self, index: i32) -> Result<RecordSummary, StreamError> {
         let length = self.int("length is not a valid varint")?;
         let length =
             usize::try_from(length).map_err(|_| StreamError::Malformed("length is negative"))?;
+        if length > self.record_bytes_max {
+            return Err(StreamError::Malformed(
+                "a record exceeds max.decompressed.message.bytes",
+            ));
+        }
         self.left = Some(length);
         check_attributes(self.byte("record attributes are missing")?)
             .map_err(StreamError::Malformed)?;

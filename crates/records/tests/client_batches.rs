@@ -24,6 +24,7 @@ fn rules() -> ProduceRules {
         zstd_allowed: true,
         compacted: false,
         allow_control: false,
+        max_decompressed_message_bytes: usize::MAX,
     }
 }
 

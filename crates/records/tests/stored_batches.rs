@@ -29,6 +29,7 @@ fn admit(batch: BytesMut) -> Result<BytesMut, InvalidBatch> {
         zstd_allowed: true,
         compacted: false,
         allow_control: false,
+        max_decompressed_message_bytes: usize::MAX,
     };
     admit_client_batch(batch, &rules, Compression::Producer).map(|(stored, _)| stored)
 }

@@ -15,6 +15,7 @@ use futures::{StreamExt as _, stream::BoxStream};
 use parking_lot::Mutex;
 use tokio::{
     net::TcpListener,
+    sync::mpsc,
     time::{sleep, timeout},
 };
 use tonic::transport::server::TcpIncoming;
@@ -47,6 +48,7 @@ pub struct Gate {
     slots: Budget,
     pending: Arc<Mutex<Pending>>,
     sessions: Arc<Sessions>,
+    kafka: Option<mpsc::Sender<(Stream, Principal)>>,
 }
 
 impl Default for Gate {
@@ -73,6 +75,17 @@ impl Gate {
             slots: Budget::new("peer_connections", connections_max),
             pending: Arc::default(),
             sessions: Arc::default(),
+            kafka: None,
+        }
+    }
+
+    /// Sends the connections that do not start with HTTP/2 to `kafka`, after the TLS handshake and
+    /// before any login. They are closed while it is full.
+    #[must_use]
+    pub fn share_with(self, kafka: mpsc::Sender<(Stream, Principal)>) -> Gate {
+        Gate {
+            kafka: Some(kafka),
+            ..self
         }
     }
 
@@ -143,6 +156,12 @@ impl Gate {
             .await
             .inspect_err(|error| self.log_failure(address, error))
             .ok()?;
+        if let Some(kafka) = &self.kafka
+            && !stream.starts_with_http2().await.ok()??
+        {
+            let _ = kafka.try_send((stream, principal));
+            return None;
+        }
         let grant = match self.handshake(&mut stream, principal, address).await {
             Ok(grant) => grant,
             Err(error) => {

@@ -9,10 +9,8 @@ use std::{io, time::Duration};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
+pub(crate) use ottla_security::HTTP2_PREFACE as PREFACE;
 use ottla_security::{ClientExchange, Mechanism, Stream};
-
-/// The HTTP/2 client connection preface (RFC 9113, section 3.4).
-pub(crate) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The kind of a login frame. An HTTP/2 SETTINGS frame starts with a zero byte, so it matches none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

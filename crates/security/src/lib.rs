@@ -37,5 +37,5 @@ pub use principal::{Login, Principal};
 pub use properties::Properties;
 pub use protocol::{Mechanism, SecurityProtocol};
 pub use sasl::{ClientExchange, SaslClient, SaslServer, ServerExchange, Step};
-pub use stream::{BufferedSocket, Stream, TlsStream};
+pub use stream::{BufferedSocket, HTTP2_PREFACE, Stream, TlsStream};
 pub use tls::PrincipalMapper;

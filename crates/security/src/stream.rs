@@ -8,10 +8,12 @@ use std::{
 };
 
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
 
+/// The HTTP/2 client connection preface (RFC 9113, section 3.4).
+pub const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Bytes of ciphertext that one system call reads.
 const READ_BYTES: usize = 96 * 1024;
 /// Maximum bytes of ciphertext that a connection buffers for writing.
@@ -33,6 +35,21 @@ impl Stream {
             TlsStream::Server(server) => server.get_mut().1.set_buffer_limit(Some(WRITE_BYTES)),
         }
         Stream::Tls(Box::new(stream))
+    }
+
+    /// Waits for the first bytes, and returns whether they begin [`HTTP2_PREFACE`]; `None` if the peer
+    /// has closed. Consumes nothing. As a Kafka frame length, the preface would mean 1.3 GB.
+    pub async fn starts_with_http2(&mut self) -> io::Result<Option<bool>> {
+        let mut peeked = [0; HTTP2_PREFACE.len()];
+        let first = match self {
+            Stream::Plain(socket) => {
+                let count = socket.peek(&mut peeked).await?;
+                &peeked[..count]
+            }
+            Stream::Tls(tls) => tls.fill_buf().await?,
+        };
+        let first = &first[..first.len().min(HTTP2_PREFACE.len())];
+        Ok((!first.is_empty()).then(|| HTTP2_PREFACE.starts_with(first)))
     }
 
     #[inline]

@@ -8,6 +8,7 @@
 
 mod broker;
 mod budgets;
+mod clients;
 mod controller;
 mod encode;
 mod exporter;
@@ -35,6 +36,7 @@ use ottla_events::Kind;
 use ottla_gateway::GatewaySnapshot;
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 
+pub(crate) use clients::ClientMetrics;
 pub(crate) use mirror::MirrorMetrics;
 pub(crate) use named::NamedMetrics;
 pub(crate) use pages::Pages;
@@ -65,6 +67,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) registry: Option<ottla_registry::RegistryMetrics>,
     pub(crate) remote: Option<RemoteMetrics>,
     pub(crate) mirrors: Vec<MirrorMetrics>,
+    pub(crate) clients: Option<ClientMetrics>,
     pub(crate) gateway: Option<GatewaySnapshot>,
     pub(crate) controller: Option<ControllerMetrics>,
 }
@@ -74,6 +77,7 @@ impl NodeMetrics {
     pub(crate) fn hide_names(&mut self) {
         self.named = None;
         self.recent.hide_clients();
+        self.clients.iter_mut().for_each(ClientMetrics::hide_names);
     }
 }
 
@@ -131,6 +135,9 @@ impl Collector for NodeMetrics {
         }
         if let Some(stats) = &self.gateway {
             gateway::encode(encoder, stats)?;
+        }
+        if let Some(clients) = &self.clients {
+            clients.encode(encoder)?;
         }
         if let Some(stats) = &self.registry {
             registry::encode(encoder, stats)?;

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod console;
+mod controller_gateway;
 mod events;
 mod http;
 mod mirrors;
@@ -17,7 +18,7 @@ use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::info;
 
-use ottla_admin::{Admin, Loggers};
+use ottla_admin::Loggers;
 use ottla_broker::{Broker, BrokerConfig, BrokerHandle};
 use ottla_client::ClientConfig;
 use ottla_config::{QuorumConfig, ServerConfig};
@@ -43,7 +44,7 @@ use crate::{
     quorum,
     remote::NodeBucket,
     routes::NodeStatus,
-    security::NodeSecurity,
+    security::{NodeSecurity, has_private_controller},
     wiring,
 };
 
@@ -173,7 +174,8 @@ impl Node {
             None
         };
         if !bound.controllers.is_empty() {
-            self.start_controller(bound.controllers, preflight).await?;
+            self.start_controller(bound.controllers, preflight, Arc::clone(&loggers))
+                .await?;
         }
         if let Some(broker_config) = &broker_config {
             tokio::select! {
@@ -209,16 +211,22 @@ impl Node {
         &mut self,
         bound: Vec<Bound>,
         preflight: &Preflight,
+        loggers: Arc<dyn Loggers>,
     ) -> Result<(), ExitReason> {
         for Bound { socket, name, .. } in &bound {
             let address = format_address(socket.local_addr());
             info!(listener = name, %address, "starting controller");
         }
-        let listeners = self
+        let mut listeners = self
             .peers
             .controller_listeners(&bound, Some(&self.peers.controller))
             .map_err(quorum::listener_error)?;
         (listeners.iter()).for_each(|listener| self.state.report(listener.gate.usage()));
+        let (kafka, accepted) = mpsc::channel(controller_gateway::QUEUED_MAX);
+        let is_public = !has_private_controller(&self.config);
+        if let Some(first) = listeners.first_mut().filter(|_| is_public) {
+            first.gate = first.gate.clone().share_with(kafka);
+        }
         let mut config = wiring::controller_config(&self.config);
         config.cluster_id.clone_from(&preflight.cluster_id);
         config.connector = self.peers.connectors.controller.clone();
@@ -235,6 +243,9 @@ impl Node {
         let label = preflight.clone().label_formed_store(controller.handle());
         let shutdown = self.shutdown.clone();
         self.tasks.spawn(shutdown.run_until_cancelled_owned(label));
+        if is_public {
+            self.serve_kafka_on_controller(controller.handle(), accepted, loggers);
+        }
         self.controller = Some(controller);
         Ok(())
     }
@@ -319,6 +330,7 @@ impl Node {
             .replace(transactions.handle());
         self.state.broker.lock().replace(broker.handle());
         self.state.gateway.lock().replace(gateway.metrics());
+        self.state.clients.lock().replace(gateway.clients());
         self.state.shares.lock().replace(gateway.shares());
         self.broker = Some(broker);
         self.groups = Some(groups);
@@ -460,15 +472,6 @@ fn start_gateway(
         });
     }
     let mut config = GatewayConfig::new(Arc::clone(config));
-    let mut admin = Admin::new(loggers);
-    admin.events = state.events.clone();
-    admin.remote = state.remote.lock().clone();
-    admin.mirrors = state.mirrors.lock().clone();
-    admin.initial_users = state.security.initial_users.clone();
-    admin.own_credentials = [&state.security.controller, &state.security.inter_broker]
-        .into_iter()
-        .filter_map(|client| client.scram_credential())
-        .collect();
     if let Some(registry) = state.registry.lock().clone() {
         config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
     }
@@ -476,7 +479,7 @@ fn start_gateway(
         broker,
         groups,
         transactions,
-        Box::new(admin),
+        Box::new(state.admin(loggers)),
         config,
         listeners,
         CancellationToken::new(),

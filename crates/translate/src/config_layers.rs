@@ -22,6 +22,22 @@ impl<'a> DynamicLayers<'a> {
     }
 }
 
+/// Returns `num.partitions` and `default.replication.factor`. As in Kafka, a broker that does not set
+/// one uses the active controller's.
+pub fn default_topic_size(image: &Image, server: &ServerConfig) -> (i32, Option<i16>) {
+    let inherited = |key: &str| {
+        let file = image.configs_of(&ConfigResource::ControllerFile)?;
+        let is_unset = server.statics().explicit(key).is_none();
+        Some(file.get(key).filter(|_| is_unset)?.trim())
+    };
+    let partitions = inherited("num.partitions").and_then(|it| it.parse().ok());
+    let factor = inherited("default.replication.factor").and_then(|it| it.parse().ok());
+    (
+        partitions.unwrap_or(server.topics.num_partitions),
+        factor.or(server.topics.default_replication_factor),
+    )
+}
+
 /// Returns the DescribeConfigs entries of a topic that has the given overrides.
 pub fn describe(
     image: &Image,

@@ -10,11 +10,12 @@ use ottla_broker::{
     ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
     ListOffsetsError, MoveError, NotServed, ProduceError, StrayError,
 };
-use ottla_config::AlterBrokerError;
+use ottla_config::{AlterBrokerError, SubscriptionError};
 use ottla_coordinator_runtime::{groups::GroupError, share::ShareError, transactions::TxnError};
 use ottla_fetch_session::SessionError;
 use ottla_metadata::{CommandError, Image};
 use ottla_records::InvalidBatch;
+use ottla_telemetry::TelemetryError;
 use ottla_types::PartitionId;
 use ottla_wire::{Api, ErrorCode};
 
@@ -36,7 +37,7 @@ pub fn for_api(api: Api, version: i16, code: ErrorCode) -> ErrorCode {
         (AddPartitionsToTxn | AddOffsetsToTxn | EndTxn, ..=1, ProducerFenced) => InvalidProducerEpoch,
         (Produce, ..=10, TransactionAbortable) => InvalidTxnState,
         (TxnOffsetCommit, ..=3, TransactionAbortable) => InvalidTxnState,
-        (TxnOffsetCommit, _, GroupIdNotFound) => IllegalGeneration,
+        (TxnOffsetCommit, ..=5, GroupIdNotFound | StaleMemberEpoch) => IllegalGeneration,
         (TxnOffsetCommit, ..=1, CoordinatorLoadInProgress) => CoordinatorNotAvailable,
         _ => code,
     }
@@ -179,7 +180,7 @@ pub fn move_replica(error: MoveError) -> ErrorCode {
 /// Returns the Kafka error code for a failed call to the controller.
 pub fn controller(error: &ControllerError) -> ErrorCode {
     match error {
-        // Clients never contact controllers directly, so report a retriable timeout.
+        // Every node forwards to the active controller, so NOT_CONTROLLER would not help.
         ControllerError::Unavailable(_) | ControllerError::TimedOut => ErrorCode::RequestTimedOut,
         ControllerError::TooLarge => ErrorCode::PolicyViolation,
     }
@@ -218,6 +219,7 @@ pub fn command(error: &CommandError) -> ErrorCode {
         CommandError::InconsistentClusterId { .. }
         | CommandError::ForgottenByControllers
         | CommandError::OtherRecovery => ErrorCode::InconsistentClusterId,
+        CommandError::ControllerNotRegistered(_) => ErrorCode::ControllerIdNotRegistered,
         CommandError::DuplicateVoter(_) => ErrorCode::DuplicateVoter,
         CommandError::VoterNotFound(_) => ErrorCode::VoterNotFound,
         CommandError::VoterUnreachable(_) => ErrorCode::RequestTimedOut,
@@ -249,6 +251,26 @@ pub fn alter_broker(error: &AlterBrokerError) -> ErrorCode {
     match error {
         AlterBrokerError::InvalidRequest(_) => ErrorCode::InvalidRequest,
         AlterBrokerError::InvalidConfig(_) => ErrorCode::InvalidConfig,
+    }
+}
+
+/// Returns the Kafka error code for a rejected config of a client metrics subscription.
+pub fn alter_subscription(error: &SubscriptionError) -> ErrorCode {
+    match error {
+        SubscriptionError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        SubscriptionError::InvalidConfig(_) => ErrorCode::InvalidConfig,
+    }
+}
+
+/// Returns the Kafka error code for a rejected telemetry request (KIP-714).
+pub fn telemetry(error: TelemetryError) -> ErrorCode {
+    match error {
+        TelemetryError::TooEarly => ErrorCode::ThrottlingQuotaExceeded,
+        TelemetryError::InvalidInstance => ErrorCode::InvalidRequest,
+        TelemetryError::UnknownSubscription => ErrorCode::UnknownSubscriptionId,
+        TelemetryError::UnsupportedCompression => ErrorCode::UnsupportedCompressionType,
+        TelemetryError::TooLarge => ErrorCode::TelemetryTooLarge,
+        TelemetryError::Malformed => ErrorCode::InvalidRecord,
     }
 }
 
@@ -288,6 +310,7 @@ pub fn group(error: &GroupError) -> ErrorCode {
         GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
         GroupError::StalePattern(_) => ErrorCode::CoordinatorLoadInProgress,
         GroupError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        GroupError::DescriptionTooLarge => ErrorCode::StreamsTopologyDescriptionUpdateFailed,
         GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
         GroupError::GroupSubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
         GroupError::OffsetMetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,

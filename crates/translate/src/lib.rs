@@ -5,6 +5,7 @@
 //! * Only [`error_code`] maps domain errors to Kafka error codes.
 
 pub mod config_layers;
+pub mod dead_letters;
 pub mod endpoints;
 pub mod error_code;
 pub mod leader_hint;
@@ -15,4 +16,4 @@ pub mod share_config;
 pub mod testing;
 pub mod topic_names;
 
-pub use rejection::{DENIED, Rejection, denial, find_duplicates, reject};
+pub use rejection::{DENIED, Rejection, denial, find_duplicates, first_by, reject};

@@ -123,3 +123,28 @@ pub fn group_protocol(
         format!("{name} groups are disabled by {disabled_by}"),
     )
 }
+
+/// Returns a random topic id that is neither zero nor Kafka's reserved metadata topic id.
+pub fn fresh_topic_id() -> TopicId {
+    loop {
+        let uuid = Uuid::new_v4();
+        // Skip ids whose base64 form starts with a dash, which Kafka's tools parse as an option.
+        if uuid.as_u128() >> 122 != 62
+            && let Some(id) = TopicId::new(uuid)
+        {
+            return id;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fresh_ids_do_not_look_like_options() {
+        for _ in 0..1000 {
+            assert!(!fresh_topic_id().to_string().starts_with('-'));
+        }
+    }
+}

@@ -22,3 +22,9 @@ pub fn find_duplicates<K: Ord + Clone>(keys: impl Iterator<Item = K>) -> BTreeSe
     let mut seen = BTreeSet::new();
     keys.filter(|key| !seen.insert(key.clone())).collect()
 }
+
+/// Returns a filter that passes only the first item with each key.
+pub fn first_by<T, K: Ord>(key: impl Fn(&T) -> K) -> impl FnMut(&T) -> bool {
+    let mut seen = BTreeSet::new();
+    move |item| seen.insert(key(item))
+}

@@ -184,6 +184,9 @@ error_codes! {
     131 StreamsInvalidTopologyEpoch "STREAMS_INVALID_TOPOLOGY_EPOCH" false;
     132 StreamsTopologyFenced "STREAMS_TOPOLOGY_FENCED" false;
     133 ShareSessionLimitReached "SHARE_SESSION_LIMIT_REACHED" true;
+    134 GroupDeletionFailed "GROUP_DELETION_FAILED" false;
+    135 StreamsTopologyDescriptionUpdateFailed "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED" false;
+    136 ControllerIdNotRegistered "CONTROLLER_ID_NOT_REGISTERED" false;
 }
 
 impl std::fmt::Display for ErrorCode {
@@ -199,11 +202,11 @@ mod tests {
     #[test]
     fn numbers_are_dense_and_round_trip() {
         let codes: Vec<i16> = ErrorCode::ALL.iter().map(|error| error.code()).collect();
-        assert_eq!(codes, (-1..=133).collect::<Vec<i16>>());
+        assert_eq!(codes, (-1..=136).collect::<Vec<i16>>());
         for error in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_code(error.code()), Some(*error));
         }
-        assert_eq!(ErrorCode::from_code(134), None);
+        assert_eq!(ErrorCode::from_code(137), None);
         assert!(ErrorCode::NotLeaderOrFollower.is_retriable());
         assert_eq!(ErrorCode::UnknownTopicId.to_string(), "UNKNOWN_TOPIC_ID");
     }

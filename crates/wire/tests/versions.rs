@@ -172,7 +172,7 @@ fn first_version_in_kafka(api: Api) -> i16 {
 }
 
 #[test]
-#[ignore = "needs Java and KAFKA_HOME; the full tier runs it"]
+#[ignore = "needs Java and KAFKA44_HOME; the full tier runs it"]
 fn apache_kafka_encodes_every_message_to_the_same_bytes() {
     let shared = cases()
         .filter(|case| !case.api.is_private() && case.version >= first_version_in_kafka(case.api));
@@ -180,7 +180,7 @@ fn apache_kafka_encodes_every_message_to_the_same_bytes() {
     let (inputs, ours): (Vec<_>, Vec<_>) = samples
         .map(|(case, body)| case.api.visit(OracleLines(case, body)))
         .unzip();
-    let jars = format!("{}/libs/*", std::env::var("KAFKA_HOME").unwrap());
+    let jars = format!("{}/libs/*", std::env::var("KAFKA44_HOME").unwrap());
     let mut java = Command::new("java")
         .args(["-XX:TieredStopAtLevel=1", "-cp", &jars, "tests/Oracle.java"])
         .stdin(Stdio::piped())

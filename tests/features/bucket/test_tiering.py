@@ -17,7 +17,7 @@ from features.bucket.topic import (
     Topic,
     await_retention,
 )
-from features.share.queues import ACCEPT, DEAD_LETTERS, REJECT, Member, Queue
+from features.share.queues import ACCEPT, CONSENT, COPY_RECORD, DEAD_LETTERS, REJECT, Member, Queue
 from features.transactions.partition import EARLIEST, batches
 from features.transactions.producer import Producer
 from features.transactions.protocol import V2
@@ -97,9 +97,10 @@ def test_a_share_group_reads_across_the_seam(topic: Topic) -> None:
 
 
 def test_a_dead_letter_is_copied_from_the_bucket(site: Site, topic: Topic) -> None:
-    written, dead = topic.fill(2500), Topic(site, PLAIN)
+    written, dead = topic.fill(2500), Topic(site, PLAIN | CONSENT)
     topic.settle()
-    member = Member(Queue(topic, configs={DEAD_LETTERS: f"{topic.topic}:{dead.topic}"}))
+    site.operator.run("config set brokers errors.deadletterqueue.topic.name.prefix=")
+    member = Member(Queue(topic, configs={DEAD_LETTERS: dead.topic, COPY_RECORD: "true"}))
     member.take()
     assert not member.acknowledge((0, 0, REJECT))
     assert until("the dead letter", dead.keys) == written[:1]

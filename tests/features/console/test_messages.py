@@ -170,6 +170,9 @@ def test_dead_letters_return_to_their_partitions(shared_cluster: OttlaProcesses,
     found = [(line["partition"], line["value"], [header["name"] for header in line["headers"]]) for line in lines]
     assert sorted(found) == [(1, None, []), (2, "ff0d", ["trace"])]
 
+    fill(shared_cluster, "dlq.bare", [dict(headers={"__dlq.errors.topic": "work", "__dlq.errors.offset": "0"})])
+    assert "only the position of its record" in site.get("topics/dlq.bare/resend").text
+
 
 def test_a_large_resend_continues_where_it_stopped(shared_cluster: OttlaProcesses, site: Site) -> None:
     fill(shared_cluster, "loop", (dict(value=str(n), partition=n % 2) for n in range(10_003)), 2)

@@ -141,9 +141,9 @@ def test_a_share_group_is_rewound(site: Site, shared_cluster: OttlaProcesses) ->
 
 
 def test_a_share_group_shows_its_traffic_and_dead_letter_topic(site: Site, shared_cluster: OttlaProcesses) -> None:
-    for topic in ("tasks", "failed-tasks"):
+    for topic in ("tasks", "dlq.failed"):
         topics.create(shared_cluster.bootstrap, topic, partitions=1)
-    configs = {queues.DEAD_LETTERS: "tasks:failed-tasks"}
+    configs = {queues.DEAD_LETTERS: "dlq.failed"}
     group = queues.create_group(Brokers(shared_cluster), configs)
     with closing(ShareConsumer({"bootstrap.servers": shared_cluster.bootstrap, "group.id": group})) as consumer:
         consumer.subscribe(["tasks"])
@@ -154,7 +154,9 @@ def test_a_share_group_shows_its_traffic_and_dead_letter_topic(site: Site, share
             return site.get("topics", q="tasks").column("Consumed/s")[-1] not in ("0 B", "–")
 
         until("consumed bytes", 60, shows_traffic)
-    assert site.get("groups/view", id=group).texts("#dead-letters a") == ["tasks", "failed-tasks"]
+    page = site.get("groups/view", id=group)
+    assert page.texts("#dead-letters a") == ["dlq.failed"]
+    assert page.texts("#dead-letters code") == ["errors.deadletterqueue.group.enable=true"]
 
 
 def test_long_lists_are_filtered_and_paged_by_the_server(site: Site, shared_cluster: OttlaProcesses) -> None:

@@ -8,11 +8,11 @@ import pytest
 from features.security.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from features.security.listeners import MECHANISMS, PASSWORD, Listeners, SecuredNode, upsertion
 from harness.kafka import kafka_home
+from harness.one_kafka import OneKafka
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.security import Pki, for_listener, jaas
 from harness.waiting import until
-from protocol.compat.by_hand.one_kafka import OneKafka
 
 _VALIDATOR = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler"
 

@@ -9,6 +9,7 @@ from typing import Any
 from features.transactions import brokers
 from features.transactions.brokers import GROUP, LIMIT_S, unique
 from features.transactions.partition import Partition
+from harness import topics
 from harness.codec import Client, Message, errors
 from harness.waiting import until
 from protocol.contract.members import indexes
@@ -20,7 +21,9 @@ SETTINGS = brokers.SETTINGS | {
     "share.coordinator.state.topic.num.partitions": "3",
 }
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
-DEAD_LETTERS = "ottla.share.dead.letter.topics"
+DEAD_LETTERS, COPY_RECORD = "errors.deadletterqueue.topic.name", "errors.deadletterqueue.copy.record.enable"
+#: The config of a dead-letter topic.
+CONSENT = {"errors.deadletterqueue.group.enable": "true"}
 _GROUP_RESOURCE = 32
 _COORDINATOR_ERRORS = {14, 15, 16}
 #: First offset, last offset, and the delivery count or the acknowledgement types.
@@ -64,6 +67,13 @@ def create_group(cluster: brokers.Brokers, configs: Mapping[str, object] | None 
 
     until("the group configs", LIMIT_S, lambda: all(map(is_known, clients)))
     return group
+
+
+def dead_letter_topic(cluster: brokers.Brokers, config: Mapping[str, str] = CONSENT, name: str = "") -> Partition:
+    """Creates a topic whose name has the prefix of dead-letter topics."""
+    name = name or unique("dlq.jobs")
+    topics.create(cluster.cluster.bootstrap, name, partitions=1, config=config)
+    return Partition(cluster, topic=name)
 
 
 class Queue:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from features.share import queues
-from features.share.queues import ACCEPT, DEAD_LETTERS, REJECT, RELEASE, Error, Member, Queue, alter_configs
+from features.share.queues import ACCEPT, CONSENT, COPY_RECORD, DEAD_LETTERS, REJECT, RELEASE, Error, Member, Queue
 from features.transactions.brokers import GROUP, LIMIT_S, Brokers
 from features.transactions.partition import COMPACT, Partition
 from harness import http, topics
@@ -36,30 +36,49 @@ def test_a_waiting_fetch_wakes_for_new_and_released_records(partition: Partition
             assert waiting.result(5) == [span]
 
 
-def test_dead_letters_are_copied_with_their_origin(brokers: Brokers, partition: Partition) -> None:
-    dead = Partition(brokers, replicas=(2, 3, 1))
-    configs = {DEAD_LETTERS: f"{partition.topic}:{dead.topic}", "share.delivery.count.limit": 2}
+@pytest.mark.parametrize("copies_record", [True, False])
+def test_dead_letters_name_their_origin(brokers: Brokers, partition: Partition, copies_record: bool) -> None:
+    dead = queues.dead_letter_topic(brokers)
+    configs = {DEAD_LETTERS: dead.topic, COPY_RECORD: str(copies_record).lower(), "share.delivery.count.limit": 2}
     member = Member(queue := Queue(partition, 3, configs=configs))
     member.take()
     assert member.poll((0, 2, REJECT, ACCEPT, RELEASE)) == [(2, 2, 2)]
     assert member.poll((2, 2, RELEASE)) == []
     until("archived records", LIMIT_S, lambda: queue.progress() == (3, 0))
-    copies = [
-        (record.key, record.value, *(value.decode() for _, value in record.headers))
-        for found in dead.stored_batches() for record in found
+    letters = [record for found in dead.stored_batches() for record in found]
+    assert [[value.decode() for _, value in record.headers] for record in letters] == [
+        [partition.topic, "0", "0", queue.group, "1", "Offset rejected by client."],
+        [partition.topic, "0", "2", queue.group, "2", "Offset delivery count exceeded the threshold."],
     ]
-    assert copies == [
-        (b"k0", b"k0=v", partition.topic, "0", "0", queue.group, "1", "rejected by the consumer"),
-        (b"k2", b"k2=v", partition.topic, "0", "2", queue.group, "2", "delivery count limit reached"),
-    ]
+    copied = [(b"k0", b"k0=v"), (b"k2", b"k2=v")]
+    assert [(record.key, record.value) for record in letters] == (copied if copies_record else [(None, None)] * 2)
 
 
-def test_dead_letter_pairs_need_suitable_topics(brokers: Brokers, partition: Partition) -> None:
-    queue, source, compacted = Queue(partition), partition.topic, Partition(brokers, COMPACT).topic
-    targets = ("", source, "__consumer_offsets", f"{compacted}:c", "missing", compacted)
-    for invalid in (source, f"missing:{source}", *(f"{source}:{target}" for target in targets)):
-        assert alter_configs(queue.connect(), queue.group, {DEAD_LETTERS: invalid}) == {Error.INVALID_CONFIG}, invalid
-    assert not alter_configs(queue.connect(), queue.group, {DEAD_LETTERS: f"{compacted}:{source}"})
+@pytest.mark.parametrize(("config", "name", "reason"), [
+    ({}, "dlq.closed", "lacks errors.deadletterqueue.group.enable=true"),
+    (CONSENT | COMPACT, "dlq.compacted", "is compacted"),
+])
+def test_a_dead_letter_waits_for_a_suitable_topic(
+    brokers: Brokers, partition: Partition, config: dict[str, str], name: str, reason: str
+) -> None:
+    """Kafka 4.4.0 drops the record."""
+    unsuitable = queues.dead_letter_topic(brokers, config, name)
+    member = Member(queue := Queue(partition, 1, configs={DEAD_LETTERS: name, COPY_RECORD: "true"}))
+    member.take()
+    assert not member.acknowledge((0, 0, REJECT))
+    log = brokers.cluster.log_path(partition.leader())
+    until("the reason", LIMIT_S, lambda: f"topic {name} {reason}" in log.read_text())
+    assert (queue.progress()[0], unsuitable.read()) == (0, [])
+    dead = queues.dead_letter_topic(brokers)
+    assert not queues.alter_configs(queue.connect(), queue.group, {DEAD_LETTERS: dead.topic})
+    assert until("the dead letter", LIMIT_S, dead.read) == ["k0=v"]
+
+
+def test_invalid_dead_letter_settings_are_rejected(partition: Partition) -> None:
+    queue = Queue(partition)
+    names = "__consumer_offsets", "dlq.a:b", "unprefixed"
+    for invalid in *({DEAD_LETTERS: name} for name in names), {"ottla.share.dead.letter.topics": "a:b"}:
+        assert queues.alter_configs(queue.connect(), queue.group, invalid) == {Error.INVALID_CONFIG}, invalid
 
 
 def test_a_session_without_a_member_cannot_undo_a_reset_or_a_deletion(partition: Partition) -> None:
@@ -110,19 +129,18 @@ def test_group_commands(binary: Path, brokers: Brokers, partition: Partition) ->
     member.leave()
     run("reset-offsets", "--all-topics", "--shift-by=-1", "--execute")
     assert queue.progress() == (2, 8)
-    run("delete-offsets", partition.topic)
+    run("delete-offsets", partition.topic, "--yes")
     assert queue.progress() == (-1, -1)
 
 
 @pytest.mark.parametrize("victims", [(1,), (1, 2, 3)], ids=["leader", "all"])
 def test_state_survives_a_kill(start_cluster: Callable[..., OttlaProcesses], victims: tuple[int, ...]) -> None:
     brokers = Brokers(cluster := start_cluster(SETTINGS))
-    partition, dead = Partition(brokers), Partition(brokers).topic
+    partition, dead = Partition(brokers), "dlq.jobs"
     latest = Member(Queue(partition, configs={"share.auto.offset.reset": "latest"}, group=brokers.key_on(1, GROUP)))
     assert latest.poll() == []
-    configs = {DEAD_LETTERS: f"{partition.topic}:{dead}"}
+    configs = {DEAD_LETTERS: dead, COPY_RECORD: "true"}
     member = Member(queue := Queue(partition, 5, configs=configs, group=brokers.key_on(2, GROUP)))
-    brokers.admin.delete_topics([dead])[dead].result(LIMIT_S)
     assert latest.take() == member.take() == [(0, 4, 1)]
     assert member.poll((0, 2, REJECT, ACCEPT, RELEASE)) == [(2, 2, 2)]
     assert (_metric(brokers, 1, "dead_letters_pending"), _metric(brokers, 1, "locked_records")) == (1, 8)
@@ -134,7 +152,7 @@ def test_state_survives_a_kill(start_cluster: Callable[..., OttlaProcesses], vic
     assert Member(latest.queue).take() == [(0, 4, 1)], "Kafka 4.3 skips these records"
     assert Member(queue).take() == [(2, 2, 2), (3, 4, 1)]
     assert queue.progress() == (0, 4), "the rejected record waits for its dead-letter topic"
-    topics.create(cluster.bootstrap, dead, partitions=1)
+    queues.dead_letter_topic(brokers, name=dead)
     until("the dead letter", LIMIT_S, lambda: queue.progress() == (2, 3))
     assert Partition(brokers, topic=dead).read() == ["k0=v"]
 
@@ -160,8 +178,5 @@ def test_commands_explain_a_wrong_group_type_or_config(binary: Path, brokers: Br
     assert run(*reset, "--execute") == (0, f"{group} is a new group for consumers; share consumers need --share\n")
     code, error = run(*reset, "--share")
     assert code == 1 and "is a classic group, not a share group" in error
-    for key, meant in (
-        ("session.timeout.ms", "consumer.session.timeout.ms"),
-        ("errors.deadletterqueue.topic.name", "ottla.share.dead.letter.topics"),
-    ):
-        assert f"did you mean {meant}?" in run("config", "set", f"group/{group}", f"{key}=50000")[1]
+    error = run("config", "set", f"group/{group}", "session.timeout.ms=50000")[1]
+    assert "did you mean consumer.session.timeout.ms?" in error

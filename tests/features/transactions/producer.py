@@ -110,7 +110,7 @@ class Producer:
 
     def txn_offset_commit(self, target: GroupOffset, offset: int, metadata: str = "", **membership: Any) -> int:
         entry = target.partition.entry(CommittedOffset=offset, CommittedLeaderEpoch=-1, CommittedMetadata=metadata)
-        values = dict(GenerationId=-1, GroupInstanceId=None, Topics=entry) | self.identity | membership
+        values = dict(GenerationIdOrMemberEpoch=-1, GroupInstanceId=None, Topics=entry) | self.identity | membership
         return only_partition(target.call("TxnOffsetCommit", self.versions.offset_commit, **values))["ErrorCode"]
 
     def end_txn(self, commit: bool) -> int:

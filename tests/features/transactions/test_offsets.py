@@ -52,14 +52,16 @@ def test_the_later_write_wins_between_two_transactions(producer: Producer, offse
 
 def test_a_stale_group_member_is_fenced(producer: Producer, offset: GroupOffset) -> None:
     producer.add_offsets(offset)
-    assert producer.txn_offset_commit(offset, 1, MemberId="m", GenerationId=1) == Code.ILLEGAL_GENERATION
+    assert producer.txn_offset_commit(offset, 1, MemberId="m", GenerationIdOrMemberEpoch=1) == Code.ILLEGAL_GENERATION
     offset.commit(0)
     group = Group(producer.brokers.cluster.bootstrap, offset.group, offset.partition.topic)
     joined = group.join(instance="static", SessionTimeoutMs=60_000)
-    current = {"MemberId": joined["MemberId"], "GenerationId": joined["GenerationId"], "GroupInstanceId": "static"}
+    current = dict(
+        MemberId=joined["MemberId"], GenerationIdOrMemberEpoch=joined["GenerationId"], GroupInstanceId="static"
+    )
     assert group.sync(joined["MemberId"], joined["GenerationId"], instance="static")["ErrorCode"] == Code.NONE
     for change, error in (
-        ({"GenerationId": joined["GenerationId"] - 1}, Code.ILLEGAL_GENERATION),
+        ({"GenerationIdOrMemberEpoch": joined["GenerationId"] - 1}, Code.ILLEGAL_GENERATION),
         ({"MemberId": "other", "GroupInstanceId": None}, Code.UNKNOWN_MEMBER_ID),
         ({"MemberId": "other"}, Code.FENCED_INSTANCE_ID),
     ):

@@ -168,3 +168,21 @@ def test_a_replica_built_from_a_compacted_log_hides_aborted_records(producer: Pr
     moves.start({0: (2,)})
     until("the new leader", LIMIT_S, lambda: partition.leader() == 2)
     assert is_clean()
+
+
+def test_a_new_process_commits_with_a_stored_id_and_epoch(brokers: Brokers, offset: GroupOffset) -> None:
+    """After a restart, Flink's sink commits the transactions of its checkpoint like this, in the older protocol."""
+    partition, producer = offset.partition, Producer(brokers, V2).start()
+    producer.send(partition, "checkpointed")
+    assert producer.copy(versions=V1).end_txn(True) == Code.NONE
+    producer.wait_for("CompleteCommit")
+    assert producer.copy(versions=V1).end_txn(True) == Code.NONE, "a second restore from the same checkpoint"
+    committed, expired = Producer(brokers, V2).start(), Producer(brokers, V2, timeout_ms=1000).start()
+    committed.send(partition, "committed")
+    restored = committed.copy(versions=V1)
+    committed.commit()
+    expired.send(partition, "lost")
+    expired.wait_for("CompleteAbort")
+    # Flink cannot tell these two apart.
+    assert [restored.end_txn(True), expired.copy(versions=V1).end_txn(True)] == [Code.PRODUCER_FENCED] * 2
+    until("the committed records", LIMIT_S, lambda: partition.read() == ["checkpointed", "committed"])

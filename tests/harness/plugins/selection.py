@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness import containers
-from harness.kafka import kafka_home
+from harness.kafka import kafka_4_4_home, kafka_home
 from harness.scenario import Skipped
 from harness.target import default_binary
 
@@ -17,6 +17,7 @@ _TARGET_MARKS = {"processes": [], "kafka": [pytest.mark.kafka_home], "compose": 
 _REQUIREMENTS = {
     "root": lambda: None if os.geteuid() == 0 else "needs root",
     "kafka_home": lambda: None if kafka_home() else "KAFKA_HOME is not set",
+    "kafka_4_4_home": lambda: None if kafka_4_4_home() else "KAFKA44_HOME is not set",
     "docker": functools.cache(lambda: containers.engine_missing() or containers.base_image_missing()),
 }
 

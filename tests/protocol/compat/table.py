@@ -20,6 +20,8 @@ bootstrap address differs.
 - *not yet*: the test needs an API that Ottla does not serve. The [last table](#apis) lists the served APIs.
 - *not tried*: the test is specific to Ottla and is skipped on Kafka.
 
+The page ends with the [differences from Kafka](#differences-from-kafka).
+
 `bash tests/python.sh -m protocol.compat.page` runs the tests and generates this page. The full test tier also runs
 them on both systems, and every tier checks that each test has a row.
 
@@ -28,38 +30,8 @@ Stateful Kafka Streams, Connect, MirrorMaker 2, quixstreams and Faust are tested
 [their own suites](../../tests/README.md).
 """
 
-_OLD_VERSIONS = """\
-### Old versions
-
-Ottla serves these versions, which Kafka 4 dropped (KIP-896), so that clients such as Faust start unchanged.
-[Each is tested](../../tests/protocol/contract/test_old_versions.py) with kafka-python. The old message formats
-(Produce 0-2, Fetch 0-3) are not served.
-
-| API | versions | notes |
-|---|---|---|
-| ListOffsets | 0 | returns one offset, the earliest or the latest; a timestamp gets UNSUPPORTED_VERSION |
-| OffsetCommit | 0-1 | version 0 goes to the coordinator, not to ZooKeeper; version 1's timestamp is ignored |
-| OffsetFetch | 0 | the same as version 1 |
-| CreateTopics | 0-1 | |
-| DeleteTopics | 0 | |
-| OffsetForLeaderEpoch | 0-1 | |
-| DescribeAcls, CreateAcls, DeleteAcls | 0 | literal resource patterns only |
-| DescribeConfigs | 0 | |
-| DescribeLogDirs | 0 | |
-"""
-
-_MISSING_APIS = """\
-### Missing APIs
-
-| API | what it is for | in Ottla |
-|---|---|---|
-| CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken \
-| short-lived credentials | use SCRAM or OAUTHBEARER |
-| GetTelemetrySubscriptions, PushTelemetry | client metrics (KIP-714); Kafka advertises them only with a plugin \
-| not implemented |
-
-Only Kafka's brokers send the five ShareGroupState APIs and AddPartitionsToTxn 4-5, so no client needs them.
-"""
+#: The page is written by hand from this heading on.
+_BY_HAND = "### Old versions"
 
 
 @dataclass(frozen=True)
@@ -105,7 +77,7 @@ def render(
     keys = sorted({key for column in columns for key in column})
     apis = [(key, NAMES.get(key, "?"), *(column.get(key, "–") for column in columns)) for key in keys]
     parts.append(_table(("key", "API", "Ottla", "Apache Kafka"), apis))
-    return "\n".join([*parts, _OLD_VERSIONS, _MISSING_APIS])
+    return "\n".join([*parts, _BY_HAND + before.partition(_BY_HAND)[2]])
 
 
 def listed(page: str) -> list[tuple[str, str, str]]:
@@ -116,7 +88,7 @@ def listed(page: str) -> list[tuple[str, str, str]]:
 def _lines(page: str) -> Iterator[tuple[tuple[str, str, str], list[str]]]:
     """Yields each test row's (client, part, claim) and its remaining cells."""
     client = ""
-    for line in page.splitlines():
+    for line in page.partition(_BY_HAND)[0].splitlines():
         if line.startswith("## "):
             client = line[3:]
         cells = re.findall(r"(?<=\| )[^|]+(?= \|)", line)

@@ -32,13 +32,9 @@ class NotYet:
 
 
 _TOKENS = "delegation tokens are not supported"
-_METRICS = "there is no client telemetry yet"
 
 NOT_YET = (
     NotYet("delegation-tokens", "describe", _TOKENS, ("--describe", "--command-config", "/dev/null")),
-    NotYet("client-metrics", "alter", _METRICS, (
-        "--alter", "--name", "m", "--metrics", "org.apache.kafka", "--interval", "1000",
-    )),
 )
 
 

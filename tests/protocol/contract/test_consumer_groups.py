@@ -71,11 +71,11 @@ class Group:
         group = dict(GroupId=self.name, MemberId=member, MemberEpoch=epoch, Topics=topics)
         return self.call("OffsetFetch", 9, Groups=[group], RequireStable=True)["Groups"][0]
 
-    def classic_join(self, member: str = "", instance: str | None = None) -> Message:
+    def classic_join(self, member: str = "", instance: str | None = None, metadata: bytes = b"") -> Message:
         return self.call(
             "JoinGroup", 5 if instance else 3, GroupId=self.name, MemberId=member, GroupInstanceId=instance,
             SessionTimeoutMs=30_000, RebalanceTimeoutMs=1_000, ProtocolType="consumer",
-            Protocols=[dict(Name="range", Metadata=subscription(TOPIC))],
+            Protocols=[dict(Name="range", Metadata=metadata or subscription(TOPIC))],
         )
 
     def classic(self, api: str, joined: Message, **fields: Any) -> Message:
@@ -179,7 +179,7 @@ def test_transactional_offsets(group: Group) -> None:
     producer = dict(TransactionalId="txn", ProducerId=found["ProducerId"], ProducerEpoch=found["ProducerEpoch"])
     for owner, expected in ((second, {ILLEGAL_GENERATION}), (first, set())):
         topics = [dict(Name=TOPIC, Partitions=[dict(PartitionIndex=owner.partitions[0], CommittedOffset=9)])]
-        member = dict(GroupId=group.name, MemberId=first.id, GenerationId=2, GroupInstanceId=None)
+        member = dict(GroupId=group.name, MemberId=first.id, GenerationIdOrMemberEpoch=2, GroupInstanceId=None)
         assert errors(group.call("TxnOffsetCommit", 5, Topics=topics, **member, **producer)) == expected
     assert errors(group.fetch()) == {UNSTABLE}
     group.node.retry("EndTxn", 5, producer | dict(Committed=True))
@@ -321,9 +321,9 @@ def test_share_members_read_the_same_partition(group: Group) -> None:
     assert errors(group.call("OffsetCommit", 9, **requests.commit(group.name, TOPIC))) == {NOT_FOUND}
 
 
-def test_group_configs(group: Group) -> None:
+def test_group_configs(node: AuthorizedNode, group: Group) -> None:
     configs = {name: found for name, found in group.configs().items() if not name.startswith("ottla.")}
-    assert (len(configs), configs["share.auto.offset.reset"]) == (17, ("latest", 5))
+    assert (len(configs), configs["share.auto.offset.reset"]) == (17 if node.is_kafka else 21, ("latest", 5))
     for invalid in (
         "unknown=1", "share.delivery.count.limit=11", "share.partition.max.record.locks=4001",
         "share.record.lock.duration.ms=14999", "consumer.session.timeout.ms=10000", "streams.num.standby.replicas=3",
@@ -424,3 +424,13 @@ def test_a_static_classic_member_is_replaced_without_a_rebalance(group: Group) -
     joined, member = group.classic_stable(instance="one"), group.member(InstanceId="one")
     assert (member.acknowledge(), member.epoch) == (ALL, joined["GenerationId"])
     assert [row["MemberId"] for row in group.describe()["Members"]] == [member.id]
+
+
+def test_a_classic_member_syncs_with_its_own_assignor_and_version(group: Group) -> None:
+    group.member().join()
+    version_1 = b"\0\1" + subscription(TOPIC)[2:] + bytes(4)
+    joined = group.classic_join(metadata=version_1)
+    identity = dict(GroupId=group.name, GroupInstanceId=None, ProtocolType="consumer")
+    identity |= {key: joined[key] for key in ("MemberId", "GenerationId")}
+    assert errors(group.call("SyncGroup", 5, **identity, ProtocolName="roundrobin")) == {INCONSISTENT}
+    assert group.call("SyncGroup", 5, **identity, ProtocolName="range")["Assignment"][:2] == version_1[:2]

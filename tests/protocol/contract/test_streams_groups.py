@@ -78,7 +78,7 @@ def test_a_lost_assignment_is_sent_again(node: AuthorizedNode, app: Application)
 def test_invalid_joins_create_no_group(app: Application) -> None:
     for fields in (
         dict(MemberId=""), dict(GroupId=""), dict(RackId=""), dict(Topology=None), dict(RebalanceTimeoutMs=-1),
-        dict(ActiveTasks=None), dict(StandbyTasks=[dict(SubtopologyId="0", Partitions=[0])]), dict(TaskOffsets=[]),
+        dict(ActiveTasks=None), dict(StandbyTasks=[dict(SubtopologyId="0", Partitions=[0])]),
     ):
         assert app.join("a", **fields).last["ErrorCode"] == INVALID_REQUEST, fields
     for fields, code in (
@@ -256,7 +256,7 @@ def test_an_older_epoch_commits_only_the_tasks_kept_since(node: AuthorizedNode, 
         rows = [dict(Name=app.source, Partitions=[dict(PartitionIndex=min(owner.active)[1])])]
         commit = dict(GroupId=app.group, MemberId="a", GroupInstanceId=None, Topics=rows)
         plain = errors(call("OffsetCommit", 9, GenerationIdOrMemberEpoch=epoch, **commit))
-        transactional = errors(call("TxnOffsetCommit", 5, GenerationId=epoch, **txn, **commit))
+        transactional = errors(call("TxnOffsetCommit", 5, GenerationIdOrMemberEpoch=epoch, **txn, **commit))
         assert [*plain, *transactional] == ([] if is_valid else [STALE_EPOCH, ILLEGAL_GENERATION])
     app.client.succeed("EndTxn", 5, Committed=True, **txn)
     assert errors(call("OffsetDelete", 0, GroupId=app.group, Topics=rows)) == {SUBSCRIBED}

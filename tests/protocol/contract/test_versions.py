@@ -1,4 +1,4 @@
-"""Checks the feature levels and the newest API versions of Kafka 4.3."""
+"""Checks the newest API versions of Kafka 4.3, and the feature levels of 4.4."""
 
 from pathlib import Path
 
@@ -12,11 +12,12 @@ pytestmark = [pytest.mark.targets("kafka"), pytest.mark.full]
 UNSUPPORTED_VERSION, EARLIEST_PENDING_UPLOAD = 35, -6
 
 
-def test_a_new_cluster_is_at_kafka_4_3(request: pytest.FixtureRequest, target: str, binary: Path) -> None:
+def test_a_new_cluster_has_the_newest_levels(request: pytest.FixtureRequest, target: str, binary: Path) -> None:
     with running(AuthorizedNode(target, binary), request.session) as node:
         node.ensure_topic("t")
         response = node.admin.succeed("ApiVersions", 4, ClientSoftwareName="a", ClientSoftwareVersion="1")
-        for name, level in dict(metadata=30, transaction=2, group=1, share=1, streams=1).items():
+        newest = dict(metadata=30, share=1) if node.is_kafka else dict(metadata=33, share=2)
+        for name, level in dict(transaction=2, group=1, streams=1, **newest).items():
             feature = dict(Name=f"{name}.version", MaxVersionLevel=level, MinVersionLevel=level)
             assert feature in response["FinalizedFeatures"]
 

@@ -4,6 +4,7 @@ use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, Outcome};
 use ottla_translate::{Rejection, denial};
+use ottla_types::Level;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -14,7 +15,7 @@ use ottla_wire::{
 
 use super::{concrete, require_authorizer};
 use crate::{
-    controller_call::{Call, execute, merge_results},
+    controller_call::{Call, execute, item_result, merge_results},
     denied::Deny,
 };
 
@@ -42,7 +43,7 @@ fn parse(cx: &RequestContext, creation: &AclCreation) -> Result<Acl, Rejection> 
     if ResourceType::from_code(creation.resource_type) == Some(ResourceType::Cluster) {
         cx.authorize_delegation().map_err(denial)?;
     }
-    Ok(Acl {
+    let acl = Acl {
         resource_type: concrete(
             "resource type",
             creation.resource_type,
@@ -62,7 +63,12 @@ fn parse(cx: &RequestContext, creation: &AclCreation) -> Result<Acl, Rejection> 
             creation.permission_type,
             Permission::from_code,
         )?,
-    })
+    };
+    let invalid = |reason: &str| (ErrorCode::InvalidRequest, reason.to_owned());
+    if acl.check_host().map_err(invalid)? {
+        item_result(cx.image().require_level(Level::V2))?;
+    }
+    Ok(acl)
 }
 
 fn failed((code, message): Rejection) -> AclCreationResult {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_broker::{QuorumDescription, QuorumReplica};
 use ottla_gateway::RequestContext;
+use ottla_metadata::ControllerAddress;
 use ottla_translate::{error_code, topic_names::METADATA_TOPIC};
 use ottla_types::WallClockMs;
 use ottla_wire::{
@@ -15,51 +16,82 @@ use ottla_wire::{
     },
 };
 
+/// Shorter than the request timeout of Kafka's tools, so that they show why there is no description.
+const TIMEOUT_MS: i32 = 10_000;
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    let quorum = match cx.broker().describe_quorum(cx.default_deadline()).await {
+    let quorum = match cx.describe_quorum(cx.deadline(TIMEOUT_MS)).await {
         Ok(quorum) => quorum,
         Err(error) => {
             let code = error_code::controller(&error);
-            return DescribeQuorumResponse::default().with_error_code(code.code());
+            let response = DescribeQuorumResponse::default().with_error_code(code.code());
+            return response.with_error_message(Some(error.to_string().into()));
         }
     };
-    let (version, now) = (cx.version(), cx.broker().time().timestamp);
+    let (version, now) = (cx.version(), cx.clock().wall());
     let topics = request
         .topics
         .iter()
         .map(|topic| describe(topic, &quorum, version, now));
     let response = DescribeQuorumResponse::default().with_topics(topics.collect());
-    if version < 2 {
+    let mut rows = response.topics.iter().flat_map(|topic| &topic.partitions);
+    if version < 2 || rows.all(|row| row.error_code != 0) {
         return response;
     }
-    let members = quorum.voters.iter().chain(&quorum.observers);
     let (name, _) = &cx.config().server.listeners.controller;
-    // A controller that should vote is listed even if it is no member, as after it has lost its disk.
+    let nodes =
+        controllers(cx, Some(&quorum))
+            .into_iter()
+            .map(|(id, ControllerAddress { host, port })| {
+                let listener = Listener::default()
+                    .with_name(name.clone().into())
+                    .with_host(host.into())
+                    .with_port(port);
+                let node = Node::default().with_node_id(BrokerId(id.get()));
+                node.with_listeners(vec![listener])
+            });
+    response.with_nodes(nodes.collect())
+}
+
+/// Returns the controllers' addresses. One that should vote is listed even if it is no member, as after
+/// it has lost its disk.
+pub(super) fn controllers(
+    cx: &RequestContext,
+    quorum: Option<&QuorumDescription>,
+) -> BTreeMap<ottla_types::BrokerId, ControllerAddress> {
     let image = cx.image();
     let configured = cx.config().server.quorum.voters().iter();
     let wanted = image.quorum.wanted(configured.clone().map(|it| it.id));
-    let configured = configured.map(|it| (it.id, (&it.host, it.port)));
-    let added = image.quorum.added.iter().map(|(id, it)| (*id, it));
-    let members = members.filter_map(|it| Some((it.node_id, it.address.as_ref()?)));
-    let mut addresses = BTreeMap::from_iter(configured);
-    addresses.retain(|id, _| wanted.contains(id));
-    addresses.extend(
-        added
-            .chain(members)
-            .map(|(id, it)| (id, (&it.host, it.port))),
-    );
-    let nodes = addresses.into_iter().map(|(id, (host, port))| {
-        let listener = Listener::default()
-            .with_name(name.clone().into())
-            .with_host(host.clone().into())
-            .with_port(port);
-        let node = Node::default().with_node_id(BrokerId(id.get()));
-        node.with_listeners(vec![listener])
+    let configured = configured.filter(|it| wanted.contains(&it.id));
+    let configured = configured.map(|it| {
+        (
+            it.id,
+            ControllerAddress {
+                host: it.host.clone(),
+                port: it.port,
+            },
+        )
     });
-    response.with_nodes(nodes.collect())
+    let members = quorum
+        .iter()
+        .flat_map(|it| it.voters.iter().chain(&it.observers));
+    let members = members.filter_map(|it| Some((it.node_id, it.address.clone()?)));
+    // A node without a list of voters knows itself only by the address of its socket.
+    let server = &cx.config().server;
+    let own = server
+        .listeners
+        .controllers
+        .first()
+        .and_then(|it| it.advertised.clone());
+    let own = own.filter(|(_, port)| *port != 0 && server.quorum.voters().is_empty());
+    configured
+        .chain(image.quorum.added.clone())
+        .chain(members)
+        .chain(own.map(|(host, port)| (cx.node_id(), ControllerAddress { host, port })))
+        .collect()
 }
 
 fn describe(

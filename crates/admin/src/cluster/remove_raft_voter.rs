@@ -1,14 +1,19 @@
 //! RemoveRaftVoter: turns a voter into an observer (KIP-853).
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Image, QuorumCommand};
+use ottla_translate::Rejection;
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
     messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse},
 };
 
-use super::voter_change;
+use super::voter_change::{self, INCOMPLETE};
 
 /// The controller timeout for RemoveRaftVoter, whose request has no timeout field.
 const TIMEOUT_MS: i32 = 20_000;
@@ -25,9 +30,29 @@ pub(crate) async fn handle(
     let is_complete = |image: &Image| !image.quorum.voters.contains_key(&node_id);
     let deadline = cx.controller_deadline(TIMEOUT_MS);
     let cluster_id = request.cluster_id.as_deref();
-    let removed = voter_change::execute(cx, cluster_id, command, deadline, is_complete).await;
+    let removed = match voter_change::execute(cx, cluster_id, command, deadline, is_complete).await
+    {
+        Ok(()) => confirm(cx, node_id, deadline).await,
+        rejected => rejected,
+    };
     let (code, message) = removed.err().unzip();
     RemoveRaftVoterResponse::default()
         .with_error_code(code.map_or(0, ErrorCode::code))
         .with_error_message(message.map(Into::into))
+}
+
+/// Waits for the quorum itself, because the metadata may not have listed a new voter yet.
+async fn confirm(
+    cx: &RequestContext,
+    node_id: BrokerId,
+    deadline: Instant,
+) -> Result<(), Rejection> {
+    loop {
+        let quorum = cx.describe_quorum(deadline).await;
+        let quorum = quorum.map_err(|_| (ErrorCode::RequestTimedOut, INCOMPLETE.to_owned()))?;
+        if quorum.voters.iter().all(|it| it.node_id != node_id) {
+            return Ok(());
+        }
+        cx.clock().sleep(Duration::from_millis(50)).await;
+    }
 }

@@ -1,7 +1,7 @@
 //! UpdateFeatures: finalizes feature levels, all or none (KIP-584).
 //!
-//! `ottla.version` can be raised, and `transaction.version` set either way. Kafka's other features
-//! keep the level that the cluster was created with.
+//! `ottla.version` can be raised, and `transaction.version` set either way. The levels of Kafka 4.4
+//! can follow level 2 of `ottla.version`, which alone decides. The other features keep their level.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +24,7 @@ const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
 /// Only clients act on `transaction.version`: brokers serve both protocols at every level.
 const CHANGEABLE: [&str; 2] = [Level::FEATURE, "transaction.version"];
+const RAISABLE: [&str; 2] = ["metadata.version", "share.version"];
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -50,9 +51,21 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
             direction(cx.version(), update),
         )
         .map_err(|(code, reason)| (code, format!("{name}: {reason}")))?;
-        if CHANGEABLE.contains(&name) {
+        if CHANGEABLE.contains(&name)
+            || cx.image().features.get(name).unwrap_or(&0) != &update.max_version_level
+        {
             levels.insert(name.to_owned(), update.max_version_level);
         }
+    }
+    let level = levels
+        .get(Level::FEATURE)
+        .map_or(cx.image().level(), |it| Level(*it));
+    if let Some(name) = RAISABLE
+        .iter()
+        .find(|it| levels.contains_key(**it) && level < Level::V2)
+    {
+        let reason = format!("{name}: needs level 2 of ottla.version: see `ottla cluster upgrade`");
+        return Err((ErrorCode::InvalidUpdateVersion, reason));
     }
     if levels.is_empty() {
         return Ok(());
@@ -112,7 +125,8 @@ fn check(
     if level < current && direction == UPGRADE {
         return invalid(format!("level {level} would be a downgrade from {current}"));
     }
-    if level != current && !CHANGEABLE.contains(&name) {
+    let is_raised = level > current && RAISABLE.contains(&name);
+    if level != current && !is_raised && !CHANGEABLE.contains(&name) {
         return invalid(format!(
             "changing the finalized level from {current} to {level} is not supported"
         ));
@@ -125,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fixed_feature_accepts_only_its_finalized_level() {
+    fn a_feature_is_neither_lowered_nor_raised_beyond_its_range() {
         let finalized = BTreeMap::from([
             ("metadata.version".to_owned(), 27),
             ("eligible.leader.replicas.version".to_owned(), 1),
@@ -141,7 +155,7 @@ mod tests {
         }
         let rejected = Err(ErrorCode::InvalidUpdateVersion);
         for (feature, level, direction) in [
-            ("metadata.version", 28, UPGRADE),
+            ("metadata.version", 34, UPGRADE),
             ("metadata.version", 26, UPGRADE),
             ("metadata.version", 26, UNSAFE_DOWNGRADE),
             ("metadata.version", 27, 0),

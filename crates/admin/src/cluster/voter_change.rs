@@ -10,6 +10,8 @@ use ottla_wire::ErrorCode;
 
 use crate::controller_call::{done, execute_one, item_result};
 
+pub(super) const INCOMPLETE: &str = "the change is recorded, but has not completed yet";
+
 /// Requests the change, and waits until the image satisfies `is_complete`.
 pub(super) async fn execute(
     cx: &RequestContext,
@@ -23,9 +25,8 @@ pub(super) async fn execute(
         return item_result(Err(CommandError::InconsistentClusterId { expected }));
     }
     execute_one(cx, Command::Quorum(command), deadline, done).await?;
-    if cx.broker().image_until(is_complete, deadline).await {
+    if cx.image_until(is_complete, deadline).await {
         return Ok(());
     }
-    let message = "the change is recorded, but has not completed yet";
-    reject(ErrorCode::RequestTimedOut, message)
+    reject(ErrorCode::RequestTimedOut, INCOMPLETE)
 }

@@ -36,9 +36,7 @@ pub(crate) async fn handle(
         cx.allows_item(acl_resource(item.resource_type, &item.resource_name))
     };
     let barrier = if resources.iter().any(is_allowed) {
-        let deadline = cx.default_deadline();
-        let call = cx.broker().barrier(deadline);
-        cx.call_controller(deadline, call).await
+        cx.barrier(cx.default_deadline()).await
     } else {
         Ok(())
     };

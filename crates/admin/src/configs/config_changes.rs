@@ -7,18 +7,19 @@ use std::{path::Path, sync::Arc};
 
 use ottla_access::{Operation, Resource};
 use ottla_config::{
-    BrokerScope, CORDONED_LOG_DIRS, Update, check_broker_config, check_group_config,
-    check_topic_config,
+    BrokerScope, CORDONED_LOG_DIRS, DEAD_LETTER_TOPIC, Dynamic, Update, check_broker_config,
+    check_group_config, check_subscription_config, check_topic_config, dynamic_key, level_of_key,
 };
 use ottla_gateway::RequestContext;
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, GROUP_CONFIG_OWNER, Outcome,
 };
 use ottla_translate::{
-    Rejection, denial, error_code, find_duplicates, reject,
-    share_config::{DEAD_LETTER_TOPICS, dead_letter_routes, record_owners},
+    Rejection,
+    dead_letters::{check_name, record_owner},
+    denial, error_code, find_duplicates, reject,
 };
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -53,6 +54,16 @@ fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigRes
             Ok(ConfigResource::Topic(name.to_owned()))
         }
         resource::BROKER if name.is_empty() => Ok(ConfigResource::ClusterDefault),
+        // Java's admin client sends these to the active controller if it was given controllers.
+        resource::BROKER if cx.is_on_controller() => match broker_id(name) {
+            Some(id) => Ok(ConfigResource::Broker(BrokerId(id))),
+            None => check_local_broker(cx, name).map(ConfigResource::Broker),
+        },
+        resource::CLIENT_METRICS if name.is_empty() || name.len() > 255 => reject(
+            ErrorCode::InvalidRequest,
+            "a subscription's name must have 1 to 255 bytes",
+        ),
+        resource::CLIENT_METRICS => Ok(ConfigResource::ClientMetrics(name.to_owned())),
         resource::BROKER => check_local_broker(cx, name).map(ConfigResource::Broker),
         resource::GROUP => Ok(ConfigResource::Group(name.to_owned())),
         other => reject(
@@ -64,7 +75,7 @@ fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigRes
 
 /// Checks that a resource name is this broker's id. Only the broker itself knows its static config.
 pub(super) fn check_local_broker(cx: &RequestContext, name: &str) -> Result<BrokerId, Rejection> {
-    let own = cx.broker().broker_id();
+    let own = cx.node_id();
     match broker_id(name) {
         Some(id) if id == own.get() => Ok(own),
         Some(_) => reject(
@@ -98,7 +109,13 @@ pub(super) fn check(
     key: &str,
     value: &str,
 ) -> Result<(), Rejection> {
+    let image = cx.image();
+    item_result(image.require_level(level_of_key(key)))?;
     let scope = match resource {
+        ConfigResource::ClientMetrics(_) => {
+            return check_subscription_config(key, value)
+                .map_err(|error| (error_code::alter_subscription(&error), error.to_string()));
+        }
         ConfigResource::Topic(_) => {
             return check_topic_config(key, value)
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
@@ -108,18 +125,17 @@ pub(super) fn check(
         | ConfigResource::BrokerFile(_)
         | ConfigResource::ControllerFile => BrokerScope::All,
         ConfigResource::Group(_) => {
-            if key == DEAD_LETTER_TOPICS {
-                check_dead_letter_topics(cx, value)?;
+            // The brokers write on behalf of this client.
+            if key == DEAD_LETTER_TOPIC && !value.trim().is_empty() {
+                (cx.authorize(Operation::Write, Resource::topic(value.trim()))).map_err(denial)?;
+                check_name(&image, &cx.config().server, value.trim())
+                    .map_err(|reason| (ErrorCode::InvalidConfig, reason))?;
             }
             return check_group_config(key, value, &cx.config().server)
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
         }
     };
-    let image = cx.image();
-    if key == CORDONED_LOG_DIRS || key.starts_with("ottla.balancer.") {
-        item_result(image.require_level(Level::V2))?;
-    }
-    if key == CORDONED_LOG_DIRS {
+    if key == CORDONED_LOG_DIRS && !cx.is_on_controller() {
         check_cordoned(cx, value)?;
     }
     let cluster_default = image.configs_of(&ConfigResource::ClusterDefault);
@@ -136,35 +152,6 @@ fn check_cordoned(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
     }
     let reason = format!("{CORDONED_LOG_DIRS}: must be * or a list of entries of log.dirs");
     reject(ErrorCode::InvalidRequest, reason)
-}
-
-/// The brokers copy dead letters on behalf of whoever configures them, so that client needs READ on
-/// each source topic and WRITE on each target. Both must exist: a misspelled source would lose the
-/// dead letters, and a misspelled target would stop the group.
-fn check_dead_letter_topics(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
-    let image = cx.image();
-    for route in dead_letter_routes(value) {
-        let (source, target) = route.map_err(|reason| (ErrorCode::InvalidConfig, reason))?;
-        cx.authorize(Operation::Read, Resource::topic(source))
-            .and_then(|()| cx.authorize(Operation::Write, Resource::topic(target)))
-            .map_err(denial)?;
-        let config = &cx.broker().topic_settings(&image, target).config;
-        let problem = match [source, target]
-            .into_iter()
-            .find(|name| image.topic(name).is_none())
-        {
-            Some(name) => format!("topic {name} does not exist"),
-            None if config.cleanup_policy.compact => {
-                format!("topic {target} is compacted, which would discard dead letters")
-            }
-            None => continue,
-        };
-        return reject(
-            ErrorCode::InvalidConfig,
-            format!("{DEAD_LETTER_TOPICS}: {problem}"),
-        );
-    }
-    Ok(())
 }
 
 pub(super) fn set(
@@ -190,12 +177,35 @@ pub(super) fn alteration(
         // A stored copy would contradict the static value after a later change of the file.
         let repeats_static = matches!(&op, AlterConfigOp::Set(value)
             if matches!(resource, ConfigResource::Broker(_))
+                && !cx.is_on_controller()
                 && cx.config().server.repeats_static(&config.name, value));
         if !repeats_static {
             ops.push((config.name.to_string(), op));
         }
     }
     Ok(ConfigAlteration { resource, ops })
+}
+
+/// Rejects on a controller what only the broker can check, with its files and its listeners.
+fn check_remote_broker(
+    cx: &RequestContext,
+    alteration: &ConfigAlteration,
+) -> Result<(), Rejection> {
+    let is_remote =
+        cx.is_on_controller() && matches!(alteration.resource, ConfigResource::Broker(_));
+    let needs_broker =
+        |name: &str| dynamic_key(name).is_some_and(|it| it.dynamic != Dynamic::ClusterWide);
+    match alteration
+        .ops
+        .iter()
+        .find(|(name, op)| is_remote && needs_broker(name) && *op != AlterConfigOp::Delete)
+    {
+        Some((name, _)) => reject(
+            ErrorCode::InvalidRequest,
+            format!("{name}: only the broker can check it: use --bootstrap-server"),
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Authorizes a change of TLS settings, and checks that the listeners still work after it.
@@ -207,6 +217,9 @@ async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result
     }
     // Whoever chooses a trust store can log in as anyone.
     cx.authorize_delegation().map_err(denial)?;
+    if cx.is_on_controller() {
+        return Ok(()); // Only deletions get here, which return a broker to its static configuration.
+    }
     let current = cx.image().configs_of(resource).cloned().unwrap_or_default();
     let mut configs = current.clone();
     for (name, op) in ops.iter().filter(|op| is_tls(op)) {
@@ -252,6 +265,7 @@ pub(super) async fn alter(
         .map_err(denial)?;
         let planned = plan(resource)?;
         if let Some(alteration) = &planned {
+            check_remote_broker(cx, alteration)?;
             tiering::check_alteration(cx, alteration)?;
         }
         Ok(planned)
@@ -265,7 +279,7 @@ pub(super) async fn alter(
     }
     let mut alterations: Vec<_> = plans.iter().flatten().flatten().cloned().collect();
     for alteration in &mut alterations {
-        record_owners(&cx.image(), cx.subject(), alteration);
+        record_owner(&cx.image(), cx.subject(), alteration);
     }
     for ConfigAlteration { resource, ops } in &mut alterations {
         if matches!(resource, ConfigResource::Group(_)) {

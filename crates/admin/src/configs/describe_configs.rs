@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_config::{
     ClusterFacts, ConfigEntry, ConfigSource, describe_broker, describe_cluster_default,
+    describe_subscription,
 };
 use ottla_gateway::RequestContext;
 use ottla_metadata::{ConfigResource, Image};
@@ -89,6 +90,10 @@ fn entries(
         resource::GROUP => {
             Ok(config_layers::group_settings(image, &cx.config().server, name).describe())
         }
+        resource::CLIENT_METRICS => {
+            let resource = ConfigResource::ClientMetrics(name.to_owned());
+            Ok(describe_subscription(image.configs_of(&resource)))
+        }
         other => Err((
             ErrorCode::InvalidRequest,
             format!("resource type {other} is not served"),
@@ -107,7 +112,7 @@ fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEnt
         .next()
         .map_or(1, |state| state.replication_factor());
     let overrides = image.topic_configs(name);
-    let broker_id = cx.broker().broker_id();
+    let broker_id = cx.node_id();
     Ok(config_layers::describe(
         image,
         broker_id,

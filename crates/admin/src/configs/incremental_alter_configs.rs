@@ -1,7 +1,8 @@
 //! IncrementalAlterConfigs: changes individual dynamic configs (KIP-339).
 
 use ottla_config::{
-    BrokerScope, Kind, Update, broker_key, check_broker_config_removal, group_key, list_base,
+    BrokerScope, Kind, Update, broker_key, check_broker_config_removal, group_key,
+    is_subscription_list, level_of_key, list_base,
 };
 use ottla_gateway::RequestContext;
 use ottla_metadata::{AlterConfigOp, ConfigResource, Image};
@@ -19,6 +20,7 @@ use super::{
     config_changes::{alter, alteration, check, set, value},
     logger_changes, resource,
 };
+use crate::controller_call::item_result;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -63,6 +65,7 @@ fn op(
                 return reject(ErrorCode::InvalidRequest, reason);
             }
             if config.config_operation == SUBTRACT {
+                item_result(image.require_level(level_of_key(name)))?;
                 return Ok(AlterConfigOp::Subtract { base, value });
             }
             check(cx, resource, name, &value)?;
@@ -78,7 +81,9 @@ fn op(
 /// Returns the operation that deletes a config. As in Kafka, the key may be unset or unknown.
 fn delete(resource: &ConfigResource, name: &str) -> Result<AlterConfigOp, Rejection> {
     let scope = match resource {
-        ConfigResource::Topic(_) | ConfigResource::Group(_) => return Ok(AlterConfigOp::Delete),
+        ConfigResource::Topic(_) | ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => {
+            return Ok(AlterConfigOp::Delete);
+        }
         ConfigResource::Broker(_) => BrokerScope::One,
         ConfigResource::ClusterDefault
         | ConfigResource::BrokerFile(_)
@@ -99,9 +104,10 @@ fn list_base_of(
 ) -> Option<String> {
     match resource {
         ConfigResource::Topic(_) => {
-            let layers = DynamicLayers::new(image, cx.broker().broker_id());
+            let layers = DynamicLayers::new(image, cx.node_id());
             list_base(name, layers.broker, layers.cluster, &cx.config().server)
         }
+        ConfigResource::ClientMetrics(_) => is_subscription_list(name).then(String::new),
         ConfigResource::Group(_) => group_key(name)
             .filter(|key| key.kind == Kind::List)
             .map(|_| String::new()),

@@ -63,11 +63,14 @@ fn names(image: &Image, kind: i8) -> Vec<String> {
                 | ConfigResource::Broker(_)
                 | ConfigResource::ClusterDefault
                 | ConfigResource::BrokerFile(_)
+                | ConfigResource::ClientMetrics(_)
                 | ConfigResource::ControllerFile => None,
             })
             .collect(),
-        // Client metrics are unsupported, so there are no subscriptions to list.
-        _ => Vec::new(),
+        _ => image
+            .subscriptions()
+            .map(|(name, _)| name.to_owned())
+            .collect(),
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn check(
         return Ok(());
     }
     let (image, server) = (cx.image(), &*cx.config().server);
-    let DynamicLayers { broker, cluster } = DynamicLayers::new(&image, cx.broker().broker_id());
+    let DynamicLayers { broker, cluster } = DynamicLayers::new(&image, cx.node_id());
     let was_tiered = TopicConfig::resolve(before, broker, cluster, server).remote_storage_enable;
     TopicConfig::resolve(after, broker, cluster, server)
         .check_tiering(was_tiered, obstacle(&image, server, topic))

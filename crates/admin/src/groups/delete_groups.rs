@@ -4,7 +4,7 @@ use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::DeleteGroup;
 use ottla_events::Subject;
 use ottla_gateway::RequestContext;
-use ottla_translate::error_code;
+use ottla_translate::{denial, error_code};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -28,19 +28,20 @@ pub(crate) async fn handle(
         .map(|id| DeleteGroup(id.to_string()))
         .collect();
     let deleted = cx.groups().call_all(names).await;
-    let codes = deleted.into_iter().zip(audit).map(|(result, audit)| {
-        let error = result.err().map(|error| error_code::group(&error));
-        audit.finish(error);
-        error.unwrap_or(ErrorCode::None)
+    let errors = deleted.into_iter().zip(audit).map(|(result, audit)| {
+        let error = (result.err()).map(|error| (error_code::group(&error), error.to_string()));
+        audit.finish(error.as_ref().map(|(code, _)| *code));
+        error
     });
-    let denied = denied
-        .into_iter()
-        .map(|id| (id, ErrorCode::GroupAuthorizationFailed));
-    let results = request.groups_names.into_iter().zip(codes).chain(denied);
-    let rows = results.map(|(group_id, code)| {
+    let denied =
+        (denied.into_iter()).map(|id| (id, Some(denial(ErrorCode::GroupAuthorizationFailed))));
+    let results = request.groups_names.into_iter().zip(errors).chain(denied);
+    let rows = results.map(|(group_id, error)| {
+        let (code, message) = error.unzip();
         DeletableGroupResult::default()
             .with_group_id(group_id)
-            .with_error_code(code.code())
+            .with_error_code(code.map_or(0, ErrorCode::code))
+            .with_error_message(message.map(Into::into))
     });
     DeleteGroupsResponse::default().with_results(rows.collect())
 }

@@ -1,11 +1,9 @@
 //! DescribeGroups: returns the state and members of classic groups.
 
-use std::collections::BTreeSet;
-
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{DescribeGroup, GroupDescription, GroupError};
 use ottla_gateway::RequestContext;
-use ottla_translate::error_code;
+use ottla_translate::{error_code, first_by};
 use ottla_wire::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
     describe_groups_response::{DescribedGroup, DescribedGroupMember},
@@ -19,11 +17,7 @@ pub(crate) async fn handle(
 
     let mut groups = Vec::with_capacity(request.groups.len());
     // Skip duplicate group ids, so that a small request cannot produce a huge response.
-    let mut seen = BTreeSet::new();
-    for group_id in request.groups {
-        if !seen.insert(group_id.clone()) {
-            continue;
-        }
+    for group_id in request.groups.into_iter().filter(first_by(Clone::clone)) {
         let resource = Resource::group(&group_id);
         if let Err(code) = cx.authorize_item(resource) {
             groups.push(
@@ -36,7 +30,7 @@ pub(crate) async fn handle(
         let operations = cx.authorized_operations(request.include_authorized_operations, resource);
         let described = cx.groups().call(DescribeGroup(group_id.to_string())).await;
         let row = row(version, group_id, described);
-        groups.push(if version >= 3 {
+        groups.push(if row.error_code == 0 {
             row.with_authorized_operations(operations)
         } else {
             row

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{DescribeMembership, GroupType, Membership, Unit, Units};
 use ottla_gateway::RequestContext;
-use ottla_translate::{Rejection, denial, error_code, lookup};
+use ottla_translate::{Rejection, denial, error_code, first_by, lookup};
 use ottla_types::TopicId;
 use ottla_wire::messages::{GroupId, TopicName};
 
@@ -18,8 +18,7 @@ pub(super) async fn describe(
     mut group_ids: Vec<GroupId>,
 ) -> Vec<(GroupId, Result<Membership, Rejection>)> {
     // Skip duplicate group ids, so that a small request cannot produce a huge response.
-    let mut seen = BTreeSet::new();
-    group_ids.retain(|group_id| seen.insert(group_id.clone()));
+    group_ids.retain(first_by(Clone::clone));
     let mut groups = Vec::new();
     for group_id in group_ids {
         let group = describe_one(cx, group_type, group_id.to_string()).await;

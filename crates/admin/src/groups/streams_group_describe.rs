@@ -15,7 +15,12 @@ use ottla_wire::messages::{
     streams_group_describe_response::{self as wire, DescribedGroup},
 };
 
-use super::membership;
+use super::{membership, topology_description};
+
+// The values of TopologyDescriptionStatus.
+const NOT_STORED: i8 = 1;
+const FAILED: i8 = 2;
+const AVAILABLE: i8 = 3;
 
 pub(crate) async fn handle(cx: &RequestContext, request: Request) -> Response {
     let groups = membership::describe(cx, GroupType::Streams, request.group_ids).await;
@@ -24,7 +29,11 @@ pub(crate) async fn handle(cx: &RequestContext, request: Request) -> Response {
             request.include_authorized_operations,
             Resource::group(&group_id),
         );
-        let row = match group.and_then(|group| group_row(cx, &group)) {
+        let row = group.and_then(|group| match request.include_topology_description {
+            true => group_row(cx, &group).map(|row| with_description(cx, row, &group)),
+            false => group_row(cx, &group),
+        });
+        let row = match row {
             Ok(row) => row.with_authorized_operations(operations),
             Err((code, message)) => DescribedGroup::default()
                 .with_error_code(code.code())
@@ -48,7 +57,26 @@ fn group_row(cx: &RequestContext, group: &Membership) -> Result<DescribedGroup, 
         .with_group_epoch(header.epoch)
         .with_assignment_epoch(header.target_epoch)
         .with_topology(Some(topology_row(&cx.image(), &header.topology)))
+        .with_assignor_name(Some("sticky".into()))
         .with_members(members.collect()))
+}
+
+fn with_description(
+    cx: &RequestContext,
+    row: DescribedGroup,
+    group: &Membership,
+) -> DescribedGroup {
+    let Some(description) = group.description() else {
+        return row.with_topology_description_status(NOT_STORED);
+    };
+    // Unlike the topology, it also names the output topics.
+    let mut topics =
+        (description.nodes()).flat_map(|it| it.source_topics.iter().chain(&it.sink_topic));
+    if !topics.all(|name| cx.allows_item(Resource::topic(name))) {
+        return row.with_topology_description_status(FAILED);
+    }
+    row.with_topology_description_status(AVAILABLE)
+        .with_topology_description(Some(topology_description::describe(description)))
 }
 
 fn topology_row(image: &Image, topology: &Topology) -> wire::Topology {

@@ -6,14 +6,13 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use uuid::Uuid;
 
 use ottla_access::QuotaKind;
 use ottla_events::Subject;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, CreateTopic};
-use ottla_translate::topic_names;
-use ottla_types::TopicId;
+use ottla_translate::config_layers::default_topic_size;
+use ottla_translate::{lookup::fresh_topic_id, topic_names};
 use ottla_wire::ErrorCode;
 
 use crate::{audit::audit, state::Admin};
@@ -33,7 +32,7 @@ pub(crate) fn start(cx: &RequestContext, name: &str) -> Option<BoxFuture<'static
         return None;
     }
     if let Some(throttle) = &cx.throttle {
-        throttle.record(kind, cx.config().server.topics.num_partitions.into());
+        throttle.record(kind, default_size(cx, name).0.into());
     }
     let audit = audit(cx, format!("create topic {name} automatically"))
         .about(Subject::Topic(name.to_owned()));
@@ -83,8 +82,7 @@ async fn create(cx: &RequestContext, name: &str) {
         }],
         validate_only: false,
     };
-    let call = cx.broker().execute(command, deadline);
-    match cx.call_controller(deadline, call).await {
+    match cx.execute(command, deadline).await {
         Ok((index, outcome)) => {
             tracing::info!(topic = name, ?outcome, "topic created automatically");
             cx.broker().wait_for_image(index, deadline).await;
@@ -103,10 +101,7 @@ pub(crate) fn default_size(cx: &RequestContext, name: &str) -> (i32, Option<i16>
             (server.transactions.state_log_num_partitions, None)
         }
         (_, true) => (1, None),
-        (_, false) => (
-            server.topics.num_partitions,
-            server.topics.default_replication_factor,
-        ),
+        (_, false) => default_topic_size(&cx.image(), server),
     }
 }
 
@@ -115,30 +110,5 @@ pub(super) fn topic_owner(cx: &RequestContext, name: &str) -> String {
     match cx.image().internal_topics.contains_key(name) {
         true => String::new(),
         false => cx.peer.tenant.to_string(),
-    }
-}
-
-/// Returns a random topic id that is neither zero nor Kafka's reserved metadata topic id.
-pub(crate) fn fresh_topic_id() -> TopicId {
-    loop {
-        let uuid = Uuid::new_v4();
-        // Skip ids whose base64 form starts with a dash, which Kafka's tools parse as an option.
-        if uuid.as_u128() >> 122 != 62
-            && let Some(id) = TopicId::new(uuid)
-        {
-            return id;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fresh_ids_do_not_look_like_options() {
-        for _ in 0..1000 {
-            assert!(!fresh_topic_id().to_string().starts_with('-'));
-        }
     }
 }

@@ -3,7 +3,7 @@
 use ottla_access::Resource;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, CreatePartitions, Outcome, PARTITIONS_PER_REQUEST_MAX};
-use ottla_translate::{Rejection, denial, find_duplicates, reject};
+use ottla_translate::{Rejection, denial, find_duplicates, first_by, reject};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
@@ -27,6 +27,14 @@ pub(crate) async fn handle(
             reject(ErrorCode::InvalidRequest, "duplicate topic in request")
         } else if let Err(code) = cx.authorize_item(Resource::topic(&topic.name)) {
             Err(denial(code))
+        } else if topic.assignments.as_ref().is_some_and(Vec::is_empty)
+            && added_partitions(cx, &command(topic)) > 0
+            && cx.image().topic(&topic.name).is_some()
+        {
+            reject(
+                ErrorCode::InvalidReplicaAssignment,
+                "the list of assignments is empty",
+            )
         } else {
             Ok(command(topic))
         }
@@ -69,6 +77,7 @@ pub(crate) async fn handle(
                     .with_error_message(Some(message.into())),
             }
         });
+    let rows = rows.filter(first_by(|it: &CreatePartitionsTopicResult| it.name.clone()));
     CreatePartitionsResponse::default().with_results(rows.collect())
 }
 

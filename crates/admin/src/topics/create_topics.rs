@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource};
-use ottla_config::check_topic_configs;
+use ottla_config::{check_topic_configs, level_of_key};
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, CommandError, CreateTopic, CreatedTopic, Outcome};
-use ottla_translate::{Rejection, config_layers, denial, find_duplicates, reject, topic_names};
+use ottla_translate::lookup::fresh_topic_id;
+use ottla_translate::{
+    Rejection, config_layers, denial, find_duplicates, first_by, reject, topic_names,
+};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
@@ -18,7 +21,7 @@ use ottla_wire::{
 };
 
 use super::{
-    auto_create::{default_size, fresh_topic_id, topic_owner},
+    auto_create::{default_size, topic_owner},
     mutation_quota,
 };
 use crate::{
@@ -59,6 +62,7 @@ pub(crate) async fn handle(
                 Err(rejection) => failed(row, rejection),
             }
         });
+    let rows = rows.filter(first_by(|row: &CreatableTopicResult| row.name.clone()));
     CreateTopicsResponse::default().with_topics(rows.collect())
 }
 
@@ -70,9 +74,7 @@ pub(super) fn check_all(
     let partitions: i64 = topics
         .iter()
         .map(|topic| match topic.assignments.len() {
-            0 if topic.num_partitions == DEFAULT => {
-                i64::from(cx.config().server.topics.num_partitions)
-            }
+            0 if topic.num_partitions == DEFAULT => i64::from(default_size(cx, &topic.name).0),
             0 => i64::from(topic.num_partitions),
             listed => i64::try_from(listed).unwrap_or(i64::MAX),
         })
@@ -113,6 +115,7 @@ fn check(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Rej
 }
 
 fn new_topic(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Rejection> {
+    let configs = configs(cx, topic)?;
     let (partitions, replication_factor) = size(cx, topic)?;
     Ok(CreateTopic {
         name: topic.name.to_string(),
@@ -120,7 +123,7 @@ fn new_topic(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic,
         partitions,
         replication_factor,
         assignments: assignments(topic)?,
-        configs: configs(cx, topic)?,
+        configs,
         seed: rand::random(),
         owner: topic_owner(cx, &topic.name),
     })
@@ -140,6 +143,14 @@ fn size(
         }
         return Ok((None, None));
     }
+    let factor = match factor {
+        -1 => default_factor,
+        factor if factor <= 0 => {
+            let message = "the replication factor must be positive";
+            return reject(ErrorCode::InvalidReplicationFactor, message);
+        }
+        factor => Some(factor),
+    };
     let partitions = if partitions == DEFAULT {
         default_partitions
     } else {
@@ -151,14 +162,6 @@ fn size(
             "the number of partitions must be positive",
         );
     }
-    let factor = match factor {
-        -1 => default_factor,
-        factor if factor <= 0 => {
-            let message = "the replication factor must be positive";
-            return reject(ErrorCode::InvalidReplicationFactor, message);
-        }
-        factor => Some(factor),
-    };
     Ok((Some(partitions), factor))
 }
 
@@ -203,6 +206,9 @@ fn configs(
         }
     }
     check_topic_configs(&configs).map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
+    for key in configs.keys() {
+        crate::controller_call::item_result(cx.image().require_level(level_of_key(key)))?;
+    }
     tiering::check(cx, &topic.name, None, &configs)?;
     Ok(configs)
 }

@@ -8,7 +8,7 @@ use std::{
 use ottla_access::{Operation, Resource};
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, DeleteDelay, DeleteTopic, Image, Outcome, TopicImage, TopicRef};
-use ottla_translate::{Rejection, denial, find_duplicates, reject};
+use ottla_translate::{Rejection, denial, find_duplicates, first_by, reject};
 use ottla_types::TopicId;
 use ottla_wire::{
     ErrorCode,
@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let requested: Vec<DeleteTopicState> = if cx.version() >= 6 {
+    let mut requested: Vec<DeleteTopicState> = if cx.version() >= 6 {
         request.topics
     } else {
         let names = request.topic_names.into_iter();
@@ -34,9 +34,16 @@ pub(crate) async fn handle(
             .collect()
     };
     let duplicates = duplicate_ids(cx, &requested);
+    let key = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
+    let repeated = find_duplicates(requested.iter().map(key));
+    let mut is_first = first_by(key);
+    requested.retain(|topic| is_first(topic) || key(topic) == (None, Default::default()));
     let mut checked: Vec<Result<TopicRef, Rejection>> = requested
         .iter()
-        .map(|topic| check(cx, topic, &duplicates))
+        .map(|topic| match repeated.contains(&key(topic)) {
+            true => reject(ErrorCode::InvalidRequest, "duplicate topic in request"),
+            false => check(cx, topic, &duplicates),
+        })
         .collect();
     let charges = mutation_quota::charge(cx, &mut checked, |topic| {
         find(&cx.image(), topic).map_or(0, |topic| topic.partitions.len())

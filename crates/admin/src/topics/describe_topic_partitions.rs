@@ -51,9 +51,11 @@ pub(crate) async fn handle(
     };
     let cursor_is_known =
         request.cursor.is_none() || request.topics.is_empty() || names.contains(from_topic);
-    if !cursor_is_known {
-        let row = unknown(from_topic, ErrorCode::InvalidRequest);
-        return DescribeTopicPartitionsResponse::default().with_topics(vec![row]);
+    if !cursor_is_known || from_partition < 0 {
+        let names = request.topics.iter().map(|topic| topic.name.as_str());
+        let names = names.chain(request.topics.is_empty().then_some(from_topic));
+        let rows = names.map(|name| unknown(name, ErrorCode::InvalidRequest));
+        return DescribeTopicPartitionsResponse::default().with_topics(rows.collect());
     }
     let mut page = Page {
         left: limit,
@@ -76,7 +78,9 @@ pub(crate) async fn handle(
         }
     }
     for row in &mut page.topics {
-        if let (0, Some(name)) = (row.error_code, &row.name) {
+        if row.error_code != ErrorCode::TopicAuthorizationFailed.code()
+            && let Some(name) = &row.name
+        {
             row.topic_authorized_operations = cx.authorized_operations(true, Resource::topic(name));
         }
     }
@@ -113,7 +117,7 @@ impl Page {
             return;
         }
         let mut rows = Vec::new();
-        for (index, state) in topic.partitions.range(PartitionIndex(first.max(0))..) {
+        for (index, state) in topic.partitions.range(PartitionIndex(first)..) {
             if self.left == 0 {
                 self.next = Some(cursor(index.get()));
                 break;

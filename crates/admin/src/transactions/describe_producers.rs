@@ -25,7 +25,9 @@ pub(crate) async fn handle(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut rows = Vec::with_capacity(topic.partition_indexes.len());
-        let found = cx.topic_by_name(&image, &topic.name);
+        let found = ottla_types::validate_topic_name(&topic.name)
+            .map_err(|_| ErrorCode::InvalidTopicException)
+            .and_then(|()| cx.topic_by_name(&image, &topic.name));
         for index in topic.partition_indexes {
             let row = PartitionResponse::default().with_partition_index(index);
             let id = found.and_then(|topic| lookup::partition(topic, index));

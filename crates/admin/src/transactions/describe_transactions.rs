@@ -1,11 +1,9 @@
 //! DescribeTransactions: returns the state of transactional ids on their coordinator (KIP-664).
 
-use std::collections::BTreeSet;
-
 use ottla_access::Resource;
 use ottla_coordinator_runtime::transactions::{DescribeTransaction, TxnMetadata};
 use ottla_gateway::RequestContext;
-use ottla_translate::error_code;
+use ottla_translate::{error_code, first_by};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -19,8 +17,8 @@ pub(crate) async fn handle(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     // Describe a repeated id once, so that a small request cannot cause a huge response.
-    let (mut ids, mut seen) = (request.transactional_ids, BTreeSet::new());
-    ids.retain(|id| seen.insert(id.clone()));
+    let mut ids = request.transactional_ids;
+    ids.retain(first_by(Clone::clone));
     let denied = cx.take_denied(&mut ids, |id| Resource::transactional_id(id));
     let mut rows = Vec::from_iter(denied.into_iter().map(|id| {
         TransactionState::default()

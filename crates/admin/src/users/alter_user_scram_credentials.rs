@@ -45,11 +45,11 @@ pub(crate) async fn handle(
         // As in Kafka, a request may change a user once, even if the mechanisms differ.
         by_user
             .entry(name.to_string())
-            .and_modify(|change| {
-                *change = reject(
-                    ErrorCode::DuplicateResource,
-                    "a user cannot be altered twice in one request",
-                )
+            .and_modify(|earlier: &mut Result<_, _>| {
+                let twice = "a user cannot be altered twice in one request";
+                *earlier = earlier
+                    .clone()
+                    .and(reject(ErrorCode::DuplicateResource, twice));
             })
             .or_insert(change);
     }

@@ -71,7 +71,7 @@ impl Recorder {
             Api::Produce => return self.produce(session, request, decode(request, body)?),
             Api::Fetch => self.fetch(request, &decode(request, body)?)?,
             Api::OffsetCommit => self.commit(request, &decode(request, body)?)?,
-            Api::TxnOffsetCommit => self.txn_commit(request, &decode(request, body)?),
+            Api::TxnOffsetCommit => self.txn_commit(request, &decode(request, body)?)?,
             Api::DeleteTopics => self.delete_topics(&decode(request, body)?),
             Api::OffsetFetch => {
                 let fetch: OffsetFetchRequest = decode(request, body)?;
@@ -217,17 +217,23 @@ impl Recorder {
         Ok(self.commits(request, &commit.group_id, generation, offsets))
     }
 
-    fn txn_commit(&mut self, request: &Pending, commit: &TxnOffsetCommitRequest) -> Detail {
+    fn txn_commit(
+        &mut self,
+        request: &Pending,
+        commit: &TxnOffsetCommitRequest,
+    ) -> Result<Detail, String> {
         self.active(request);
         self.transactional(request, commit.producer_id.0, &commit.transactional_id);
         let mut offsets = Vec::new();
         for topic in &commit.topics {
+            let name = self.topic(&topic.name, topic.topic_id.as_u128())?;
             for row in &topic.partitions {
-                let partition = TopicPartition::new(topic.name.as_str(), row.partition_index);
+                let partition = TopicPartition::new(name.clone(), row.partition_index);
                 offsets.push((partition, row.committed_offset));
             }
         }
-        self.commits(request, &commit.group_id, commit.generation_id, offsets)
+        let generation = commit.generation_id_or_member_epoch;
+        Ok(self.commits(request, &commit.group_id, generation, offsets))
     }
 
     fn commits(

@@ -4,7 +4,7 @@ use ottla_wire::{
     ErrorCode,
     messages::{
         GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
-        streams_group_describe_response::Subtopology,
+        streams_group_describe_response::{DescribedGroup, Subtopology, TopologyDescriptionNode},
     },
 };
 
@@ -14,13 +14,35 @@ use crate::{
 };
 
 impl Admin {
-    pub(super) async fn describe_streams_group(
+    /// Returns the titles and nodes of an application's subtopologies and global stores (KIP-1331).
+    /// Empty if no member has sent them, or the caller may not describe one of their topics.
+    ///
+    /// # Errors
+    /// The request failed, or there is no such streams group.
+    pub async fn describe_topology(
+        &self,
+        name: &str,
+    ) -> Result<Vec<(String, Vec<TopologyDescriptionNode>)>, AdminError> {
+        let coordinator = Coordinator::new(self.cluster.clone(), name);
+        let group = self.streams_group(&coordinator, name, true).await?;
+        let description = group.topology_description.unwrap_or_default();
+        let own = description.subtopologies.into_iter();
+        let own = own.map(|it| (format!("Subtopology {}", it.subtopology_id), it.nodes));
+        let global = description.global_stores.into_iter();
+        let global = global.map(|it| ("Global store".to_owned(), vec![it.source, it.processor]));
+        Ok(own.chain(global).collect())
+    }
+
+    async fn streams_group(
         &self,
         coordinator: &Coordinator,
         name: &str,
-    ) -> Result<GroupDescription, AdminError> {
-        let build = |_: i16| {
-            StreamsGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(name))])
+        with_description: bool,
+    ) -> Result<DescribedGroup, AdminError> {
+        let build = |version: i16| {
+            StreamsGroupDescribeRequest::default()
+                .with_group_ids(vec![GroupId(text(name))])
+                .with_include_topology_description(with_description && version >= 1)
         };
         let error_of = |response: &StreamsGroupDescribeResponse| {
             let first = response.groups.first();
@@ -29,10 +51,18 @@ impl Admin {
         let mut response = coordinator
             .call(Lane::Control, self.deadline(), build, error_of)
             .await?;
-        let group = response
+        response
             .groups
             .pop()
-            .ok_or_else(|| missing_in_response(name))?;
+            .ok_or_else(|| missing_in_response(name))
+    }
+
+    pub(super) async fn describe_streams_group(
+        &self,
+        coordinator: &Coordinator,
+        name: &str,
+    ) -> Result<GroupDescription, AdminError> {
+        let group = self.streams_group(coordinator, name, false).await?;
         let subtopologies = group
             .topology
             .and_then(|topology| topology.subtopologies)
@@ -68,7 +98,7 @@ impl Admin {
             kind: "streams".to_owned(),
             state: group.group_state.to_string(),
             protocol_type: "streams".to_owned(),
-            protocol: String::new(),
+            protocol: group.assignor_name.unwrap_or_default().to_string(),
             members: members.collect(),
         })
     }

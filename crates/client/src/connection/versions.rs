@@ -8,7 +8,6 @@ use ottla_wire::{
     Api, CLIENT_SOFTWARE_NAME, ErrorCode, StrBytes, Versions,
     forwarding::Identity,
     messages::{ApiVersionsRequest, ApiVersionsResponse},
-    supported_versions,
 };
 
 use super::Connection;
@@ -57,7 +56,8 @@ pub(super) async fn query(
     identity: Option<&Identity>,
     deadline: Instant,
 ) -> Result<ServedVersions, RequestError> {
-    let highest = supported_versions::<ApiVersionsRequest>().max;
+    // Version 5 adds only ids that we do not send, and would cost a round trip with older brokers.
+    let highest = 4;
     let mut version = highest;
     loop {
         let response = call(connection, identity, version, deadline).await?;

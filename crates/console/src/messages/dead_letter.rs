@@ -37,7 +37,7 @@ fn origin<'a>(record: &Record<'a>) -> Option<(&'a str, Option<i32>)> {
 }
 
 /// Copies a message of the topic `source` for `destination`, or for its original topic if that is
-/// empty. Returns `None` if it names none.
+/// empty. Fails if it names none, or is a share group's dead letter without its record.
 ///
 /// A message that returns to a topic returns to its partition, because clients hash keys differently.
 pub(super) fn copy(
@@ -45,11 +45,18 @@ pub(super) fn copy(
     source: &str,
     destination: &str,
     keep_headers: bool,
-) -> Option<ProducerRecord> {
+) -> Result<ProducerRecord, &'static str> {
     let record = message.record();
+    if record.key.or(record.value).is_none() && header(&record, "__dlq.errors.offset").is_some() {
+        return Err(
+            "A dead letter has only the position of its record. The group needs errors.deadletterqueue.copy.record.enable.",
+        );
+    }
     let (topic, partition) = match origin(&record) {
         Some(origin) if destination.is_empty() || destination == origin.0 => origin,
-        None if destination.is_empty() => return None,
+        None if destination.is_empty() => {
+            return Err("Enter a destination: not every message names its original topic.");
+        }
         Some(_) | None => (
             destination,
             (destination == source).then_some(message.partition),
@@ -67,7 +74,7 @@ pub(super) fn copy(
             header.value.map(Bytes::copy_from_slice),
         )
     });
-    Some(ProducerRecord {
+    Ok(ProducerRecord {
         partition,
         key: record.key.map(Bytes::copy_from_slice),
         value: record.value.map(Bytes::copy_from_slice),

@@ -123,11 +123,7 @@ fn for_each_copy(
             form.destination.trim(),
             form.keep_headers,
         );
-        let copy = copy.ok_or_else(|| {
-            PageError::bad_request(
-                "Enter a destination: not every message names its original topic.",
-            )
-        })?;
+        let copy = copy.map_err(PageError::bad_request)?;
         check_destination(&request.cx, &copy.topic)?;
         visit(copy)?;
     }

@@ -1,6 +1,7 @@
 //! The list of groups, and the members and lag of one group.
 
 mod hints;
+pub(super) mod topology;
 
 use std::collections::BTreeMap;
 

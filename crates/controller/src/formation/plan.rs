@@ -90,7 +90,11 @@ impl View<'_> {
         });
         let safe = due.filter(|key| has_majority(&without(&voters, **key), &self.responsive));
         let voter = safe.min_by_key(|key| self.responsive.contains(key));
-        let learner = self.state.learners.intersection(&self.silent).next();
+        let learner = self.state.learners.iter().find(|key| {
+            self.silent.contains(key)
+                || self.requests.unregistered.contains(&key.node_id)
+                    && !self.responsive.contains(key)
+        });
         let removal = voter.copied().map(Step::Remove);
         removal.or(learner.copied().map(Step::RemoveLearner))
     }

@@ -1,5 +1,6 @@
-//! Validates AddRaftVoter and RemoveRaftVoter on the active controller, with Kafka's errors
-//! (KIP-853). An accepted request is committed to the metadata, and `reconcile` carries it out.
+//! Validates AddRaftVoter, RemoveRaftVoter and UnregisterController on the active controller, with
+//! Kafka's errors (KIP-853). An accepted request is committed to the metadata, and `reconcile` carries
+//! it out.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +26,7 @@ impl Formation {
                 node_id,
                 directory_id,
             } => self.check_removal(*node_id, *directory_id).await,
+            QuorumCommand::Unregister(node_id) => self.check_unregistration(*node_id),
             QuorumCommand::SetVoters(_) | QuorumCommand::Recover { .. } => {
                 invalid("this command is for controllers only".to_owned())
             }
@@ -102,6 +104,21 @@ impl Formation {
                  {lagging:?} are unreachable or have not caught up"
             ))
         })
+    }
+
+    fn check_unregistration(&self, node_id: BrokerId) -> Result<(), CommandError> {
+        let (state, requests) = (self.quorum.state(), self.requests());
+        let has_node = |keys: &BTreeSet<ReplicaKey>| keys.iter().any(|key| key.node_id == node_id);
+        if has_node(&state.all_voters()) || requests.added.contains_key(&node_id) {
+            return invalid(format!(
+                "node {node_id} is a voter: remove it from the quorum first"
+            ));
+        }
+        let is_known = has_node(&state.learners) || requests.removed.contains(&node_id);
+        if !is_known || requests.unregistered.contains(&node_id) {
+            return Err(CommandError::ControllerNotRegistered(node_id));
+        }
+        Ok(())
     }
 
     /// Returns the voters whose removal has not been requested.

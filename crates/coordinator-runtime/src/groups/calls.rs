@@ -5,7 +5,7 @@ use ottla_coordinator::{
     FetchOffsetsRequest, FetchedTopic, GroupDescription, GroupError, GroupType, HeartbeatRequest,
     JOIN_EPOCH, JoinRequest, Joined, LeaveRequest, MemberHeartbeat, Membership, Reply, ReplyToken,
     SyncRequest, Synced, TopicHeartbeat, check_group_id,
-    streams::{StreamsAssigned, StreamsRequest},
+    streams::{DescriptionUpdate, StreamsAssigned, StreamsRequest},
 };
 use ottla_types::PartitionIndex;
 
@@ -322,5 +322,18 @@ impl Call<Coordinator> for DeleteOffsets {
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
         groups.delete_offsets(&self.group_id, &self.topics, &ImageTopics(cx.image), token);
         deferred!(Reply::DeleteOffsets)
+    }
+}
+
+impl Call<Coordinator> for DescriptionUpdate {
+    type Response = ();
+    const CONFIRM_LEADERSHIP: bool = false;
+
+    fn key(&self) -> &str {
+        &self.group_id
+    }
+
+    fn serve(self, groups: &mut Coordinator, _: Context<'_>, _: ReplyToken) -> Outcome<Self> {
+        Served::Done(groups.update_description(self))
     }
 }

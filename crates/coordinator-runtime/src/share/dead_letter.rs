@@ -7,16 +7,17 @@
 use std::{borrow::Cow, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use tracing::warn;
+use tracing::{info, warn};
 
 use ottla_broker::{FetchedRecords, Isolation};
 use ottla_coordinator::share::{DeadLetterCause, DeadLetters};
+use ottla_metadata::{Command, CreateTopic};
 use ottla_records::{BATCH_OVERHEAD, BatchBuilder, Record, RecordIter, batches, decompress};
 use ottla_types::{Offset, PartitionId};
 
 use super::{
     group::{Group, TICK},
-    host::PeerRequest,
+    host::{Env, PeerRequest},
 };
 
 /// The size of a read, and the uncompressed size at which a dead-letter batch is complete.
@@ -25,6 +26,8 @@ const BATCH_BYTES: usize = 256 << 10;
 const RECORD_BYTES_MAX: usize = 8 << 20;
 /// The decompression limit for a stored batch, which is that of Produce.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+/// Every dead letter repeats the group id, which may be far larger than the record.
+const GROUP_CHARACTERS_MAX: usize = 255;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Copies a group's dead letters, forever.
@@ -58,7 +61,7 @@ fn pending(group: &Group) -> Vec<PartitionId> {
 }
 
 /// Copies and archives at most one batch of a partition's dead letters.
-async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
+async fn copy(group: &Group, id: PartitionId) -> Result<(), String> {
     let (env, broker) = (&group.env, &group.env.broker);
     let (letters, ticket) = {
         let mut leader = group.leader.lock();
@@ -68,14 +71,16 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
     let stored = group.wait(ticket, env.call_deadline()).await;
     stored.map_err(|_| "the coordinator has not stored the share state")?;
     let mut end = Offset::saturating(i64::MAX);
-    if let Some(target) = group.config().dead_letter_topics.get(&id.topic_id) {
-        let target = target.as_ref().ok_or(
-            "whoever set ottla.share.dead.letter.topics lacks READ on the source or WRITE on the \
-             target; grant them or set it again",
-        )?;
-        let image = broker.image();
+    let image = broker.image();
+    let topic = image
+        .topic_name(id.topic_id)
+        .ok_or("the topic was deleted")?;
+    if let Some(route) = (group.config().dead_letter_topic)(&image, topic)? {
+        if let Some(topic) = route.creation {
+            return create(env, topic).await;
+        }
         let target = image
-            .topic(target)
+            .topic(&route.name)
             .ok_or("the dead-letter topic does not exist")?;
         let index = id.partition.get().unsigned_abs() as usize % target.partitions.len().max(1);
         let partition = *target
@@ -102,14 +107,10 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
         let source = Source {
             records,
             offsets,
-            topic: image
-                .topics
-                .get(&id.topic_id)
-                .ok_or("the topic was deleted")?
-                .name
-                .to_string(),
+            copies_record: route.copies_record,
+            topic: topic.to_owned(),
             partition: id.partition.to_string(),
-            group_id: group.id.clone(),
+            group_id: group.id.chars().take(GROUP_CHARACTERS_MAX).collect(),
             letters: letters.clone(),
             timestamp: broker.time().timestamp.0,
         };
@@ -137,10 +138,30 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), &'static str> {
     Ok(())
 }
 
+async fn create(env: &Env, topic: CreateTopic) -> Result<(), String> {
+    let (name, deadline) = (topic.name.clone(), env.call_deadline());
+    let command = Command::CreateTopics {
+        topics: vec![topic],
+        validate_only: false,
+    };
+    let executed = env.broker.execute(command, deadline).await;
+    if let Ok((index, _)) = executed {
+        env.broker.wait_for_image(index, deadline).await;
+    }
+    if env.broker.image().topic(&name).is_some() {
+        info!(topic = name, "dead-letter topic created automatically");
+        return Ok(());
+    }
+    // Each attempt is an entry of the metadata log.
+    env.broker.clock().sleep(WARNING_INTERVAL).await;
+    Err(format!("topic {name} cannot be created: {executed:?}"))
+}
+
 struct Source {
     /// The first batches of `offsets`, which reach to the high watermark.
     records: FetchedRecords,
     offsets: Range<Offset>,
+    copies_record: bool,
     topic: String,
     partition: String,
     group_id: String,
@@ -181,7 +202,10 @@ impl Source {
                 decompress(codec, batch.get(BATCH_OVERHEAD..)?, DECOMPRESSED_BYTES_MAX).ok()?;
             builder = builder.codec(codec);
             for record in RecordIter::new(&header, &records) {
-                let record = record.ok()?;
+                let mut record = record.ok()?;
+                if !self.copies_record || size_bytes(&record) > RECORD_BYTES_MAX {
+                    (record.key, record.value, record.headers) = (None, None, Vec::new());
+                }
                 let offset = Offset::saturating(record.offset);
                 let letters = self.letters_from(offset);
                 let Some(letters) = letters
@@ -214,22 +238,14 @@ impl Source {
         )
     }
 
-    fn push(
-        &self,
-        builder: &mut BatchBuilder,
-        mut record: Record<'_>,
-        letters: &DeadLetters,
-    ) -> bool {
-        if size_bytes(&record) > RECORD_BYTES_MAX {
-            (record.key, record.value, record.headers) = (None, None, Vec::new());
-        }
+    fn push(&self, builder: &mut BatchBuilder, record: Record<'_>, letters: &DeadLetters) -> bool {
         let (offset, count) = (
             record.offset.to_string(),
             letters.delivery_count.to_string(),
         );
         let message = match letters.cause {
-            DeadLetterCause::Rejected => "rejected by the consumer",
-            DeadLetterCause::DeliveryLimit => "delivery count limit reached",
+            DeadLetterCause::Rejected => "Offset rejected by client.",
+            DeadLetterCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
         };
         let origin = [
             ("__dlq.errors.topic", self.topic.as_str()),
@@ -247,7 +263,8 @@ impl Source {
         let own = keys
             .iter()
             .zip(&record.headers)
-            .map(|(key, header)| (&**key, header.value));
+            .map(|(key, header)| (&**key, header.value))
+            .filter(|(key, _)| origin.iter().all(|(added, _)| added != key));
         let headers: Vec<_> = own
             .chain(origin.map(|(key, value)| (key, Some(value.as_bytes()))))
             .collect();

@@ -199,7 +199,7 @@ impl Exchange<'_> {
             let Ok(log) = self.log(id) else { continue };
             let is_loaded = group.leader.lock().touch(now, id, log.leader_epoch);
             if !is_loaded && let Some(initial) = self.initial_offset(id, &log, deadline).await {
-                let rules = group.config().rules_for(id);
+                let rules = group.config().rules;
                 tickets.push((
                     id,
                     group

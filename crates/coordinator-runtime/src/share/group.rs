@@ -54,7 +54,7 @@ impl Group {
         cached.take_if(|(index, _)| *index != image.index);
         let (_, config) = cached.get_or_insert_with(|| {
             let config = (self.env.config_of)(&image, &self.id);
-            self.leader.lock().set_rules(|id| config.rules_for(id));
+            self.leader.lock().set_rules(config.rules);
             (image.index, Arc::new(config))
         });
         Arc::clone(config)

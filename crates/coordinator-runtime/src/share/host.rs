@@ -1,6 +1,6 @@
 //! What share partitions need from their surroundings: configs, tasks and calls to other brokers.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -11,9 +11,9 @@ use tracing::debug;
 
 use ottla_broker::{Acks, AppendCondition, BrokerHandle, Isolation, ProduceEntry};
 use ottla_coordinator::share::{ShareRules, SyncResult, SyncShareState};
-use ottla_metadata::Image;
+use ottla_metadata::{CreateTopic, Image};
 use ottla_records::BatchHeader;
-use ottla_types::{BrokerId, Offset, PartitionId, TopicId};
+use ottla_types::{BrokerId, Offset, PartitionId};
 
 use super::metrics::ShareCounters;
 use crate::config::TopicSpec;
@@ -32,26 +32,25 @@ pub enum OffsetReset {
     ByDuration(i64),
 }
 
-#[derive(Clone, Debug)]
 pub struct ShareConfig {
-    /// The rules for topics without a dead-letter topic.
     pub rules: ShareRules,
     /// `share.isolation.level`.
     pub isolation: Isolation,
     /// `share.auto.offset.reset`.
     pub offset_reset: OffsetReset,
-    /// The name of the dead-letter topic for each source topic that has one. It is `None` while
-    /// the principal that configured the pair lacks the permissions, and the records then wait.
-    pub dead_letter_topics: BTreeMap<TopicId, Option<String>>,
+    pub dead_letter_topic: DeadLetterTopicOf,
 }
 
-impl ShareConfig {
-    pub(super) fn rules_for(&self, id: PartitionId) -> ShareRules {
-        ShareRules {
-            has_dead_letter_topic: self.dead_letter_topics.contains_key(&id.topic_id),
-            ..self.rules
-        }
-    }
+/// Returns where the dead letters of a source topic go, if anywhere. They wait while it fails.
+pub type DeadLetterTopicOf =
+    Box<dyn Fn(&Image, &str) -> Result<Option<DeadLetterTopic>, String> + Send + Sync>;
+
+pub struct DeadLetterTopic {
+    pub name: String,
+    /// `errors.deadletterqueue.copy.record.enable`.
+    pub copies_record: bool,
+    /// Set if the topic is missing and may be created.
+    pub creation: Option<CreateTopic>,
 }
 
 pub type ShareConfigOf = Box<dyn Fn(&Image, &str) -> ShareConfig + Send + Sync>;

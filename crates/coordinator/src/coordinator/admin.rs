@@ -39,7 +39,6 @@ impl Coordinator {
 
     /// Describes a classic group and its members, or fails with `GroupIdNotFound`.
     pub fn describe(&self, group_id: &str) -> Result<GroupDescription, GroupError> {
-        check_group_id(group_id)?;
         match self.groups.get(group_id).and_then(Group::classic) {
             Some(group) if group.state() != GroupState::Dead => Ok(group.describe(group_id)),
             _ => Err(GroupError::GroupIdNotFound),
@@ -69,11 +68,11 @@ impl Coordinator {
     /// Deletes an empty group and its offsets. The reply is emitted once the tombstones are
     /// committed.
     pub fn delete_group(&mut self, now: Now, group_id: &str, token: ReplyToken) {
-        let result = check_group_id(group_id).and_then(|()| match self.groups.get(group_id) {
+        let result = match self.groups.get(group_id) {
             Some(group) if group.is_empty() => Ok(()),
             Some(group) if !group.is_dead() => Err(GroupError::NonEmptyGroup),
             _ => Err(GroupError::GroupIdNotFound),
-        });
+        };
         match result {
             Ok(()) => self.remove_group(now, group_id, Some(token)),
             Err(error) => self.outbox.reply(token, Reply::DeleteGroup(Err(error))),

@@ -2,8 +2,11 @@
 
 use crate::{
     GroupError, GroupType, JOIN_EPOCH, JoinRequest, MemberHeartbeat, Membership, MembershipKey,
-    Now, Reply, ReplyToken, TopicHeartbeat, assignor::assign, group::Group, memory::Cost,
-    streams::StreamsRequest,
+    Now, Reply, ReplyToken, TopicHeartbeat,
+    assignor::assign,
+    group::Group,
+    memory::Cost,
+    streams::{DescriptionUpdate, StreamsRequest},
 };
 
 use super::{Coordinator, Topics, check_group_id};
@@ -46,6 +49,15 @@ impl Coordinator {
         self.serve_member(now, beat, topics, token, Reply::Streams, |group| {
             group.streams_heartbeat(now, beat, request, topics)
         });
+    }
+
+    /// Handles StreamsGroupTopologyDescriptionUpdate.
+    pub fn update_description(&mut self, update: DescriptionUpdate) -> Result<(), GroupError> {
+        let group_id = update.group_id.clone();
+        let group = self.membership_mut(&group_id, GroupType::Streams);
+        (group.ok_or(GroupError::GroupIdNotFound)?).update_description(update)?;
+        self.recharge_members(&group_id);
+        Ok(())
     }
 
     /// Runs `serve` on the heartbeat's group, which a successful join creates or converts.

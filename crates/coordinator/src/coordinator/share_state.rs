@@ -74,6 +74,9 @@ impl Coordinator {
         topics: &dyn Topics,
         token: ReplyToken,
     ) {
+        if offsets.is_empty() && !group_id.is_empty() && !self.groups.contains_key(group_id) {
+            return self.outbox.reply(token, Reply::AlterShares(Ok(())));
+        }
         self.set_shares(now, group_id, (offsets, &BTreeMap::new()), topics, token);
     }
 

@@ -243,11 +243,10 @@ impl Membership {
             request.group_instance_id.as_deref(),
             request.generation,
         )?;
-        if request
-            .protocol_type
-            .as_ref()
-            .is_some_and(|name| name != CONSUMER)
-        {
+        let mut protocols = member.profile.classic.iter().flat_map(|it| &it.protocols);
+        let (protocol, subscription) = protocols.next().ok_or(GroupError::UnknownMemberId)?;
+        let differs = |sent: &Option<String>, own| sent.as_deref().is_some_and(|sent| sent != own);
+        if differs(&request.protocol_type, CONSUMER) || differs(&request.protocol, protocol) {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         let named =
@@ -264,7 +263,8 @@ impl Membership {
         Ok(Synced {
             protocol_type: request.protocol_type.clone(),
             protocol: request.protocol.clone(),
-            assignment: encode_assignment(&named.collect()).ok_or(GroupError::RecordTooLarge)?,
+            assignment: encode_assignment(subscription, &named.collect())
+                .ok_or(GroupError::RecordTooLarge)?,
         })
     }
 

@@ -24,7 +24,7 @@ impl Membership {
             return Ok(());
         }
         let member = self.member(request.member_id.as_deref().unwrap_or_default(), None)?;
-        let uses_generations = is_transactional || member.profile.classic.is_some();
+        let uses_generations = member.profile.classic.is_some();
         if !uses_generations && !request.member_epoch_supported {
             return Err(GroupError::UnsupportedVersion);
         }
@@ -63,7 +63,9 @@ impl Membership {
     }
 
     pub(crate) fn check_fetch(&self, member_id: &str, epoch: i32) -> Result<(), GroupError> {
-        self.check_has_offsets()?;
+        if self.check_has_offsets().is_err() {
+            return Ok(());
+        }
         match self.member(member_id, None)? {
             member if member.epoch() == epoch => Ok(()),
             member if member.profile.classic.is_some() => Err(GroupError::IllegalGeneration),

@@ -62,7 +62,7 @@ impl Membership {
 
     /// Each member has two records, whose keys repeat the group id.
     pub(super) fn bytes_with(&self, members: usize, member_bytes: usize, targets: usize) -> usize {
-        let streams = self.streams.topology_bytes;
+        let streams = self.streams.topology_bytes + self.streams.description_bytes;
         if members == 0 {
             return streams;
         }

@@ -6,6 +6,7 @@
 //! * A new target has tasks only if all topics exist with the right partition counts.
 
 mod assignor;
+mod description;
 mod endpoints;
 mod topology;
 
@@ -16,6 +17,7 @@ use ottla_types::MonotonicMs;
 use crate::{GroupError, MembershipKey, Now, Topics, memory::heap};
 
 pub use self::{
+    description::{Description, DescriptionUpdate, Node},
     endpoints::{Endpoint, Endpoints, TopicPartitions},
     topology::{InternalTopic, Layout, Status, Subtopology, Topology},
 };
@@ -42,6 +44,8 @@ pub struct StreamsRequest {
     pub standby_replicas: usize,
     /// The group's `streams.initial.rebalance.delay.ms`.
     pub initial_delay_ms: u64,
+    /// Whether the member can be asked for the topology's description.
+    pub can_describe: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +58,10 @@ pub struct StreamsAssigned {
     pub layout: Arc<Layout>,
     /// The partitions of all instances.
     pub endpoints: Arc<Endpoints>,
+    /// The member's `client.tag.*` configs.
+    pub client_tags: Arc<BTreeMap<String, String>>,
+    /// Whether the member should send the topology's description.
+    pub needs_description: bool,
 }
 
 /// The state of a streams group that is not stored. A heartbeat rebuilds it after a failover.
@@ -68,6 +76,9 @@ pub(super) struct StreamsState {
     standby_replicas: usize,
     /// The end of the initial rebalance delay.
     delayed_until: MonotonicMs,
+    description: Option<Arc<Description>>,
+    pub(super) description_bytes: usize,
+    request_description_at: MonotonicMs,
 }
 
 impl Membership {
@@ -100,7 +111,14 @@ impl Membership {
             // A member that reports other tasks may have missed a response.
             assigned.units = Some(member.assigned().collect()).filter(|units| units != owned);
         }
+        let member = self.members.get(&beat.member_id);
         Ok(StreamsAssigned {
+            client_tags: member
+                .map(|it| Arc::clone(&it.profile.client_tags))
+                .unwrap_or_default(),
+            needs_description: request.can_describe
+                && beat.epoch >= JOIN_EPOCH
+                && self.request_description(now),
             assigned,
             statuses,
             topology: Arc::clone(&self.header.topology),
@@ -167,6 +185,9 @@ impl Membership {
             self.header.topology = request.topology.clone().unwrap_or_default();
             self.streams.topology_bytes = topology_bytes(&self.header.topology);
             self.streams.delayed_until = now.monotonic.plus_ms(request.initial_delay_ms);
+            // The application may have changed, even if its topics have not.
+            (self.streams.description, self.streams.description_bytes) = (None, 0);
+            self.streams.request_description_at = now.monotonic;
             self.recheck();
         }
         if is_first || (request.shutdown && !self.header.shutdown) {

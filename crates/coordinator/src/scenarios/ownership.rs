@@ -104,7 +104,7 @@ impl Client {
                 let mut request = sync_request(joined);
                 for ((_, assignment), first) in request.assignments.iter_mut().zip(0..) {
                     let indexes = (first..10).step_by(joined.members.len()).collect();
-                    *assignment = encode_assignment(&vec![("t".to_owned(), indexes)]).unwrap();
+                    *assignment = encode_assignment(&[], &vec![("t".to_owned(), indexes)]).unwrap();
                 }
                 world.sync(&request)
             }

@@ -52,6 +52,8 @@ pub struct AcquireLimit {
     pub records: i64,
     /// Whether the limit is exact (`record_limit`, KIP-1206) or rounded up to a batch boundary.
     pub is_exact: bool,
+    /// The length from which an acquired range ends with its batch (`BatchSize`).
+    pub range_records: i64,
 }
 
 /// Consecutive offsets that a fetch has locked.

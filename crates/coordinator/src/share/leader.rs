@@ -137,13 +137,11 @@ impl ShareLeader {
         }
     }
 
-    pub fn set_rules(&mut self, rules_of: impl Fn(PartitionId) -> ShareRules) {
-        for (id, entry) in &mut self.entries {
-            match &mut entry.phase {
-                Phase::Loading(_, rules) | Phase::Loaded(SharePartition { rules, .. }) => {
-                    *rules = rules_of(*id)
-                }
-            }
+    pub fn set_rules(&mut self, new: ShareRules) {
+        for entry in self.entries.values_mut() {
+            let (Phase::Loading(_, rules) | Phase::Loaded(SharePartition { rules, .. })) =
+                &mut entry.phase;
+            *rules = new;
         }
     }
 

@@ -58,8 +58,10 @@ impl SharePartition {
         self.archive_available(Offset::ZERO..log.start);
         let mut read: Option<Range<Offset>> = None;
         for (run, count) in self.available(log.start..log.end.min(self.window_end())) {
-            if self.portion(count, 1).is_some() {
-                return read.or(Some(run.start..run.start.next()));
+            if let Some(end) = self.portion_end(run.start, count) {
+                return read.or(Some(
+                    run.start..end.min(run.end).min(run.start.plus(records)),
+                ));
             }
             let end = run.end.min(run.start.plus(records));
             read.get_or_insert(run.clone()).end = end;
@@ -83,6 +85,7 @@ impl SharePartition {
     ) -> Vec<Acquired> {
         let until = now.plus_ms(self.rules.lock_duration_ms);
         let mut acquired: Vec<Acquired> = Vec::new();
+        let mut portion_end = None;
         for LogBatch {
             offsets,
             is_deliverable,
@@ -105,12 +108,18 @@ impl SharePartition {
                 .plus(self.rules.record_locks_max + overshoot);
             let end = end.max(self.window.end()).min(offsets.end);
             for (mut run, count) in self.available(first..end).collect::<Vec<_>>() {
-                let portion = self.portion(count, offsets.end.since(offsets.start));
-                let exact = limit.is_exact.then_some(limit.records);
-                if let Some(records) = portion.into_iter().chain(exact).min() {
-                    run.end = run.end.min(run.start.plus(records));
+                // A portion is delivered without other records.
+                match (portion_end, self.portion_end(run.start, count)) {
+                    (None, Some(_)) if !acquired.is_empty() => return acquired,
+                    (None, end) => portion_end = end,
+                    (Some(_), _) => {}
                 }
-                if run.is_empty() || (portion.is_some() && !acquired.is_empty()) {
+                let exact = limit.is_exact.then(|| run.start.plus(limit.records));
+                run.end = portion_end
+                    .into_iter()
+                    .chain(exact)
+                    .fold(run.end, Offset::min);
+                if run.is_empty() {
                     return acquired;
                 }
                 let delivery_count = count.saturating_add(1);
@@ -122,7 +131,8 @@ impl SharePartition {
                 match acquired.last_mut() {
                     Some(last)
                         if (last.offsets.end, last.delivery_count)
-                            == (run.start, delivery_count) =>
+                            == (run.start, delivery_count)
+                            && run.start.since(last.offsets.start) < limit.range_records =>
                     {
                         last.offsets.end = run.end;
                     }
@@ -130,9 +140,6 @@ impl SharePartition {
                         offsets: run,
                         delivery_count,
                     }),
-                }
-                if portion.is_some() {
-                    return acquired;
                 }
             }
         }
@@ -251,18 +258,18 @@ impl SharePartition {
             })
     }
 
-    /// Limits a delivery of records that have failed `count` times, so that one bad record does not
-    /// exhaust the attempts of its neighbors. As in Kafka, the portion of a batch is halved in each
+    /// Limits a delivery of the records from `start` that have failed `count` times, so that one bad
+    /// record does not exhaust the attempts of its neighbors. As in Kafka, they are halved in each
     /// attempt after half of the delivery limit, and the last attempt has a single record.
-    fn portion(&self, count: u8, batch_records: i64) -> Option<i64> {
+    fn portion_end(&self, start: Offset, count: u8) -> Option<Offset> {
         let limit = self.rules.delivery_limit;
-        let halvings = count.checked_sub(limit.div_ceil(2).max(2))? + 1;
+        if count < limit.div_ceil(2).max(2) {
+            return None;
+        }
+        let (run, _) = self.available(start..self.window.end()).next()?;
         let is_last = count.saturating_add(1) >= limit;
-        Some(if is_last {
-            1
-        } else {
-            (batch_records >> halvings.min(63)).max(1)
-        })
+        let half = if is_last { 1 } else { run.end.since(start) / 2 };
+        Some(start.plus(half.max(1)))
     }
 
     fn archive_available(&mut self, offsets: Range<Offset>) {

@@ -35,6 +35,7 @@ fn take(partition: &mut SharePartition, offsets: Range<Offset>) -> Vec<(i64, i64
     let limit = AcquireLimit {
         records: 5,
         is_exact: false,
+        range_records: i64::MAX,
     };
     let acquired = partition.acquire(
         NOW,
@@ -103,6 +104,36 @@ fn an_expired_lock_below_the_log_start_is_archived() {
         partition.plan_read(log.clone(), 5),
         Some(log.start..log.start.plus(5))
     );
+}
+
+/// Kafka 4.3.1 delivers these counts of records.
+#[test]
+fn portions_halve_the_failing_records_across_batches() {
+    let rules = ShareRules {
+        delivery_limit: 10,
+        record_locks_max: 2_000,
+        ..RULES
+    };
+    let mut partition = SharePartition::load(ShareState::default(), rules);
+    let batches =
+        [span(0, 1), span(1, 181), span(181, 221), span(221, 500)].map(|offsets| LogBatch {
+            offsets,
+            is_deliverable: true,
+        });
+    let limit = AcquireLimit {
+        records: 500,
+        is_exact: false,
+        range_records: 500,
+    };
+    let counts = [(); 10].map(|()| {
+        let acquired = partition.acquire(NOW, SESSION, Offset::ZERO, &batches, limit);
+        partition.release(|_, _| true);
+        let lengths = acquired
+            .iter()
+            .map(|it| it.offsets.end.since(it.offsets.start));
+        lengths.sum::<i64>()
+    });
+    assert_eq!(counts, [500, 500, 500, 500, 500, 250, 125, 62, 31, 1]);
 }
 
 #[test]

@@ -65,8 +65,9 @@ impl Decider<'_> {
         if (request.current).is_some_and(|it| self.cluster.predates_restore(it.id)) {
             return Err(TxnError::ProducerFenced);
         }
+        let previous = self.current.and_then(|current| current.previous);
+        let is_retry = request.current.is_some() && request.current == previous;
         if let Some(current) = self.current {
-            let is_retry = request.current.is_some() && request.current == current.previous;
             if !is_retry
                 && request
                     .current
@@ -77,7 +78,7 @@ impl Decider<'_> {
             if current.state.is_prepared() {
                 return Ok(Decision::AwaitMarkers);
             }
-            if is_retry {
+            if is_retry && current.state != TxnState::CompleteAbort {
                 return Ok(Decision::Reply(TxnReply::Producer(current.producer)));
             }
             if current.state == TxnState::Ongoing {
@@ -91,6 +92,8 @@ impl Decider<'_> {
             !is_imported && !it.is_exhausted() && !self.cluster.predates_restore(it.id)
         };
         let producer = match (self.current, self.fresh_id) {
+            // The abort has raised the epoch.
+            (Some(current), _) if is_retry => current.producer,
             (Some(current), _) if has_epochs(current.producer) => current.producer.bumped(),
             (_, Some(id)) => Producer::first(id),
             (_, None) => return Ok(Decision::AwaitProducerId),

@@ -5,10 +5,12 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
+use uuid::Uuid;
+
 use ottla_access::{Authorizer, Decision, Operation, Resource, ResourceType, Subject};
 use ottla_metadata::{Image, TopicImage};
 use ottla_translate::{error_code, lookup};
-use ottla_wire::{ErrorCode, TopicKey};
+use ottla_wire::{ErrorCode, TopicKey, messages::TopicName};
 
 use super::RequestContext;
 use crate::audit;
@@ -117,6 +119,20 @@ impl RequestContext {
                 Ok(topic)
             }
         }
+    }
+
+    /// Authorizes a topic of an offset commit. With an `id`, it is looked up and `name` is set.
+    pub(crate) fn name_topic(
+        &self,
+        image: &Image,
+        id: Option<Uuid>,
+        name: &mut TopicName,
+    ) -> Result<(), ErrorCode> {
+        let Some(id) = id else {
+            return self.authorize_item(Resource::topic(name));
+        };
+        *name = TopicName(self.topic(image, &TopicKey::Id(id))?.name.clone().into());
+        Ok(())
     }
 
     /// Returns the authorized-operations bit field of a resource (KIP-430).

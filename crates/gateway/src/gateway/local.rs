@@ -10,7 +10,7 @@ use tokio::{net::TcpStream, sync::mpsc};
 
 use ottla_security::{ListenerSecurity, Principal, Stream};
 
-use super::{Gateway, connection};
+use super::{Gateway, acceptor::connection};
 use crate::{handlers::Handlers, peer::Peer};
 
 impl Gateway {
@@ -26,7 +26,7 @@ impl Gateway {
         };
         let security = ListenerSecurity::plaintext(&peer.listener);
         let serving = async move {
-            shared.broker.wait_live().await;
+            shared.role.parts().broker.wait_live().await;
             while let Some(socket) = sockets.recv().await {
                 // A connection uses only system calls that work on every stream socket.
                 match TcpStream::from_std(OwnedFd::from(socket).into()).map(Stream::Plain) {

@@ -15,12 +15,12 @@ use crate::{connection::Response, context::RequestContext};
 
 /// Kafka's features, each with its minimum and maximum level.
 const SUPPORTED: [(&str, i16, i16); 7] = [
-    ("metadata.version", 7, 30),
+    ("metadata.version", 7, 33),
     ("eligible.leader.replicas.version", 0, 1),
     ("kraft.version", 0, 1),
     ("transaction.version", 0, 2),
     ("group.version", 0, 1),
-    ("share.version", 0, 1),
+    ("share.version", 0, 2),
     ("streams.version", 0, 1),
 ];
 
@@ -37,8 +37,23 @@ pub(super) async fn handle(
     let version = cx.version();
     let named = is_software_name(&request.client_software_name)
         && is_software_name(&request.client_software_version);
-    if version >= 3 && !named {
-        return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
+    let failed = |code: ErrorCode| ApiVersionsResponse::default().with_error_code(code.code());
+    if (version >= 3 && !named) || request.cluster_id.is_some() != (request.node_id != -1) {
+        return failed(ErrorCode::InvalidRequest);
+    }
+    let image = cx.image();
+    // The client's metadata has another cluster or node at this address (KIP-1242).
+    if let Some(cluster_id) = &request.cluster_id
+        && (image.cluster_id.as_deref() != Some(cluster_id)
+            || request.node_id != cx.node_id().get())
+    {
+        return failed(ErrorCode::RebootstrapRequired);
+    }
+    if named {
+        (cx.peer.client).set_software(
+            &request.client_software_name,
+            &request.client_software_version,
+        );
     }
     let is_ours = request.client_software_name == *CLIENT_SOFTWARE_NAME;
     let routes = cx.shared.routes.0.iter().copied();
@@ -47,7 +62,6 @@ pub(super) async fn handle(
     if version < 3 {
         return response;
     }
-    let image = cx.image();
     // Clients before ApiVersions v4 cannot parse a feature range that starts at 0.
     let kafkas = SUPPORTED
         .iter()
@@ -135,10 +149,10 @@ mod tests {
         let Response::Bytes(frame) = unsupported(9) else {
             panic!("no bytes")
         };
-        // Expect the length, the correlation id, error code 35 and the ApiVersions range 0 to 4.
+        // Expect the length, the correlation id, error code 35 and the ApiVersions range 0 to 5.
         assert_eq!(
             &frame[..],
-            b"\0\0\0\x10\0\0\0\x09\0\x23\0\0\0\x01\0\x12\0\0\0\x04"
+            b"\0\0\0\x10\0\0\0\x09\0\x23\0\0\0\x01\0\x12\0\0\0\x05"
         );
     }
 }

@@ -37,7 +37,9 @@ async fn serve(cx: &RequestContext, mut request: Request) -> Result<Response, Re
         request.member_id = Uuid::new_v4().to_string().into(); // From v1 the client does (KIP-1082).
     }
     let (mut beat, interval_ms) = parse(cx, &request)?;
-    if let Some(regex) = &request.subscribed_topic_regex {
+    if let Some(regex) = &request.subscribed_topic_regex
+        && request.member_epoch >= JOIN_EPOCH
+    {
         beat.subscription.pattern = Some(resolve(cx, regex.to_string()).await?);
     }
     let mut result = cx.groups().call_as(&cx.peer.tenant, beat).await;

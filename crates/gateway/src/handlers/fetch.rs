@@ -86,6 +86,11 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         return outcome(cx, context.session_id(), std::iter::empty());
     }
     let status: Vec<PartitionStatus> = read.iter().map(status).collect();
+    if (request.max_wait_ms < 10 || request.min_bytes <= 0)
+        && !status.iter().any(|it| it.has_records)
+    {
+        cx.peer.client.note(ottla_telemetry::Risk::BusyPolling);
+    }
     let fresh_id = || rand::random_range(1..=i32::MAX);
     let (session_id, listed) = match sessions.end(&context, &status, Instant::now(), fresh_id) {
         Ok(ended) => ended,
@@ -94,8 +99,28 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
     let rows = context.partitions.into_iter().zip(read).zip(listed);
     let rows = rows
         .filter(|(_, listed)| *listed)
-        .map(|(((key, _), row), _)| (key.topic, row));
+        .map(|(((key, _), mut row), _)| {
+            if row.error_code == ErrorCode::UnknownTopicId && request.session_epoch > 0 {
+                row.error_code = gone_in_session(cx, &key.topic).unwrap_or(row.error_code);
+            }
+            (key.topic, row)
+        });
     outcome(cx, session_id, rows)
+}
+
+/// Returns the error for a deleted topic of a session. Kafka's sessions remember its name.
+#[cold]
+fn gone_in_session(cx: &RequestContext, topic: &TopicKey) -> Option<ErrorCode> {
+    let (TopicKey::Id(id), image) = (topic, cx.image()) else {
+        return None;
+    };
+    let id = ottla_types::TopicId::new(*id)?;
+    let retained = image.retained_topics.get(&id);
+    if retained.is_some_and(|it| cx.topic_by_name(&image, &it.name).is_ok()) {
+        return Some(ErrorCode::InconsistentTopicId);
+    }
+    (retained.is_some() || image.deleted_topics.contains(&id))
+        .then_some(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Returns a Fetch response with a top-level error and no partitions.

@@ -69,9 +69,18 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rej
             authorize(Resource::transactional_id(key))?;
             transaction_coordinator(cx, key).await
         }
-        SHARE => {
-            let message = "share groups are not served by this broker yet";
-            return Err((ErrorCode::UnsupportedVersion, message));
+        SHARE if cx.version() >= 6 => {
+            let invalid = (
+                ErrorCode::InvalidRequest,
+                "the key is not GROUP:TOPIC_ID:PARTITION",
+            );
+            let group_id = group_of_share_key(key).ok_or(invalid)?;
+            authorize(Resource::group(group_id))?;
+            // The group's coordinator also stores its share partitions (ADR 26).
+            let found = cx
+                .groups()
+                .find_coordinator(group_id, cx.default_deadline());
+            found.await.ok()
         }
         _ => return Err((ErrorCode::InvalidRequest, "unknown coordinator type")),
     };
@@ -89,6 +98,14 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rej
         host: endpoint.host.clone(),
         port: endpoint.port,
     })
+}
+
+fn group_of_share_key(key: &str) -> Option<&str> {
+    let (rest, partition) = key.rsplit_once(':')?;
+    let (group_id, topic_id) = rest.rsplit_once(':')?;
+    let is_valid =
+        partition.parse::<i32>().is_ok() && topic_id.parse::<ottla_types::TopicId>().is_ok();
+    (is_valid && !group_id.trim().is_empty()).then_some(group_id)
 }
 
 /// Returns the coordinator of a transactional id. If its replica stream has just broken, waits for

@@ -18,6 +18,10 @@ pub(super) fn is_large(cx: &RequestContext, body: &[u8], decoded_bytes: usize) -
     match api {
         // It checks the caller's right to each event of the history, which takes milliseconds.
         Api::DescribeEvents => true,
+        // These compile patterns, decompress, or visit every connection.
+        Api::GetTelemetrySubscriptions | Api::PushTelemetry | Api::DescribeClients => true,
+        // Each group can add a topology description of megabytes.
+        Api::StreamsGroupDescribe if cx.version() >= 1 => true,
         _ if decoded_bytes > decoded_bytes_max(api) => true,
         _ => api == Api::Metadata && has_many_rows(cx, body),
     }

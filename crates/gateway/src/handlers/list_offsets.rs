@@ -64,9 +64,12 @@ pub(super) async fn handle(
                 found.and_then(|topic| lookup::partition(topic, index))
             };
             match (id, query(requested.timestamp, cx.version())) {
-                (Err(code), _) | (_, Err(code)) => {
-                    rows.push(error_row(cx.version(), requested, code))
-                }
+                (
+                    Err(code @ (ErrorCode::InvalidRequest | ErrorCode::TopicAuthorizationFailed)),
+                    _,
+                )
+                | (_, Err(code))
+                | (Err(code), _) => rows.push(error_row(cx.version(), requested, code)),
                 (Ok(id), Ok(query)) => {
                     if is_debugger && let Some(row) = local_replica_offset(cx, id, query, requested)
                     {

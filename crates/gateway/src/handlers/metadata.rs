@@ -182,15 +182,23 @@ fn topics(
     // Omit suspected dead leaders, or the client would use a dead address until its next metadata
     // refresh.
     let suspects = suspects(cx, image);
-    let describe = |topic: &TopicImage| {
-        let row = describe(image, topic, cx.version(), &cx.peer.listener, &suspects);
-        if cx.version() >= 8 {
-            let requested = request.include_topic_authorized_operations;
-            let operations = cx.authorized_operations(requested, Resource::topic(&topic.name));
-            row.with_topic_authorized_operations(operations)
-        } else {
-            row
+    let with_operations = |mut row: MetadataResponseTopic| {
+        let is_denied = row.error_code == ErrorCode::TopicAuthorizationFailed.code();
+        if let Some(name) = &row.name {
+            let requested = request.include_topic_authorized_operations && !is_denied;
+            let operations = cx.authorized_operations(requested, Resource::topic(name));
+            row.topic_authorized_operations = operations;
         }
+        row
+    };
+    let describe = |topic: &TopicImage| {
+        with_operations(describe(
+            image,
+            topic,
+            cx.version(),
+            &cx.peer.listener,
+            &suspects,
+        ))
     };
     match request
         .topics
@@ -210,7 +218,7 @@ fn topics(
             let rows = deduplicate(requested, by_id).into_iter().map(|topic| {
                 match find(cx, image, request, topic, by_id) {
                     Ok(topic) => describe(&topic),
-                    Err(error) => error_row(topic, error),
+                    Err(error) => with_operations(error_row(topic, error)),
                 }
             });
             rows.collect()

@@ -1,13 +1,12 @@
 //! OffsetCommit: stores a group's consumed offsets.
 
-use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId,
 };
 use ottla_translate::{error_code, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
-    ErrorCode, TopicKey,
+    ErrorCode,
     messages::{
         OffsetCommitRequest, OffsetCommitResponse, TopicName,
         offset_commit_request::OffsetCommitRequestTopic,
@@ -25,22 +24,28 @@ pub(super) async fn handle(
     let image = cx.image();
     let mut rejected = Vec::new();
     request.topics.retain_mut(|topic| {
-        let access = if cx.version() >= 10 {
-            let found = cx.topic(&image, &TopicKey::Id(topic.topic_id));
-            found.map(|found| topic.name = TopicName(found.name.to_string().into()))
-        } else {
-            cx.authorize_item(Resource::topic(&topic.name))
-        };
+        let id = (cx.version() >= 10).then_some(topic.topic_id);
+        let access = cx.name_topic(&image, id, &mut topic.name);
         rejected.extend(access.err().map(|code| failed_topic(topic, code)));
         access.is_ok()
     });
-    let mut response = if request.topics.is_empty() && !rejected.is_empty() {
-        OffsetCommitResponse::default()
-    } else {
-        commit_authorized(cx, request).await
+    let exists = |name: &str, index| lookup::partition_by_name(&image, name, index).is_ok();
+    let names_partition = request
+        .topics
+        .iter()
+        .any(|topic| (topic.partitions.iter()).any(|it| exists(&topic.name, it.partition_index)));
+    let unknown = ErrorCode::UnknownTopicOrPartition;
+    let mut response = match names_partition {
+        true => commit_authorized(cx, request).await,
+        false => request.deny(cx.version(), unknown),
     };
     for topic in &mut response.topics {
         topic.topic_id = lookup::topic_id(&image, &topic.name);
+        for row in &mut topic.partitions {
+            if row.error_code != 0 && !exists(&topic.name, row.partition_index) {
+                row.error_code = unknown.code();
+            }
+        }
     }
     response.topics.extend(rejected);
     response

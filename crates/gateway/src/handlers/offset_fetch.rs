@@ -1,11 +1,9 @@
 //! OffsetFetch: returns the committed offsets of groups.
 
-use std::collections::BTreeSet;
-
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{FetchOffsetsRequest, FetchedOffset, FetchedTopic};
 use ottla_metadata::Image;
-use ottla_translate::{error_code, lookup};
+use ottla_translate::{error_code, first_by, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -36,8 +34,7 @@ pub(super) async fn handle(
 
 async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> OffsetFetchResponse {
     // Skip duplicate group ids, so that a small request cannot produce a huge response.
-    let mut seen = BTreeSet::new();
-    let is_first = |group: &OffsetFetchRequestGroup| seen.insert(group.group_id.clone());
+    let is_first = first_by(|group: &OffsetFetchRequestGroup| group.group_id.clone());
     request.groups.retain(is_first);
     let denied = cx.take_denied(&mut request.groups, |group| {
         Resource::group(&group.group_id)

@@ -13,6 +13,7 @@ use tokio::task::JoinError;
 
 use ottla_access::QuotaKind;
 use ottla_broker::{Acks, BatchTarget, ProduceError, Produced};
+use ottla_telemetry::Risk;
 use ottla_wire::{DecodeError, ProduceRequest, TopicKey};
 
 use super::File;
@@ -163,6 +164,14 @@ impl Produce {
         let Some(acks) = self.acks().filter(|_| !batches.is_empty()) else {
             return Box::pin(async move { self.respond(&cx, Vec::new()) });
         };
+        match acks {
+            Acks::None => cx.peer.client.note(Risk::Acks0),
+            Acks::Leader => cx.peer.client.note(Risk::Acks1),
+            Acks::All if batches[0].header.producer_id < 0 => {
+                cx.peer.client.note(Risk::NoIdempotence)
+            }
+            Acks::All => {}
+        }
         let deadline = cx.deadline(self.request.timeout_ms);
         let produced = cx.broker().produce(batches, acks, deadline);
         Box::pin(async move {

@@ -120,11 +120,7 @@ async fn exchange(
         acks,
         fetch,
     };
-    let (lock_ms, outcomes) = cx
-        .shared
-        .shares
-        .exchange(group_id, request, interrupt)
-        .await;
+    let (lock_ms, outcomes) = cx.shares().exchange(group_id, request, interrupt).await;
     Ok(rows.into_response(cx, lock_ms, outcomes))
 }
 
@@ -154,6 +150,10 @@ fn fetch_limits(
         acquire: AcquireLimit {
             records: request.max_records.into(),
             is_exact: request.share_acquire_mode == 1,
+            range_records: match request.share_acquire_mode {
+                0 if request.batch_size > 0 => request.batch_size.into(),
+                _ => i64::MAX,
+            },
         },
         bytes: response_bytes_max(cx, request.max_bytes),
         deadline: wait_deadline(cx, request.max_wait_ms).min(cx.arrived + WAIT_MAX),
@@ -212,7 +212,7 @@ fn update_session(
                 .filter_map(|index| id(topic.topic_id, *index)),
         );
     }
-    let session = cx.shared.shares.update_session(&update, is_fetch);
+    let session = cx.shares().update_session(&update, is_fetch);
     session.map_err(|error| (error_code::share(error), error.to_string()))
 }
 

@@ -27,6 +27,8 @@ use crate::context::RequestContext;
 const TASKS_MAX: usize = 100_000;
 /// How long a heartbeat waits for the creation of internal topics. The next heartbeat tries again.
 const CREATE_TIMEOUT_MS: i32 = 2_000;
+/// The status of a member that lacks one of `streams.rack.aware.assignment.tags`.
+const MISSING_CLIENT_TAGS: i8 = 6;
 
 pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
     serve(cx, request).await.unwrap_or_else(|(code, message)| {
@@ -61,6 +63,19 @@ async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Reject
                 .with_status_detail(detail.into()),
         );
     }
+    let image = cx.image();
+    let configs = group_settings(&image, &cx.config().server, &request.group_id);
+    let tags = configs.list("streams.rack.aware.assignment.tags");
+    let missing = Vec::from_iter(tags.filter(|tag| !reply.client_tags.contains_key(*tag)));
+    if !missing.is_empty() && cx.version() >= 1 {
+        let detail = format!(
+            "set client.tag.NAME for these names: {}",
+            missing.join(", ")
+        );
+        let status = wire::Status::default().with_status_code(MISSING_CLIENT_TAGS);
+        statuses.push(status.with_status_detail(detail.into()));
+    }
+    let offset_interval_ms = configs.number("streams.task.offset.interval.ms");
     let units = reply.assigned.units.as_ref();
     let tasks = |role| {
         let rows = reply.topology.tasks(units?, role).map(|(sub, partitions)| {
@@ -74,6 +89,13 @@ async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Reject
     let is_outdated = request.endpoint_information_epoch != endpoints.epoch;
     Ok(response
         .with_heartbeat_interval_ms(interval_ms)
+        .with_task_offset_interval_ms(offset_interval_ms.try_into().unwrap_or(i32::MAX))
+        .with_acceptable_recovery_lag(
+            configs
+                .number("streams.acceptable.recovery.lag")
+                .cast_signed(),
+        )
+        .with_topology_description_required(reply.needs_description)
         .with_status(Some(statuses))
         .with_active_tasks(tasks(Role::Active))
         .with_standby_tasks(tasks(Role::Standby))
@@ -138,6 +160,7 @@ fn parse(cx: &RequestContext, request: &Request) -> Result<(StreamsHeartbeat, i3
             .try_into()
             .unwrap_or(0),
         initial_delay_ms: configs.number("streams.initial.rebalance.delay.ms"),
+        can_describe: cx.version() >= 1,
     };
     Ok((StreamsHeartbeat { member, request }, interval_ms))
 }
@@ -180,12 +203,7 @@ fn validate(request: &Request) -> Result<(), Rejection> {
             counts.iter().flatten().sum::<usize>() > TASKS_MAX,
             "too many tasks",
         ),
-        (
-            counts[2] > Some(0)
-                || request.task_offsets.is_some()
-                || request.task_end_offsets.is_some(),
-            "warm-up tasks and task offsets are not supported",
-        ),
+        (counts[2] > Some(0), "no warm-up task was assigned"),
     ])
 }
 

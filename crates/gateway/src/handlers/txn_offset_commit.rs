@@ -1,6 +1,5 @@
 //! TxnOffsetCommit: stores a group's consumed offsets as part of a producer's transaction.
 
-use ottla_access::Resource;
 use ottla_coordinator_runtime::{
     WriteTransaction,
     groups::{
@@ -28,16 +27,32 @@ pub(super) async fn handle(
     cx: &RequestContext,
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    let denied = cx.take_denied(&mut request.topics, |topic| Resource::topic(&topic.name));
-    let mut response = if request.topics.is_empty() && !denied.is_empty() {
-        TxnOffsetCommitResponse::default()
-    } else {
-        commit_authorized(cx, request).await
-    };
-    let code = ErrorCode::TopicAuthorizationFailed;
-    response
+    let (image, mut rejected) = (cx.image(), Vec::new());
+    request.topics.retain_mut(|topic| {
+        let id = (cx.version() >= 6).then_some(topic.topic_id);
+        let access = cx.name_topic(&image, id, &mut topic.name);
+        rejected.extend(access.err().map(|code| failed_topic(topic, code)));
+        access.is_ok()
+    });
+    let exists = |name: &str, index| lookup::partition_by_name(&image, name, index).is_ok();
+    let names_partition = request
         .topics
-        .extend(denied.iter().map(|topic| failed_topic(topic, code)));
+        .iter()
+        .any(|topic| (topic.partitions.iter()).any(|it| exists(&topic.name, it.partition_index)));
+    let unknown = ErrorCode::UnknownTopicOrPartition;
+    let mut response = match names_partition {
+        true => commit_authorized(cx, request).await,
+        false => request.deny(cx.version(), unknown),
+    };
+    for topic in &mut response.topics {
+        topic.topic_id = lookup::topic_id(&image, &topic.name);
+        for row in &mut topic.partitions {
+            if row.error_code != 0 && !exists(&topic.name, row.partition_index) {
+                row.error_code = unknown.code();
+            }
+        }
+    }
+    response.topics.extend(rejected);
     response
 }
 
@@ -63,9 +78,10 @@ async fn commit(
     let group_code = |error: GroupError| error_code::group(&error);
     check_group_id(&request.group_id).map_err(group_code)?;
     let transaction = verify(cx, request).await?;
+    let generation = request.generation_id_or_member_epoch;
     let request = CommitRequest {
         group_id: request.group_id.to_string(),
-        generation: (request.generation_id >= 0).then_some(GenerationId(request.generation_id)),
+        generation: (generation >= 0).then_some(GenerationId(generation)),
         member_id: non_empty(&request.member_id),
         group_instance_id: request.group_instance_id.as_ref().map(ToString::to_string),
         member_epoch_supported: true,
@@ -163,6 +179,7 @@ fn failed_topic(
         .map(|partition| row(partition.partition_index, code));
     TxnOffsetCommitResponseTopic::default()
         .with_name(topic.name.clone())
+        .with_topic_id(topic.topic_id)
         .with_partitions(rows.collect())
 }
 

@@ -18,6 +18,8 @@ use crate::{AlterConfigOp, CommandError, ConfigAlteration, ConfigResource, Outco
 const VALUE_BYTES_MAX: usize = 32_767;
 /// Bounds the time for which one command keeps the controllers from everything else.
 const LIST_BYTES_MAX: usize = 1 << 20;
+/// Every broker compiles their patterns, and tests each client against all of them.
+const SUBSCRIPTIONS_MAX: usize = 100;
 const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 
@@ -102,6 +104,14 @@ impl Draft<'_> {
                     altered.changed.insert(GROUP_CONFIG_OWNER.to_owned(), owner);
                 }
             }
+            ConfigResource::ClientMetrics(_) => {
+                let is_new =
+                    self.image.configs_of(resource).is_none() && !altered.values.is_empty();
+                if is_new && self.image.subscriptions().count() >= SUBSCRIPTIONS_MAX {
+                    let reason = format!("a cluster can have {SUBSCRIPTIONS_MAX} subscriptions");
+                    return Err(CommandError::PolicyViolation(reason));
+                }
+            }
             ConfigResource::Broker(_)
             | ConfigResource::BrokerFile(_)
             | ConfigResource::ControllerFile => {}
@@ -132,6 +142,7 @@ impl Draft<'_> {
             | ConfigResource::ClusterDefault
             | ConfigResource::BrokerFile(_)
             | ConfigResource::ControllerFile
+            | ConfigResource::ClientMetrics(_)
             | ConfigResource::Group(_) => Ok(()),
         }
     }

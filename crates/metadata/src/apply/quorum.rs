@@ -30,7 +30,11 @@ impl Draft<'_> {
                 quorum.added.remove(node_id);
                 quorum.removed.insert(*node_id);
             }
-            QuorumCommand::SetVoters(voters) => quorum.voters.clone_from(voters),
+            QuorumCommand::Unregister(node_id) => drop(quorum.unregistered.insert(*node_id)),
+            QuorumCommand::SetVoters(voters) => {
+                quorum.voters.clone_from(voters);
+                quorum.unregistered.retain(|id| !voters.contains_key(id));
+            }
             QuorumCommand::Recover { id, survivor } => {
                 quorum.removed.remove(survivor);
                 quorum.recoveries.push(Recovery { id: *id, index });

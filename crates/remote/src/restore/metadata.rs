@@ -112,6 +112,7 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
                 let is_kept = match resource {
                     ConfigResource::Topic(_)
                     | ConfigResource::ClusterDefault
+                    | ConfigResource::ClientMetrics(_)
                     | ConfigResource::Group(_) => true,
                     // The new disks have other paths.
                     ConfigResource::Broker(id) => {

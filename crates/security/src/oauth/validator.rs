@@ -54,13 +54,17 @@ impl Validator {
             .parse::<u16>("sasl.oauthbearer.clock.skew.seconds", "30")?
             .into();
         let audiences = properties.list("sasl.oauthbearer.expected.audience");
-        if !audiences.is_empty() {
+        if audiences.is_empty() {
+            validation.validate_aud = !allows_unverified(properties, "audience")?;
+        } else {
             validation.set_audience(&audiences);
             validation.required_spec_claims.insert("aud".to_owned());
         }
         if let Some(issuer) = properties.get("sasl.oauthbearer.expected.issuer") {
             validation.set_issuer(&[issuer]);
             validation.required_spec_claims.insert("iss".to_owned());
+        } else {
+            allows_unverified(properties, "issuer")?;
         }
         let duration = |name, default| {
             properties
@@ -207,5 +211,23 @@ impl Validator {
         }
         self.keys.store(Arc::new(keys));
         Ok(())
+    }
+}
+
+/// Reads whether a claim without an expected value may have any value. Kafka 4.4 requires the key to
+/// be true, but the files of earlier versions lack it.
+fn allows_unverified(properties: &Properties, claim: &str) -> Result<bool, SettingError> {
+    let key = format!("sasl.oauthbearer.allow.unverified.{claim}");
+    let expected = format!("sasl.oauthbearer.expected.{claim}");
+    match properties.get(&key) {
+        Some(value) if value.eq_ignore_ascii_case("true") => Ok(true),
+        Some(_) => Err(properties.error(&expected, format!("required while {key} is false"))),
+        None => {
+            tracing::warn!(
+                key = expected,
+                "OAuth tokens are checked without an expected value"
+            );
+            Ok(false)
+        }
     }
 }

@@ -61,6 +61,7 @@ fn page(api: &'static str) -> String {
         groups: Some(Default::default()),
         transactions: Some(Default::default()),
         shares: Some(Default::default()),
+        clients: Some(Default::default()),
         gateway: Some(gateway),
         registry: Some(Default::default()),
         remote: Some(RemoteMetrics {

@@ -8,7 +8,8 @@ use std::{
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use ottla_broker::{BrokerHandle, BrokerState, Staleness};
+use ottla_admin::{Admin, Loggers};
+use ottla_broker::{BrokerHandle, BrokerState, Clock, Staleness};
 use ottla_budget::Usage;
 use ottla_config::{MetricsConfig, ServerConfig};
 use ottla_controller::ControllerHandle;
@@ -22,11 +23,12 @@ use ottla_mirror::Mirrors;
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
 use ottla_remote::Remote;
+use ottla_telemetry::Clients;
 use ottla_types::{Level, PartitionId};
 
 use super::{backlog, staleness::QuorumContact};
 use crate::{
-    metrics::{MirrorMetrics, NamedMetrics, NodeMetrics, Recent, RemoteMetrics},
+    metrics::{ClientMetrics, MirrorMetrics, NamedMetrics, NodeMetrics, Recent, RemoteMetrics},
     routes::NodeStatus,
     security::{NodeSecurity, hides_names},
 };
@@ -57,6 +59,7 @@ pub(super) struct NodeState {
     pub(super) registry: Mutex<Option<Registry>>,
     pub(super) remote: Mutex<Option<Remote>>,
     pub(super) mirrors: Mutex<Option<Mirrors>>,
+    pub(super) clients: Mutex<Option<(Arc<Clients>, Clock)>>,
     pub(super) gateway: Mutex<Option<Arc<GatewayMetrics>>>,
 }
 
@@ -94,8 +97,23 @@ impl NodeState {
             registry: Mutex::new(None),
             remote: Mutex::new(None),
             mirrors: Mutex::new(None),
+            clients: Mutex::new(None),
             gateway: Mutex::new(None),
         }
+    }
+
+    /// Returns the handlers of the administrative APIs, with the roles that have started.
+    pub(super) fn admin(&self, loggers: Arc<dyn Loggers>) -> Admin {
+        let mut admin = Admin::new(loggers);
+        admin.events = self.events.clone();
+        admin.remote = self.remote.lock().clone();
+        admin.mirrors = self.mirrors.lock().clone();
+        admin.initial_users = self.security.initial_users.clone();
+        admin.own_credentials = [&self.security.controller, &self.security.inter_broker]
+            .into_iter()
+            .filter_map(|client| client.scram_credential())
+            .collect();
+        admin
     }
 
     pub(super) fn report(&self, usage: impl Fn() -> Vec<Usage> + Send + 'static) {
@@ -244,6 +262,9 @@ impl NodeStatus for NodeState {
         let stale_for = self.staleness().map(|stale| stale.age);
         NodeMetrics {
             stale_for,
+            clients: (self.clients.lock().clone()).map(|(clients, clock)| {
+                ClientMetrics::read(&clients, clock.now(), &self.metrics_config)
+            }),
             finalized_level: on_controller.max(on_broker).unwrap_or(0),
             supported_level_max: self.supported_level_max.0,
             budgets,

@@ -50,7 +50,7 @@ fn internal_topics(server: &ServerConfig) -> Vec<InternalTopicSpec> {
     specs
 }
 
-fn controllers(server: &ServerConfig) -> Vec<(Option<BrokerId>, String)> {
+pub(crate) fn controllers(server: &ServerConfig) -> Vec<(Option<BrokerId>, String)> {
     if let QuorumConfig::BootstrapServers(servers) = &server.quorum {
         return servers
             .iter()

@@ -9,7 +9,9 @@ use ottla_controller::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 /// replicas (KIP-966) require all controllers to use the same `min.insync.replicas`.
 const FORMATION_KEYS: [&str; 1] = ["min.insync.replicas"];
 /// Static configs whose value on the active controller applies to the whole cluster.
-const FILE_KEYS: [&str; 8] = [
+const FILE_KEYS: [&str; 10] = [
+    "default.replication.factor",
+    "num.partitions",
     "ottla.balancer.bytes.per.second",
     "ottla.balancer.delay.ms",
     "ottla.balancer.disk.percent.max",

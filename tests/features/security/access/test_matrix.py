@@ -19,7 +19,14 @@ T, G, X, C = NAMES
 ALLOWED_USERS = ("prefix", "allow")
 USERS = ("ANONYMOUS", "no_acl", "wrong_resource", "wrong_operation", "deny", *ALLOWED_USERS)
 #: Requests that need no permission.
-OPEN = {"ApiVersions": {}, "SaslHandshake": {"Mechanism": "PLAIN"}, "SaslAuthenticate": {}, "DescribeCluster": {}}
+OPEN = {
+    "ApiVersions": {}, "SaslHandshake": {"Mechanism": "PLAIN"}, "SaslAuthenticate": {}, "DescribeCluster": {},
+    "GetTelemetrySubscriptions": {}, "PushTelemetry": {},
+}
+#: Kafka 4.3 lacks these, or serves them only with a plugin.
+NOT_IN_KAFKA = {
+    "GetTelemetrySubscriptions", "PushTelemetry", "StreamsGroupTopologyDescriptionUpdate", "UnregisterController",
+}
 #: Versions that only Kafka serves and whose requests differ: calls between brokers.
 KAFKA_ONLY_SINCE = {"AddPartitionsToTxn": 4}
 
@@ -82,7 +89,9 @@ ROWS = [
     Row("AddOffsetsToTxn", {X: Op.WRITE, G: Op.READ}, dict(GroupId=GROUP, **_PRODUCER)),
     Row("EndTxn", {X: Op.WRITE}, _PRODUCER),
     Row("WriteTxnMarkers", {C: Op.CLUSTER_ACTION}, dict(Markers=[dict(ProducerId=1 << 41, Topics=_INDEXES)])),
-    Row("TxnOffsetCommit", {X: Op.WRITE, G: Op.READ, T: Op.READ}, dict(Topics=_PARTITIONS, **_PRODUCER, **_MEMBER)),
+    Row("TxnOffsetCommit", {X: Op.WRITE, G: Op.READ, T: Op.READ}, lambda topic_id: dict(
+        Topics=[dict(_PARTITIONS[0], TopicId=topic_id)], **_PRODUCER, **_MEMBER,
+    )),
     Row("DescribeAcls", {C: Op.DESCRIBE}, requests.ALL_ACLS),
     Row("CreateAcls", {C: Op.ALTER}, dict(Creations=[acl("bob", Op.READ, T, "other")])),
     Row("DeleteAcls", {C: Op.ALTER}, dict(Filters=[requests.ALL_ACLS | dict(PrincipalFilter="User:bob")])),
@@ -90,6 +99,7 @@ ROWS = [
     Row("DescribeConfigs", {C: Op.DESCRIBE_CONFIGS}, _configs(4, "")),
     Row("DescribeConfigs", {C: Op.DESCRIBE_CONFIGS}, _configs(8, "1")),
     Row("DescribeConfigs", {G: Op.DESCRIBE_CONFIGS}, _configs(32, GROUP)),
+    Row("DescribeConfigs", {C: Op.DESCRIBE_CONFIGS}, _configs(16, "metrics")),
     Row("AlterConfigs", {T: Op.ALTER_CONFIGS}, _configs(2, TOPIC)),
     Row("AlterConfigs", {C: Op.ALTER_CONFIGS}, _configs(4, "1", ValidateOnly=True)),
     Row(
@@ -103,6 +113,7 @@ ROWS = [
     Row("IncrementalAlterConfigs", {C: Op.ALTER_CONFIGS}, _configs(4, "")),
     Row("IncrementalAlterConfigs", {C: Op.ALTER_CONFIGS}, _configs(8, "1")),
     Row("IncrementalAlterConfigs", {G: Op.ALTER_CONFIGS}, _configs(32, GROUP)),
+    Row("IncrementalAlterConfigs", {C: Op.ALTER_CONFIGS}, _configs(16, "metrics")),
     Row("AlterPartitionReassignments", {C: Op.ALTER}, dict(Topics=_PARTITIONS, **_TIMEOUT)),
     Row("ListPartitionReassignments", {C: Op.DESCRIBE}, dict(Topics=None, **_TIMEOUT)),
     Row("OffsetDelete", {G: Op.DELETE, T: Op.READ}, dict(GroupId=GROUP, Topics=_PARTITIONS)),
@@ -114,6 +125,7 @@ ROWS = [
     Row("UpdateFeatures", {C: Op.ALTER}, dict(timeoutMs=10_000, FeatureUpdates=[dict(Feature="none", UpgradeType=1)])),
     Row("DescribeProducers", {T: Op.READ}, dict(Topics=_INDEXES)),
     Row("UnregisterBroker", {C: Op.ALTER}, dict(BrokerId=99)),
+    Row("UnregisterController", {C: Op.ALTER}, dict(ControllerId=99)),
     Row("AddRaftVoter", {C: Op.ALTER}, dict(VoterId=99)),
     Row("RemoveRaftVoter", {C: Op.ALTER}, dict(VoterId=99)),
     Row("DescribeTransactions", {X: Op.DESCRIBE}, dict(TransactionalIds=[TXN])),
@@ -138,6 +150,7 @@ ROWS = [
         GroupId=GROUP, Topology=dict(Subtopologies=[dict(SourceTopics=[TOPIC])]),
     )),
     Row("StreamsGroupDescribe", {G: Op.DESCRIBE}, dict(GroupIds=[GROUP])),
+    Row("StreamsGroupTopologyDescriptionUpdate", {G: Op.READ}, dict(GroupId=GROUP, TopologyDescription={})),
     Row("ListConfigResources", {C: Op.DESCRIBE_CONFIGS}, {}),
     Row("DescribeTopicPartitions", {T: Op.DESCRIBE}, dict(Topics=_NAMED, ResponsePartitionLimit=100)),
     Row("DescribeTopicPartitions", {T: Op.DESCRIBE}, dict(ResponsePartitionLimit=100), listing=True),
@@ -167,13 +180,13 @@ def _acls(row: Row, kind: Kind) -> list[Message]:
 
 def test_every_served_api_has_a_row(node: AuthorizedNode) -> None:
     served, covered = node.admin.served().keys(), {row.api for row in ROWS} | OPEN.keys()
-    assert served >= covered if node.is_kafka else served == covered
+    assert served >= covered - NOT_IN_KAFKA if node.is_kafka else served == covered
 
 
 def test_open_apis_need_no_permission(node: AuthorizedNode) -> None:
     node.set_acls()
-    for api, request in OPEN.items():
-        assert not errors(node.connect("ANONYMOUS").call(api, 0, **request)) & set(DENIED.values()), api
+    for api in OPEN.keys() & node.admin.served().keys():
+        assert not errors(node.connect("ANONYMOUS").call(api, 0, **OPEN[api])) & set(DENIED.values()), api
 
 
 @pytest.mark.parametrize(
@@ -187,7 +200,7 @@ def test_permission(node: AuthorizedNode, row: Row, kind: Kind) -> None:
         node.retry("InitProducerId", 4, requests.init_producer(TXN))
     node.set_acls(*_acls(row, kind))
     end = KAFKA_ONLY_SINCE.get(row.api, 99) if node.is_kafka else 99
-    versions = [version for version in node.admin.served()[row.api] if row.since <= version < end]
+    versions = [version for version in node.admin.served().get(row.api, ()) if row.since <= version < end]
     for user in USERS:
         client, allowed = node.connect(user), user in ALLOWED_USERS
         for version in versions:

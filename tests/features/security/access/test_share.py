@@ -3,6 +3,7 @@
 import pytest
 
 from features.security.access.authorized import AuthorizedNode
+from features.share.queues import CONSENT, COPY_RECORD, DEAD_LETTERS
 from harness import requests
 from harness.codec import errors
 from harness.requests import DENIED, Kind, Op, acl
@@ -13,38 +14,35 @@ _ONE_RECORD = dict(MaxRecords=1, MaxBytes=1 << 20)
 _TOPIC_DENIED = {DENIED[Kind.TOPIC]}
 
 
-@pytest.mark.parametrize("operation", [0, 2], ids=["set", "append"])
-def test_a_dead_letter_topic_needs_read_on_its_source_and_write(node: AuthorizedNode, operation: int) -> None:
-    for topic in ("source", "target"):
-        node.ensure_topic(topic)
-    request = requests.set_config(32, "jobs", "ottla.share.dead.letter.topics", "source:target")
-    request["Resources"][0]["Configs"][0]["ConfigOperation"] = operation
-    read, write = acl("allow", Op.READ, Kind.TOPIC, "source"), acl("allow", Op.WRITE, Kind.TOPIC, "target")
-    for granted, expected in ([read], _TOPIC_DENIED), ([write], _TOPIC_DENIED), ([read, write], set()):
-        node.set_acls(acl("allow", Op.ALTER_CONFIGS, Kind.GROUP, "jobs"), *granted)
+def test_naming_a_dead_letter_topic_needs_write(node: AuthorizedNode) -> None:
+    request = requests.set_config(32, "jobs", DEAD_LETTERS, "dlq.jobs")
+    for op, expected in (Op.READ, _TOPIC_DENIED), (Op.WRITE, set()):
+        node.set_acls(acl("allow", Op.ALTER_CONFIGS, Kind.GROUP, "jobs"), acl("allow", op, Kind.TOPIC, "dlq.jobs"))
         assert errors(node.connect("allow").call("IncrementalAlterConfigs", 1, **request)) == expected
 
 
-def test_dead_letters_wait_while_their_owner_lacks_write(node: AuthorizedNode) -> None:
+@pytest.mark.parametrize("lost", [Op.READ, Op.WRITE], ids=["read", "write"])
+def test_dead_letters_wait_while_their_owner_lacks_a_permission(node: AuthorizedNode, lost: Op) -> None:
     def copies() -> bytes:
-        return node.admin.succeed("Fetch", 12, **requests.fetch("dead"))["Responses"][0]["Partitions"][0]["Records"]
+        return node.admin.succeed("Fetch", 12, **requests.fetch(dead))["Responses"][0]["Partitions"][0]["Records"]
 
-    topic_id, _ = node.ensure_topic("failing"), node.ensure_topic("dead")
-    kept = acl("allow", Op.ALL, Kind.GROUP, "owned"), acl("allow", Op.READ, Kind.TOPIC, "failing")
-    node.set_acls(*kept, acl("allow", Op.WRITE, Kind.TOPIC, "dead"))
-    client, member = node.connect("allow"), dict(GroupId="owned", MemberId="m")
-    for key, value in ("topics", "failing:dead"), ("owner.failing:dead", None):
-        request = requests.set_config(32, "owned", f"ottla.share.dead.letter.{key}", value)
-        client.succeed("IncrementalAlterConfigs", 1, **request)
-    node.set_acls(*kept)
-    node.admin.succeed("Produce", 12, **requests.produce("failing"))
-    node.retry("AlterShareGroupOffsets", 0, dict(GroupId="owned", Topics=[dict(TopicName="failing", Partitions=[{}])]))
-    client.succeed("ShareFetch", 2, **member, **_ONE_RECORD, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
+    name, dead = f"failing-{lost.name}", f"dlq.{lost.name}"
+    topic_id, _ = node.ensure_topic(name), node.ensure_topic(dead)
+    node.admin.succeed("IncrementalAlterConfigs", 1, **requests.set_config(2, dead, *CONSENT, "true"))
+    needed = {Op.READ: acl("allow", Op.READ, Kind.TOPIC, name), Op.WRITE: acl("allow", Op.WRITE, Kind.TOPIC, dead)}
+    node.set_acls(acl("allow", Op.ALL, Kind.GROUP, name), *needed.values())
+    client, member = node.connect("allow"), dict(GroupId=name, MemberId="m")
+    for key, value in (DEAD_LETTERS, dead), (COPY_RECORD, "true"), ("ottla.share.dead.letter.owner", None):
+        client.succeed("IncrementalAlterConfigs", 1, **requests.set_config(32, name, key, value))
+    node.set_acls(*(granted for op, granted in needed.items() if op != lost))
+    node.admin.succeed("Produce", 12, **requests.produce(name))
+    node.retry("AlterShareGroupOffsets", 0, dict(GroupId=name, Topics=[dict(TopicName=name, Partitions=[{}])]))
+    node.admin.succeed("ShareFetch", 2, **member, **_ONE_RECORD, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
     reject = [dict(TopicId=topic_id, Partitions=[dict(AcknowledgementBatches=[dict(AcknowledgeTypes=[3])])])]
-    client.succeed("ShareAcknowledge", 2, **member, ShareSessionEpoch=1, Topics=reject)
-    until("a decision", 20, lambda: copies() or "lacks READ on the source or WRITE" in node.log_path(1).read_text())
+    node.admin.succeed("ShareAcknowledge", 2, **member, ShareSessionEpoch=1, Topics=reject)
+    until("a decision", 20, lambda: copies() or f"lacks {lost.name} on topic" in node.log_path(1).read_text())
     assert not copies()
-    node.admin.succeed("CreateAcls", 3, Creations=[acl("allow", Op.WRITE, Kind.TOPIC, "dead")])
+    node.admin.succeed("CreateAcls", 3, Creations=[needed[lost]])
     until("the copy", 20, copies)
 
 

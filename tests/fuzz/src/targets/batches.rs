@@ -60,6 +60,7 @@ fn admit(flags: u8, bytes: &[u8]) {
         zstd_allowed: flags & 16 == 0,
         compacted: flags & 32 != 0,
         allow_control: flags & 64 != 0,
+        max_decompressed_message_bytes: usize::MAX,
     };
     let compression = match flags >> 6 {
         0 => Compression::Producer,

@@ -30,10 +30,10 @@ from harness.configs import (
     Entry,
     Resource,
 )
-from harness.kafka import KafkaNodes
+from harness.kafka import KafkaNodes, kafka_4_4_home
 from harness.local import LocalCluster
+from harness.one_kafka import OneKafka
 from harness.waiting import until
-from protocol.compat.by_hand.one_kafka import OneKafka
 from protocol.compat.cases import World, equal, fresh
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -290,17 +290,16 @@ def test_debug_level_enables_debug_log_lines(world: World) -> None:
         closed_connections(expected=False)
 
 
+@pytest.mark.kafka_4_4_home
 def test_every_config_key_is_described_as_in_kafka(world: World) -> None:
     if isinstance(world.cluster, KafkaNodes):
         pytest.skip("the target is Kafka itself")
-    if world.kafka_home is None:
-        pytest.skip("KAFKA_HOME is not set")
     topic = (TOPIC, fresh("compared"))
     broker = (BROKER, str(world.cluster.broker_ids[0]))
     _create_alone(world.bootstrap, topic[1])
     with _requests(world) as requests:
         ours = {"topic": requests.describe(topic)[1], "broker": requests.describe(broker)[1]}
-    with OneKafka(world.kafka_home) as kafka, ConfigRequests(kafka.address) as requests:
+    with OneKafka(kafka_4_4_home()) as kafka, ConfigRequests(kafka.address) as requests:
         _create_alone(kafka.bootstrap, topic[1])
         theirs = {"topic": requests.describe(topic)[1], "broker": requests.describe((BROKER, "1"))[1]}
     for kind in ("topic", "broker"):

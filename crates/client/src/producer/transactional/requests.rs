@@ -142,8 +142,10 @@ impl Session {
         let request = self.offset_commit_request(offsets);
         self.group.take_if(|group| group.key() != offsets.group_id);
         let group = self.group.get_or_insert_with(|| {
+            let version = self.version.api_version_max(TXN_OFFSET_COMMIT_V1_MAX);
+            // Version 6 has topic ids instead of names.
             Coordinator::new(self.coordinator.cluster().clone(), &offsets.group_id)
-                .capped(self.version.api_version_max(TXN_OFFSET_COMMIT_V1_MAX))
+                .capped(version.min(5))
         });
         let committed = call(group, request, deadline, |response| {
             let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
@@ -171,7 +173,7 @@ impl Session {
             .with_producer_id(self.identity.id.0.into())
             .with_producer_epoch(self.identity.epoch.get())
             .with_group_id(GroupId(text(&offsets.group_id)))
-            .with_generation_id(offsets.committer.generation_id)
+            .with_generation_id_or_member_epoch(offsets.committer.generation_id)
             .with_member_id(text(&offsets.committer.member_id))
             .with_group_instance_id(offsets.committer.instance_id.as_deref().map(text))
             .with_topics(topics.collect())

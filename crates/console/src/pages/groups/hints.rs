@@ -10,14 +10,15 @@ use crate::{context::Context, pages::sources};
 
 /// The time limit of each call. The page has already waited for the lag.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-const DEAD_LETTERS_KEY: &str = "ottla.share.dead.letter.topics";
+const DEAD_LETTERS_KEY: &str = "errors.deadletterqueue.topic.name";
+const CONSENT_KEY: &str = "errors.deadletterqueue.group.enable";
 
 pub(super) struct Hints {
     /// The number of partitions with records but without a committed offset.
     pub(super) uncommitted: usize,
     pub(super) blocking: Vec<BlockingTransaction>,
-    /// A share group's pairs of source topic and dead-letter topic.
-    pub(super) dead_letters: Vec<(String, String)>,
+    /// A share group's dead-letter topic, and whether it accepts dead letters.
+    pub(super) dead_letters: Option<(String, bool)>,
 }
 
 impl Hints {
@@ -40,7 +41,7 @@ impl Hints {
         Hints {
             uncommitted,
             blocking,
-            dead_letters: dead_letters.unwrap_or_default(),
+            dead_letters,
         }
     }
 }
@@ -50,18 +51,16 @@ async fn dead_letters(
     admin: &Admin,
     id: &str,
     group: &GroupLag,
-) -> Option<Vec<(String, String)>> {
+) -> Option<(String, bool)> {
     if group.kind != "share" || !cx.allows(Operation::DescribeConfigs, Resource::group(id)) {
         return None;
     }
     let resource = ConfigResource::Group(id.to_owned());
     let mut configs = admin.describe_configs(&resource).await.ok()?;
-    let value = configs.remove(DEAD_LETTERS_KEY)?.value?;
-    let pairs = value.split(',').filter_map(|pair| {
-        let (source, target) = pair.split_once(':')?;
-        let names = [source.trim(), target.trim()];
-        let is_visible = names.iter().all(|name| sources::sees_topic(cx, name));
-        is_visible.then(|| names.map(str::to_owned).into())
-    });
-    Some(pairs.collect())
+    let name = configs.remove(DEAD_LETTERS_KEY)?.value?;
+    let image = cx.image();
+    let configs = image.topic_configs(&name);
+    let consent = configs.as_ref().and_then(|it| it.get(CONSENT_KEY));
+    let is_ready = consent.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    (!name.is_empty() && sources::sees_topic(cx, &name)).then_some((name, is_ready))
 }

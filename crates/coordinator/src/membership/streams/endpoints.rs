@@ -23,7 +23,7 @@ pub type TopicPartitions = Vec<(String, Vec<i32>)>;
 /// The input partitions of every instance that has an endpoint.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Endpoints {
-    /// A non-negative hash of `partitions`. Unlike a counter, it stays valid across coordinators.
+    /// A non-negative hash of `partitions`, or 0 for none. Unlike a counter, it survives a failover.
     pub epoch: i32,
     /// The partitions of each endpoint's active tasks, and those of its standby tasks.
     pub partitions: Vec<(Endpoint, [TopicPartitions; 2])>,
@@ -39,6 +39,9 @@ impl Endpoints {
             let of_role = |role| inputs(&units, role, topology, layout);
             (endpoint.clone(), [Role::Active, Role::Standby].map(of_role))
         }));
+        if partitions.is_empty() {
+            return Endpoints::default();
+        }
         let mut hasher = DefaultHasher::new();
         partitions.hash(&mut hasher);
         let epoch = i32::try_from(hasher.finish() >> 33).expect("31 bits fit");

@@ -148,6 +148,7 @@ impl World {
         let limit = AcquireLimit {
             records: 1 + i64::from(choice % 7),
             is_exact: choice < 128,
+            range_records: i64::MAX,
         };
         let acquired = broker.leader.with(id(0), |partition| {
             let offsets = partition.plan_read(span(0, LOG_END), limit.records)?;

@@ -83,6 +83,7 @@ fn validate_batch(mut batch: BytesMut) -> Result<Iteration> {
         zstd_allowed: true,
         compacted: false,
         allow_control: false,
+        max_decompressed_message_bytes: usize::MAX,
     };
     Ok(Box::new(move || {
         let mut unpacked = DecompressionBudget::inline();

@@ -10,7 +10,10 @@ use futures::{FutureExt as _, channel::oneshot, future::BoxFuture};
 use ottla_broker::{BrokerHandle, Isolation};
 use ottla_coordinator_runtime::{
     TopicSpec,
-    share::{OffsetReset, PeerReply, PeerRequest, ShareConfig, ShareHandle, ShareHost, ShareRules},
+    share::{
+        DeadLetterTopic, OffsetReset, PeerReply, PeerRequest, ShareConfig, ShareHandle, ShareHost,
+        ShareRules,
+    },
 };
 use ottla_metadata::Image;
 use ottla_types::{BrokerId, PartitionId};
@@ -87,24 +90,24 @@ impl SimShares {
     }
 }
 
-fn config(image: &Image, _group_id: &str) -> ShareConfig {
-    let route = image
-        .topic(OUTPUT_TOPIC)
-        .map(|topic| (topic.topic_id, DEAD_LETTER_TOPIC.to_owned()));
+fn config(_: &Image, _group_id: &str) -> ShareConfig {
     ShareConfig {
         rules: ShareRules {
             lock_duration_ms: LOCK_MS,
             delivery_limit: DELIVERY_LIMIT,
             record_locks_max: 100,
             renew_enabled: true,
-            has_dead_letter_topic: false,
+            has_dead_letter_topic: true,
         },
         isolation: Isolation::ReadCommitted,
         offset_reset: OffsetReset::Earliest,
-        dead_letter_topics: (route
-            .into_iter()
-            .map(|(source, target)| (source, Some(target))))
-        .collect(),
+        dead_letter_topic: Box::new(|_, _| {
+            Ok(Some(DeadLetterTopic {
+                name: DEAD_LETTER_TOPIC.to_owned(),
+                copies_record: true,
+                creation: None,
+            }))
+        }),
     }
 }
 

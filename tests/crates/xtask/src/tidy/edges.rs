@@ -145,6 +145,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-client",
         &["types", "records", "wire", "access", "security"],
     ),
+    ("ottla-telemetry", &["budget", "config", "records", "types"]),
     (
         "ottla-mirror",
         &[
@@ -202,6 +203,8 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-translate",
         &[
+            "telemetry",
+            "budget",
             "access",
             "broker",
             "config",
@@ -216,6 +219,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-gateway",
         &[
+            "telemetry",
             "fetch-session",
             "quota",
             "translate",
@@ -235,6 +239,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-admin",
         &[
+            "telemetry",
             "events",
             "access",
             "broker",
@@ -255,6 +260,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-server",
         &[
+            "telemetry",
             "events",
             "budget",
             "types",

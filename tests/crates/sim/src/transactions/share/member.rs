@@ -39,6 +39,7 @@ pub(super) async fn run(sim: Sim, member: u64, mut rng: Rng) {
     let limit = AcquireLimit {
         records: rng.between(2, 30).cast_signed(),
         is_exact: rng.chance(500),
+        range_records: i64::MAX,
     };
     let mut fetches: Vec<Fetch> = ids
         .iter()

@@ -1,0 +1,27 @@
+//! PushTelemetry: takes the metrics of a client.
+
+use ottla_gateway::RequestContext;
+use ottla_telemetry::Push;
+use ottla_translate::error_code;
+use ottla_wire::messages::{PushTelemetryRequest, PushTelemetryResponse};
+
+pub(crate) async fn handle(
+    cx: &RequestContext,
+    request: PushTelemetryRequest,
+) -> PushTelemetryResponse {
+    let offer = super::offer(cx, request.client_instance_id);
+    let push = Push {
+        subscription_id: request.subscription_id,
+        is_terminating: request.terminating,
+        compression: request.compression_type,
+        payload: &request.metrics,
+        bytes_max: super::bytes_max(cx).unsigned_abs() as usize,
+    };
+    let client = (&cx.identity(), &*cx.peer.client);
+    let error = cx
+        .clients()
+        .push(cx.clock().now(), client, &offer, &push)
+        .err();
+    PushTelemetryResponse::default()
+        .with_error_code(error.map_or(0, |it| error_code::telemetry(it).code()))
+}

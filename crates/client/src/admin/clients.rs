@@ -1,0 +1,105 @@
+//! Merges the brokers' lists of connected clients.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use uuid::Uuid;
+
+use ottla_wire::messages::{DescribeClientsRequest, describe_clients_response::DescribedClient};
+
+use super::{Admin, AdminError, route::check_response};
+
+/// The clients of the reachable brokers.
+#[derive(Clone, Debug, Default)]
+pub struct ConnectedClients {
+    /// One row for all connections with the same principal, address, client id and software.
+    pub clients: Vec<DescribedClient>,
+    /// A sentence for each reason why clients may be missing.
+    pub gaps: Vec<String>,
+}
+
+impl Admin {
+    /// Asks every live broker for the clients that the caller may describe. With an `instance_id`,
+    /// returns only that client, and the metrics that it has pushed.
+    ///
+    /// # Errors
+    /// No broker returned its clients.
+    pub async fn describe_clients(
+        &self,
+        instance_id: Option<Uuid>,
+    ) -> Result<ConnectedClients, AdminError> {
+        let request =
+            DescribeClientsRequest::default().with_instance_id(instance_id.unwrap_or_default());
+        let (brokers, request) = (self.brokers(self.deadline()).await?, &request);
+        let ask = |broker| async move {
+            let response = self.send_to_broker(broker, |_| request.clone()).await?;
+            check_response(response.error_code, response.error_message.as_ref())?;
+            Ok(response)
+        };
+        let responses: Vec<Result<_, AdminError>> =
+            join_all(brokers.iter().copied().map(ask)).await;
+        if let Some(Err(error)) = responses
+            .first()
+            .filter(|_| responses.iter().all(Result::is_err))
+        {
+            return Err(error.clone());
+        }
+        let (mut rows, mut gaps) = (BTreeMap::new(), Vec::new());
+        for (broker, response) in brokers.into_iter().zip(responses) {
+            let response = response.unwrap_or_else(|error| {
+                gaps.push(format!(
+                    "The clients of broker {broker} are missing: {error}."
+                ));
+                Default::default()
+            });
+            if response.is_limited {
+                gaps.push(format!(
+                    "Broker {broker} has too many clients to list them all."
+                ));
+            }
+            for it in response.clients {
+                let key = [
+                    &it.client_id,
+                    &it.principal,
+                    &it.address,
+                    &it.software,
+                    &it.version,
+                ];
+                (rows
+                    .entry(key.map(Clone::clone))
+                    .and_modify(|row| merge(row, &it)))
+                .or_insert(it);
+            }
+        }
+        Ok(ConnectedClients {
+            clients: rows.into_values().collect(),
+            gaps,
+        })
+    }
+}
+
+fn merge(row: &mut DescribedClient, other: &DescribedClient) {
+    row.connections += other.connections;
+    row.age_ms = row.age_ms.max(other.age_ms);
+    row.risks.extend_from_slice(&other.risks);
+    row.risks.sort();
+    row.risks.dedup();
+    if row.instance_id.is_nil() {
+        row.instance_id = other.instance_id;
+    }
+}
+
+/// Explains an entry of [`DescribedClient::risks`].
+pub fn explain_risk(risk: &str) -> &'static str {
+    match risk {
+        "acks=0" => "The producer does not learn of lost records. Set acks=all.",
+        "acks=1" => "Acknowledged records are lost if the leader fails. Set acks=all.",
+        "no idempotence" => {
+            "A retry can duplicate or reorder records. Set enable.idempotence=true."
+        }
+        "busy polling" => {
+            "Empty fetches return at once. Raise fetch.max.wait.ms (librdkafka: fetch.wait.max.ms) and fetch.min.bytes."
+        }
+        _ => "",
+    }
+}

@@ -1,0 +1,122 @@
+//! Subscriptions to client metrics: the configs of CLIENT_METRICS resources (KIP-714).
+
+use std::collections::BTreeMap;
+
+use crate::{
+    describe::ConfigEntry,
+    error::ConfigError,
+    key::Kind,
+    layers::{ConfigSource, ConfigSynonym},
+    metrics::NamePattern,
+    tables::{SUBSCRIPTION, find, nearest},
+    text::split_list,
+};
+
+/// The properties of a client that `match` can test.
+pub const SELECTORS: [&str; 6] = [
+    "client_instance_id",
+    "client_id",
+    "client_software_name",
+    "client_software_version",
+    "client_source_address",
+    "client_source_port",
+];
+/// The limit on a compiled pattern. Every broker compiles all of them.
+const PATTERN_BYTES_MAX: usize = 256 << 10;
+
+type Configs = BTreeMap<String, String>;
+
+#[derive(Debug)]
+pub struct Subscription {
+    /// Prefixes of metric names; `*` is all.
+    pub metrics: Vec<String>,
+    pub interval_ms: i32,
+    /// By position in [`SELECTORS`]. As in Kafka, the last pattern for a selector applies.
+    patterns: BTreeMap<usize, NamePattern>,
+}
+
+/// Rejection of a subscription's config, by Kafka error code.
+#[derive(Debug, thiserror::Error)]
+pub enum SubscriptionError {
+    /// INVALID_REQUEST: the key is unknown, or the interval is out of range.
+    #[error("{0}")]
+    InvalidRequest(ConfigError),
+    /// INVALID_CONFIG: the value is malformed.
+    #[error("{0}")]
+    InvalidConfig(ConfigError),
+}
+
+impl Subscription {
+    /// Returns `None` if a stored value is invalid.
+    pub fn parse(configs: &Configs) -> Option<Subscription> {
+        let text = |name: &str| {
+            let stored = configs.get(name).map(|value| value.trim());
+            stored.or_else(|| find(&SUBSCRIPTION, name)?.default_text())
+        };
+        Some(Subscription {
+            metrics: split_list(text("metrics")?).map(str::to_owned).collect(),
+            interval_ms: text("interval.ms")?.parse().ok()?,
+            patterns: patterns(text("match")?).ok()?,
+        })
+    }
+
+    /// `client` has the values of [`SELECTORS`].
+    pub fn matches(&self, client: &[&str; SELECTORS.len()]) -> bool {
+        (self.patterns.iter()).all(|(at, pattern)| pattern.matches(client[*at]))
+    }
+}
+
+fn patterns(value: &str) -> Result<BTreeMap<usize, NamePattern>, String> {
+    let mut texts = BTreeMap::new();
+    for item in split_list(value) {
+        let pair = item.split_once('=').filter(|(_, it)| !it.is_empty());
+        let (selector, pattern) = pair.ok_or("expected SELECTOR=PATTERN")?;
+        let at = SELECTORS.iter().position(|it| *it == selector.trim());
+        let unknown = || format!("the selectors are {}", SELECTORS.join(", "));
+        texts.insert(at.ok_or_else(unknown)?, pattern.trim());
+    }
+    let compile = |(at, text)| match NamePattern::new(text, PATTERN_BYTES_MAX) {
+        Ok(pattern) => Ok((at, pattern)),
+        Err(error) => Err(error.to_string()),
+    };
+    texts.into_iter().map(compile).collect()
+}
+
+pub fn check_subscription_config(name: &str, value: &str) -> Result<(), SubscriptionError> {
+    use SubscriptionError::{InvalidConfig, InvalidRequest};
+    crate::alter::check_length(name, value).map_err(InvalidConfig)?;
+    let Some(key) = find(&SUBSCRIPTION, name) else {
+        let mut error = ConfigError::new(name, value, "unknown client metrics config");
+        error.nearest = nearest(name, &SUBSCRIPTION);
+        return Err(InvalidRequest(error));
+    };
+    let is_number = value.trim().parse::<i32>().is_ok();
+    (key.check(value)).map_err(if is_number {
+        InvalidRequest
+    } else {
+        InvalidConfig
+    })?;
+    if name == "match" {
+        patterns(value).map_err(|reason| InvalidConfig(key.reject(value, reason)))?;
+    }
+    Ok(())
+}
+
+/// Returns whether APPEND and SUBTRACT apply to a key.
+pub fn is_subscription_list(name: &str) -> bool {
+    find(&SUBSCRIPTION, name).is_some_and(|key| key.kind == Kind::List)
+}
+
+/// Returns the DescribeConfigs entries. A subscription that does not exist has the defaults.
+pub fn describe_subscription(configs: Option<&Configs>) -> Vec<ConfigEntry> {
+    let entries = SUBSCRIPTION.iter().map(|key| {
+        let own = configs.and_then(|it| it.get(key.name));
+        let own = own.map(|value| ConfigSynonym {
+            name: key.name.to_owned(),
+            value: Some(value.clone()),
+            source: ConfigSource::DynamicClientMetrics,
+        });
+        ConfigEntry::of_key(key, Vec::from_iter(own))
+    });
+    entries.collect()
+}

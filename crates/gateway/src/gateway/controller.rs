@@ -1,0 +1,88 @@
+//! Kafka's protocol on a controller's listener, for `--bootstrap-controller` (KIP-919).
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use ottla_broker::ControllerLink;
+use ottla_security::{ListenerSecurity, Principal, Stream};
+use ottla_wire::Api;
+
+use super::{Gateway, acceptor::Acceptor};
+use crate::{Administration, GatewayConfig, context::Role};
+
+/// The APIs whose handlers need no broker. Java's admin client sends no others to a controller.
+pub(super) const APIS: [Api; 23] = [
+    Api::SaslHandshake,
+    Api::SaslAuthenticate,
+    Api::ApiVersions,
+    Api::DescribeAcls,
+    Api::CreateAcls,
+    Api::DeleteAcls,
+    Api::DescribeConfigs,
+    Api::AlterConfigs,
+    Api::IncrementalAlterConfigs,
+    Api::ElectLeaders,
+    Api::AlterPartitionReassignments,
+    Api::ListPartitionReassignments,
+    Api::DescribeClientQuotas,
+    Api::AlterClientQuotas,
+    Api::DescribeUserScramCredentials,
+    Api::AlterUserScramCredentials,
+    Api::DescribeQuorum,
+    Api::UpdateFeatures,
+    Api::DescribeCluster,
+    Api::UnregisterBroker,
+    Api::UnregisterController,
+    Api::AddRaftVoter,
+    Api::RemoveRaftVoter,
+];
+/// These are small, because a combined node has its broker's limits as well.
+pub(super) const CONNECTIONS_MAX: usize = 32;
+pub(super) const LOGINS_MAX: usize = 256;
+const REQUEST_BYTES_MAX: usize = 4 << 20;
+
+pub struct ControllerGateway {
+    gateway: Gateway,
+    acceptor: Arc<Acceptor>,
+}
+
+impl ControllerGateway {
+    pub fn start(
+        link: Arc<ControllerLink>,
+        admin: Box<dyn Administration>,
+        mut config: GatewayConfig,
+        security: Arc<ListenerSecurity>,
+    ) -> ControllerGateway {
+        let network = &mut Arc::make_mut(&mut config.server).network;
+        network.socket_request_max_bytes = network.socket_request_max_bytes.min(REQUEST_BYTES_MAX);
+        network.queued_max_request_bytes = Some(8 * REQUEST_BYTES_MAX);
+        network.connection_limits.max_connections = CONNECTIONS_MAX;
+        let (role, name) = (Role::Controller(link), security.name().to_owned());
+        let gateway = Gateway::new(
+            role,
+            admin,
+            config,
+            vec![name.clone()],
+            CancellationToken::new(),
+        );
+        let parts = (&gateway.shared, &gateway.shutdown);
+        let acceptor = Acceptor::new(parts, (name, security), None, Arc::default());
+        ControllerGateway { gateway, acceptor }
+    }
+
+    /// Serves a connection after its TLS handshake, if any. The link's metadata must have caught up,
+    /// or ACLs could be missing.
+    pub fn serve(&self, stream: Stream, principal: Principal) {
+        self.acceptor.adopt(stream, principal);
+    }
+
+    pub fn has_connections(&self) -> bool {
+        Arc::strong_count(&self.acceptor) > 1
+    }
+
+    /// See [`Gateway::stop`].
+    pub async fn stop(self) {
+        self.gateway.stop().await;
+    }
+}

@@ -1,0 +1,64 @@
+//! A controller's own way to the quorum, for the administrative requests on its listener.
+
+use tokio::time::Instant;
+
+use ottla_metadata::{Command, Outcome};
+use ottla_rpc::Connector;
+use ottla_types::BrokerId;
+
+use crate::{
+    api::{Connectors, ControllerError, LinkConfig, QuorumDescription},
+    cache::MetadataCache,
+    controllers::Controllers,
+};
+
+/// Calls the active controller as a broker does, but has no registration or subscription.
+pub struct ControllerLink {
+    controllers: Controllers,
+    /// The owner publishes its controller's metadata here while requests may be running.
+    pub metadata: MetadataCache,
+}
+
+impl ControllerLink {
+    /// `controllers` are as in [`LinkConfig::controllers`].
+    pub fn new(
+        node_id: BrokerId,
+        controllers: Vec<(Option<BrokerId>, String)>,
+        connector: Connector,
+    ) -> ControllerLink {
+        let config = LinkConfig {
+            broker_id: node_id,
+            cluster_id: None,
+            controllers,
+            heartbeat_interval_ms: 0,
+            session_timeout_ms: 0,
+            connectors: Connectors {
+                controller: connector,
+                ..Connectors::default()
+            },
+            events: ottla_events::Events::default(),
+        };
+        let metadata = MetadataCache::default();
+        ControllerLink {
+            controllers: Controllers::new(config, metadata.clone()),
+            metadata,
+        }
+    }
+
+    /// Like [`crate::Link::execute`].
+    pub async fn execute(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<(u64, Outcome), ControllerError> {
+        self.controllers.execute(command, deadline).await
+    }
+
+    /// Like [`crate::Link::describe_quorum`].
+    pub async fn describe_quorum(
+        &self,
+        deadline: Instant,
+    ) -> Result<QuorumDescription, ControllerError> {
+        self.controllers.describe_quorum(deadline).await
+    }
+}

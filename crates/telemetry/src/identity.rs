@@ -1,0 +1,13 @@
+//! Who is at the other end of a connection.
+
+use std::net::SocketAddr;
+
+use ottla_budget::Tenant;
+
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub principal: String,
+    pub tenant: Tenant,
+    pub address: SocketAddr,
+    pub client_id: String,
+}

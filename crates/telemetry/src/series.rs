@@ -1,0 +1,132 @@
+//! The current values of one client's metrics, named for Prometheus.
+//!
+//! # Invariant
+//! Whatever a client sends, names are valid, start with `kafka_client_` and have no label twice.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_budget::{Budget, Lease};
+
+use crate::{
+    identity::Identity,
+    otlp::{self, Point},
+    subscriptions::Offer,
+};
+
+const SERIES_MAX: usize = 2_000;
+/// Bounds the work for one push.
+const POINTS_MAX: u64 = 10_000;
+const LABELS_MAX: usize = 8;
+const TEXT_BYTES_MAX: usize = 255;
+/// The memory of a series or a label, without its texts.
+const ENTRY_BYTES: usize = 128;
+/// The labels that the broker or Prometheus adds.
+const RESERVED: [&str; 5] = ["client_id", "client_instance_id", "user", "instance", "job"];
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SeriesName {
+    /// Ends in `_total` if the metric is a counter.
+    pub name: String,
+    /// Sorted by name.
+    pub labels: Vec<(String, String)>,
+}
+
+pub type Sample = (Arc<SeriesName>, f64);
+
+#[derive(Debug, Default)]
+pub(crate) struct Series {
+    values: BTreeMap<Arc<SeriesName>, f64>,
+    _lease: Option<Lease>,
+}
+
+impl Series {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    pub(crate) fn samples(&self) -> Vec<Sample> {
+        self.values
+            .iter()
+            .map(|(name, value)| (Arc::clone(name), *value))
+            .collect()
+    }
+
+    /// Replaces the series by those of a push, and adds its deltas to the earlier values. Returns how
+    /// many points were dropped for a limit, or `None` if the payload is malformed.
+    pub(crate) fn update(
+        &mut self,
+        payload: &[u8],
+        offer: &Offer,
+        identity: &Identity,
+        budget: &Budget,
+    ) -> Option<u64> {
+        let (mut values, mut points, mut dropped) = (BTreeMap::new(), 0, 0);
+        otlp::points(payload, |point| {
+            points += 1;
+            if points > POINTS_MAX || values.len() == SERIES_MAX {
+                dropped += 1;
+            } else if offer.wants(point.name) {
+                match SeriesName::of(&point) {
+                    Some(name) => {
+                        let before = self.values.get(&name).filter(|_| point.is_delta);
+                        values.insert(Arc::new(name), before.unwrap_or(&0.0) + point.value);
+                    }
+                    None => dropped += 1,
+                }
+            }
+            Some(())
+        })?;
+        // A page of metrics repeats the identity in every line.
+        let repeated = identity.client_id.len() + identity.principal.len();
+        let bytes = values.keys().map(|name| name.bytes() + repeated).sum();
+        *self = Series::default();
+        match budget.try_acquire(&identity.tenant, bytes) {
+            Ok(lease) => {
+                *self = Series {
+                    values,
+                    _lease: Some(lease),
+                }
+            }
+            Err(_) => dropped += values.len() as u64,
+        }
+        Some(dropped)
+    }
+}
+
+impl SeriesName {
+    /// Returns `None` if the point exceeds a limit or has a malformed attribute.
+    fn of(point: &Point<'_>) -> Option<SeriesName> {
+        let short = point.name.strip_prefix("org.apache.kafka.");
+        let mut name = format!("kafka_client_{}", identifier(short.unwrap_or(point.name))?);
+        if point.is_monotonic && !name.ends_with("_total") {
+            name.push_str("_total");
+        }
+        let (mut labels, mut count) = (BTreeMap::new(), 0);
+        point.attributes(|key, value| {
+            count += 1;
+            let fits = count <= LABELS_MAX + RESERVED.len() && value.len() <= TEXT_BYTES_MAX;
+            let key = identifier(fits.then_some(key)?)?;
+            if !value.is_empty() && !RESERVED.contains(&&*key) {
+                labels.insert(key, value.to_owned());
+            }
+            (labels.len() <= LABELS_MAX).then_some(())
+        })?;
+        let labels = labels.into_iter().collect();
+        Some(SeriesName { name, labels })
+    }
+
+    fn bytes(&self) -> usize {
+        let labels = self
+            .labels
+            .iter()
+            .map(|(key, value)| ENTRY_BYTES + key.len() + value.len());
+        ENTRY_BYTES + self.name.len() + labels.sum::<usize>()
+    }
+}
+
+/// Replaces all but letters and digits by underscores. `None` unless it starts with a letter.
+fn identifier(text: &str) -> Option<String> {
+    let is_valid =
+        text.len() <= TEXT_BYTES_MAX && text.starts_with(|it: char| it.is_ascii_alphabetic());
+    is_valid.then(|| text.replace(|it: char| !it.is_ascii_alphanumeric(), "_"))
+}

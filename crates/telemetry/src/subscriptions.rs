@@ -1,0 +1,85 @@
+//! Combines the subscriptions that match a client.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use ottla_config::Subscription;
+use ottla_types::TopicId;
+
+use crate::identity::Identity;
+
+pub(crate) type Configs = BTreeMap<String, String>;
+
+/// The prefix that requests every metric.
+const ALL: &str = "*";
+/// How often a client without a subscription asks again.
+const DEFAULT_INTERVAL_MS: i32 = 300_000;
+
+/// What a client instance should push.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Offer {
+    pub instance_id: Uuid,
+    /// The same on every broker, and different after a change that concerns this client.
+    pub subscription_id: i32,
+    /// Prefixes of metric names.
+    pub metrics: BTreeSet<String>,
+    pub interval_ms: i32,
+}
+
+impl Offer {
+    pub(crate) fn wants(&self, name: &str) -> bool {
+        (self.metrics.iter()).any(|prefix| prefix == ALL || name.starts_with(prefix))
+    }
+}
+
+/// The subscriptions with compiled patterns, beside the configs that they came from.
+#[derive(Default)]
+pub(crate) struct Subscriptions(Mutex<Vec<(Arc<Configs>, Option<Subscription>)>>);
+
+impl Subscriptions {
+    pub(crate) fn offer<'a>(
+        &self,
+        current: impl Iterator<Item = &'a Arc<Configs>>,
+        instance_id: Uuid,
+        identity: &Identity,
+        [software, version]: [&str; 2],
+    ) -> Offer {
+        let mut compiled = self.0.lock();
+        let mut before = std::mem::take(&mut *compiled);
+        compiled.extend(current.map(
+            |configs| match before.iter().position(|it| it.0 == *configs) {
+                Some(at) => before.remove(at),
+                None => (Arc::clone(configs), Subscription::parse(configs)),
+            },
+        ));
+        // Kafka writes every UUID as it does a topic id.
+        let id = TopicId::new(instance_id)
+            .map(|it| it.to_string())
+            .unwrap_or_default();
+        let (address, port) = (
+            identity.address.ip().to_string(),
+            identity.address.port().to_string(),
+        );
+        let client = [&id, &identity.client_id, software, version, &address, &port];
+        let all = compiled.iter().filter_map(|it| it.1.as_ref());
+        let matching = Vec::from_iter(all.filter(|it| it.matches(&client)));
+        let mut metrics = BTreeSet::from_iter(matching.iter().flat_map(|it| it.metrics.clone()));
+        if metrics.contains(ALL) {
+            metrics.retain(|prefix| prefix == ALL);
+        }
+        let intervals = matching.iter().map(|it| it.interval_ms);
+        let interval_ms = intervals.fold(DEFAULT_INTERVAL_MS, i32::min);
+        let content = format!("{id} {metrics:?} {interval_ms}");
+        Offer {
+            instance_id,
+            subscription_id: crc32c::crc32c(content.as_bytes()).cast_signed(),
+            metrics,
+            interval_ms,
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Decides where a share group's dead letters go (KIP-1191).
+//!
+//! # Invariants
+//! * Where Kafka drops a dead letter because its topic is missing or unsuitable, it waits.
+//! * Brokers write on behalf of the client that last changed the settings, the owner. Its permissions
+//!   are checked for every batch.
+
+use std::collections::BTreeMap;
+
+use ottla_access::{Operation, Resource, Subject};
+use ottla_config::{
+    DEAD_LETTER_PAIRS, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, ServerConfig, TopicConfig,
+};
+use ottla_coordinator_runtime::share::DeadLetterTopic;
+use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, CreateTopic, Image};
+
+use crate::{
+    config_layers::{DynamicLayers, default_topic_size, group_settings},
+    lookup::fresh_topic_id,
+};
+
+const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
+const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
+const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+/// The hidden group config with the owner's `ADDRESS PRINCIPAL`. Version 0.2 appended `.SOURCE:TARGET`.
+const OWNER: &str = "ottla.share.dead.letter.owner";
+
+/// Returns the dead-letter topic for the records of `source`, or why it cannot be written now.
+pub(crate) fn target(
+    image: &Image,
+    server: &ServerConfig,
+    group_id: &str,
+    source: &str,
+) -> Result<Option<DeadLetterTopic>, String> {
+    let settings = group_settings(image, server, group_id);
+    let stored = image.configs_of(&ConfigResource::Group(group_id.to_owned()));
+    let owner_in = |key: &str| {
+        let (address, principal) = stored?.get(key)?.split_once(' ')?;
+        Some(Subject {
+            principal,
+            address: address.parse().ok()?,
+        })
+    };
+    let name = settings.text(DEAD_LETTER_TOPIC);
+    let mut target = DeadLetterTopic {
+        name: name.to_owned(),
+        copies_record: settings.flag(COPY_RECORD),
+        creation: None,
+    };
+    if name.is_empty() {
+        let pairs = settings
+            .list(DEAD_LETTER_PAIRS)
+            .filter_map(|pair| pair.split_once(':'));
+        let Some((_, name)) = pairs.filter(|pair| pair.0 == source).last() else {
+            return Ok(None);
+        };
+        (target.name, target.copies_record) = (name.to_owned(), true);
+        authorize(
+            image,
+            server,
+            owner_in(&format!("{OWNER}.{source}:{name}")),
+            source,
+            &target,
+        )?;
+        return Ok(Some(target));
+    }
+    // Only a mirror sets the keys without an owner, for a source on which the topic's consent was enough.
+    let owner = owner_in(OWNER);
+    if owner.is_some() {
+        authorize(image, server, owner, source, &target)?;
+    }
+    check_name(image, server, name)?;
+    if image.topic(name).is_some() {
+        check_topic(image, server, name)?;
+    } else if settings.flag(AUTO_CREATE) {
+        if let Some((authorizer, owner)) = server.authorizer.as_ref().zip(owner) {
+            let decide = |it| authorizer.authorize(&image.acls, owner, Operation::Create, it);
+            if !decide(Resource::CLUSTER).is_allowed() {
+                require(
+                    decide(Resource::topic(name)).is_allowed(),
+                    Operation::Create,
+                    name,
+                )?;
+            }
+        }
+        target.creation = Some(creation(default_topic_size(image, server), name, owner));
+    } else {
+        return Err(format!(
+            "topic {name} does not exist, and {AUTO_CREATE} is false"
+        ));
+    }
+    Ok(Some(target))
+}
+
+fn authorize(
+    image: &Image,
+    server: &ServerConfig,
+    owner: Option<Subject<'_>>,
+    source: &str,
+    target: &DeadLetterTopic,
+) -> Result<(), String> {
+    let Some(authorizer) = &server.authorizer else {
+        return Ok(());
+    };
+    let read = target.copies_record.then_some((Operation::Read, source));
+    for (operation, topic) in read.into_iter().chain([(Operation::Write, &*target.name)]) {
+        let decide =
+            |owner| authorizer.authorize(&image.acls, owner, operation, Resource::topic(topic));
+        require(
+            owner.is_some_and(|it| decide(it).is_allowed()),
+            operation,
+            topic,
+        )?;
+    }
+    Ok(())
+}
+
+fn require(is_allowed: bool, operation: Operation, topic: &str) -> Result<(), String> {
+    is_allowed.then_some(()).ok_or_else(|| {
+        format!("whoever named the dead-letter topic lacks {operation} on topic {topic}: grant it, or set {DEAD_LETTER_TOPIC}")
+    })
+}
+
+/// Checks that a dead-letter topic has the cluster's prefix.
+///
+/// # Errors
+/// A message that names the prefix.
+pub fn check_name(image: &Image, server: &ServerConfig, name: &str) -> Result<(), String> {
+    let settings = group_settings(image, server, "");
+    let prefix = settings.text(DEAD_LETTER_PREFIX);
+    (name.starts_with(prefix).then_some(()))
+        .ok_or_else(|| format!("the name of topic {name} lacks {DEAD_LETTER_PREFIX}={prefix}"))
+}
+
+fn check_topic(image: &Image, server: &ServerConfig, name: &str) -> Result<(), String> {
+    let DynamicLayers { broker, cluster } = DynamicLayers::new(image, server.node_id);
+    let config = TopicConfig::resolve(
+        image.topic_configs(name).as_deref(),
+        broker,
+        cluster,
+        server,
+    );
+    if !config.accepts_dead_letters {
+        Err(format!("topic {name} lacks {TOPIC_ENABLE}=true"))
+    } else if config.cleanup_policy.compact || image.internal_topics.contains_key(name) {
+        Err(format!(
+            "topic {name} is compacted, which would discard dead letters"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn creation(
+    (partitions, replication_factor): (i32, Option<i16>),
+    name: &str,
+    owner: Option<Subject<'_>>,
+) -> CreateTopic {
+    let configs = [
+        (TOPIC_ENABLE, "true"),
+        ("message.timestamp.type", "CreateTime"),
+        ("cleanup.policy", "delete"),
+    ];
+    let tenant = owner.map(|it| ottla_budget::Tenant::of(it.principal, it.address));
+    CreateTopic {
+        name: name.to_owned(),
+        topic_id: fresh_topic_id(),
+        partitions: Some(partitions),
+        replication_factor,
+        assignments: BTreeMap::new(),
+        configs: configs
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+        seed: rand::random(),
+        owner: tenant.map(|it| it.to_string()).unwrap_or_default(),
+    }
+}
+
+/// Makes `owner` the owner if the alteration sets a dead-letter key, and removes the owners with their
+/// keys. Clients cannot change them in any other way. A topic replaces the pairs of version 0.2.
+pub fn record_owner(image: &Image, owner: Subject<'_>, alteration: &mut ConfigAlteration) {
+    let ConfigAlteration { resource, ops } = alteration;
+    if !matches!(resource, ConfigResource::Group(_)) {
+        return;
+    }
+    ops.retain(|(key, _)| !key.starts_with(OWNER));
+    let stored = image.configs_of(resource);
+    let op = |name: &str| ops.iter().find(|(key, _)| key == name).map(|(_, op)| op);
+    let is_deleted = |name| matches!(op(name), Some(AlterConfigOp::Delete));
+    let is_set = |name| op(name).is_some() && !is_deleted(name);
+    let has_topic = stored.is_some_and(|it| it.contains_key(DEAD_LETTER_TOPIC));
+    let mut owners = Vec::new();
+    if is_deleted(DEAD_LETTER_TOPIC) {
+        owners.push((OWNER.to_owned(), AlterConfigOp::Delete));
+    } else if is_set(DEAD_LETTER_TOPIC) || (has_topic && is_set(COPY_RECORD)) {
+        let owner = format!("{} {}", owner.address, owner.principal);
+        owners.push((OWNER.to_owned(), AlterConfigOp::Set(owner)));
+    }
+    let has = |name: &str| stored.is_some_and(|it| it.contains_key(name));
+    let replaces_pairs = is_set(DEAD_LETTER_TOPIC) && has(DEAD_LETTER_PAIRS);
+    if replaces_pairs && op(DEAD_LETTER_PAIRS).is_none() {
+        owners.push((DEAD_LETTER_PAIRS.to_owned(), AlterConfigOp::Delete));
+    }
+    if replaces_pairs && op(COPY_RECORD).is_none() && !has(COPY_RECORD) {
+        owners.push((
+            COPY_RECORD.to_owned(),
+            AlterConfigOp::Set("true".to_owned()),
+        ));
+    }
+    if replaces_pairs || is_deleted(DEAD_LETTER_PAIRS) {
+        let keys = stored.into_iter().flat_map(BTreeMap::keys);
+        let of_pairs = keys.filter(|key| key.starts_with(OWNER) && *key != OWNER);
+        owners.extend(of_pairs.map(|key| (key.clone(), AlterConfigOp::Delete)));
+    }
+    ops.extend(owners);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_topic_replaces_stored_pairs_and_keeps_copying_records() {
+        let (resource, mut image) = (ConfigResource::Group("g".to_owned()), Image::default());
+        let stored = BTreeMap::from([(DEAD_LETTER_PAIRS.to_owned(), "a:b".to_owned())]);
+        image.configs = Arc::new([(Arc::new(resource.clone()), Arc::new(stored))].into());
+        let ops = vec![(
+            DEAD_LETTER_TOPIC.to_owned(),
+            AlterConfigOp::Set("dlq.b".to_owned()),
+        )];
+        let mut alteration = ConfigAlteration { resource, ops };
+        let owner = Subject {
+            principal: "User:a",
+            address: [10, 0, 0, 1].into(),
+        };
+        record_owner(&image, owner, &mut alteration);
+        let ops = BTreeMap::from_iter(alteration.ops);
+        assert_eq!(ops[DEAD_LETTER_PAIRS], AlterConfigOp::Delete);
+        assert_eq!(ops[COPY_RECORD], AlterConfigOp::Set("true".to_owned()));
+    }
+}

@@ -1,0 +1,1 @@
+"""Client metrics (KIP-714), and the list of connected clients."""

@@ -1,0 +1,113 @@
+"""A controller listener serves Kafka's administrative APIs beside gRPC, under its own security (KIP-919)."""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from features.security.access import test_matrix
+from features.security.access.authorized import AuthorizedNode
+from harness import kafka, raw, requests
+from harness.codec import Address, Client, errors
+from harness.ottla import OttlaProcesses
+from harness.plugins.failures import running
+from harness.requests import CLUSTER, DENIED, Kind, Op, acl
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+QUORUM = dict(Topics=[dict(TopicName="__cluster_metadata", Partitions=[{}])])
+MISMATCHED_ENDPOINT_TYPE, CONTROLLER_ID_NOT_REGISTERED = 114, 136
+
+
+def controller(cluster: OttlaProcesses, node: int) -> Address:
+    return "127.0.0.1", cluster.nodes[node].controller_port
+
+
+def test_a_controller_serves_every_api_that_it_advertises(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    cluster = start_cluster(settings | {"super.users": "User:ANONYMOUS"}, brokers=1, controllers=1)
+    raw.call(("127.0.0.1", cluster.nodes[1].kafka_port), "CreateTopics", 7, **requests.create_topic(test_matrix.TOPIC))
+    with Client(controller(cluster, 101)) as client:
+        served = client.served()
+        rows = [(row.api, row.request) for row in test_matrix.ROWS if row.api in served]
+        rows += [("DescribeConfigs", dict(Resources=[dict(ResourceType=kind, ResourceName="101")])) for kind in (4, 8)]
+        rows += [("IncrementalAlterConfigs", requests.set_config(*it)) for it in (
+            (2, test_matrix.TOPIC, "remote.storage.enable", "true"), (2, test_matrix.TOPIC, "retention.ms", "5000"),
+            (4, "", "cordoned.log.dirs", "*"), (4, "1", "cordoned.log.dirs", "*"), (4, "", "log.retention.ms", "5000"),
+            (4, "1", "listener.name.plaintext.ssl.keystore.type", "PEM"), (8, "101", "root", "INFO"),
+            (4, "", "ottla.remote.storage.url", "file:///none"), (4, "", "min.insync.replicas", "1"),
+        )]
+        for api, request in rows:
+            for version in served[api]:
+                client.call(api, version, **request)
+        assert served.keys() - {api for api, _ in rows} <= test_matrix.OPEN.keys()
+        client.succeed("IncrementalAlterConfigs", 1, **requests.set_config(4, "1", "cordoned.log.dirs", None))
+        assert errors(client.call("DescribeCluster", 1, EndpointType=1)) == {MISMATCHED_ENDPOINT_TYPE}
+        with pytest.raises(ConnectionError):
+            client.call("Metadata", 12)
+    assert "panicked" not in cluster.log_path(101).read_text()
+
+
+@pytest.mark.kafka_home
+def test_tools_see_the_quorum_while_no_broker_runs(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start_cluster(brokers=1, controllers=3)
+    cluster.kill(1)
+    active = cluster.active_controller()
+    standby = next(node for node in (101, 102, 103) if node != active)
+
+    def tool(name: str, line: str) -> str:
+        option = "--bootstrap-controller={}:{}".format(*controller(cluster, standby))
+        return kafka.tool(kafka.kafka_home(), f"kafka-{name}.sh", *line.format(option).split())
+
+    assert re.search(rf"LeaderId:\s+{active}", tool("metadata-quorum", "{} describe --status"))
+    assert re.search(r"ottla.version.*FinalizedVersionLevel: 2", tool("features", "{} describe"))
+    assert tool("cluster", "list-endpoints {}").count("controller") == 3
+    tool("configs", "{} --alter --entity-type brokers --entity-default --add-config log.retention.ms=123456")
+    assert "log.retention.ms=123456" in tool("configs", "{} --describe --entity-type brokers --entity-default")
+
+
+def test_a_client_needs_a_login_and_a_permission(request: pytest.FixtureRequest, binary: Path) -> None:
+    with running(AuthorizedNode("processes", binary), request.session) as node:
+        address = "127.0.0.1", node.address[1] + 2
+        with Client(address) as client, pytest.raises(ConnectionError):
+            client.call("DescribeQuorum", 2, **QUORUM)
+        with Client(address) as client:
+            client.succeed("SaslHandshake", 1, Mechanism="PLAIN")
+            assert errors(client.call("SaslAuthenticate", 1, AuthBytes="\0allow\0wrong"))
+        with Client(address) as client:
+            client.succeed("SaslHandshake", 1, Mechanism="PLAIN")
+            client.succeed("SaslAuthenticate", 1, AuthBytes="\0allow\0allow-secret")
+            for granted, expected in (Op.CREATE, {DENIED[Kind.CLUSTER]}), (Op.DESCRIBE, set()), (Op.CREATE, {31}):
+                node.set_acls(acl("allow", granted, Kind.CLUSTER, CLUSTER))
+                until("the ACL", 10, lambda: errors(client.call("DescribeQuorum", 2, **QUORUM)) == expected)
+                assert errors(client.call("DescribeCluster", 1, EndpointType=2)) == expected
+
+
+def test_only_a_former_voter_can_be_unregistered(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start_cluster(brokers=1, controllers=3)
+    broker = "127.0.0.1", cluster.nodes[1].kafka_port
+    gone = next(node for node in (101, 102, 103) if node != cluster.active_controller())
+
+    def members(kind: str) -> dict[int, bytes]:
+        rows = requests.only_partition(raw.call(broker, "DescribeQuorum", 2, **QUORUM))[kind]
+        return {row["ReplicaId"]: row["ReplicaDirectoryId"] for row in rows}
+
+    def unregister(node: int) -> set[int]:
+        return errors(raw.call(broker, "UnregisterController", 0, ControllerId=node))
+
+    assert (unregister(gone), unregister(7)) == ({requests.INVALID_REQUEST}, {CONTROLLER_ID_NOT_REGISTERED})
+    removal = dict(ClusterId=None, VoterId=gone, VoterDirectoryId=members("CurrentVoters")[gone])
+    assert not errors(raw.call(broker, "RemoveRaftVoter", 0, 30, **removal))
+    cluster.kill(gone)
+    assert (unregister(gone), unregister(gone)) == (set(), {CONTROLLER_ID_NOT_REGISTERED})
+    until("no observer", 30, lambda: gone not in members("Observers"))
+
+
+def test_a_topic_gets_the_controllers_default_size(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start_cluster(brokers=2, controllers=1, only={101: {"num.partitions": "5"}, 2: {"num.partitions": "2"}})
+    for node, expected in (1, 5), (2, 2):
+        request = requests.create_topic(f"t{node}", partitions=-1)
+        (row,) = raw.call(("127.0.0.1", cluster.nodes[node].kafka_port), "CreateTopics", 7, **request)["Topics"]
+        assert row["NumPartitions"] == expected
