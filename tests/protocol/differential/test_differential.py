@@ -1,0 +1,44 @@
+"""Ottla responds like Apache Kafka 4.4, except as docs/reference/compatibility.md lists."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from harness.one_kafka import OneKafka
+from protocol.differential import groups, shares, transactions
+from protocol.differential.search import Kind, beside, search, start_kafka
+
+pytestmark = [pytest.mark.full, pytest.mark.kafka_4_4_home]
+
+#: Other suites compare logins and changes of the quorum.
+_NOT_SENT = {"SaslHandshake", "SaslAuthenticate", "AddRaftVoter", "RemoveRaftVoter"}
+
+
+@pytest.fixture(scope="module")
+def kafka() -> Iterator[OneKafka]:
+    with start_kafka() as node:
+        yield node
+
+
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("count", [10_000, pytest.param(100_000, marks=pytest.mark.long)])
+def test_every_difference_is_listed(kafka: OneKafka, binary: Path, count: int) -> None:
+    with beside(kafka, binary) as systems:
+        report = next(search(systems, count), None)
+    assert report is None, report
+    versions = {
+        (api, it) for api, all_versions in systems.versions.items() if api not in _NOT_SENT for it in all_versions
+    }
+    # Both advertise Produce 0 to 2, and neither serves them.
+    assert versions - set(systems.sent) == {("Produce", 0), ("Produce", 1), ("Produce", 2)}
+
+
+@pytest.mark.parametrize(("kind", "planted", "api"), [
+    (groups.classic, {"offset.metadata.max.bytes": "6000"}, "OffsetCommit"),
+    (shares.deliveries, {"group.share.delivery.count.limit": "2"}, "Share"),
+    (transactions.transactions, {"transaction.max.timeout.ms": "2000000000"}, "InitProducerId"),
+])
+def test_a_planted_difference_is_found(kafka: OneKafka, binary: Path, kind: Kind, planted: dict, api: str) -> None:
+    with beside(kafka, binary, planted) as systems:
+        assert api in next(search(systems, 3000, kinds=(kind,)), "").partition(" ")[0]
