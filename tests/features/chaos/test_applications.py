@@ -68,7 +68,8 @@ def test_acks_1_loses_acknowledged_records(binary: Path, workspace: Path, langua
 
 @_LANGUAGES
 def test_retries_without_idempotence_store_records_twice(binary: Path, workspace: Path, language: str) -> None:
-    clients = _run(binary, workspace, _LOST_ACKNOWLEDGEMENTS * 3, _sample(language, "no-idempotence"), 1)
+    rounds = 3 if language == "python" else 6  # On a busy machine, a kill can come after the delay.
+    clients = _run(binary, workspace, _LOST_ACKNOWLEDGEMENTS * rounds, _sample(language, "no-idempotence"), 1)
     failures = _failures(clients["checkout"])
     assert "enable.idempotence=true" in failures["duplicated"] and "lost" not in failures
 

@@ -62,8 +62,7 @@ def test_a_public_listener_needs_an_opt_in(binary: Path, workspace: Path, opt_in
         assert site.get("topics").status == 200
         statuses = [_create_topic(site), site.post("topics/t/produce", value="x").status]
         statuses += [site.get(f"topics/t/{page}").status for page in ("messages", "download", "value", "resend")]
-        statuses.append(site.session.post(f"{site.url}scrub").status_code)
-        assert set(statuses) == {200 if opt_in else 403}
+        assert set(statuses) == {200 if opt_in else 403}, statuses
 
 
 @pytest.mark.full

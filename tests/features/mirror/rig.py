@@ -95,9 +95,10 @@ class Mirror:
             raise waiting.LimitExceeded(f"{error}: {self.status()}") from None
 
     def pause(self) -> None:
-        """Returns after a round in the paused state, in which every broker has responded."""
+        """Returns when copying has stopped, which the brokers do a moment after the command has returned."""
         self.run("pause")
         until("the pause", lambda: (it := self.status())["state"] == "paused" and not it["problems"])
+        until("no new cut", lambda: self.here.metric("ottla_mirror_lag_seconds") > 2)
 
     def promote(self, options: str = "") -> None:
         self.run("promote", f"--yes {options}")

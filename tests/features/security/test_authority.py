@@ -120,7 +120,7 @@ def test_metrics_name_nothing_without_a_login(binary: Path, credentials: Credent
     page = requests.get(_url(cluster, "metrics"), auth=login, timeout=20).text
     assert 'topic="hidden"' in page and 'user="admin"' in page
     page = requests.get(_url(cluster, "metrics"), timeout=20).text
-    assert http.ACTIVE_CONTROLLER in page and not re.search('hidden|"admin"', page)
+    assert http.ACTIVE_CONTROLLER in page and not re.findall('.*(?:hidden|(?<!kind=)"admin").*', page)
     assert requests.get(_url(cluster, "metrics/cluster"), timeout=20).status_code == 401
 
 

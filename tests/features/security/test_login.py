@@ -141,7 +141,7 @@ def test_scram_credentials_are_created_replaced_and_deleted(listeners: Listeners
         admin.describe_user_scram_credentials(["carol"])["carol"].result(20)
 
 
-def test_a_connection_outlives_a_password_change_but_not_a_deletion(listeners: Listeners) -> None:
+def test_a_connection_outlives_a_password_change_but_not_a_deletion(listeners: Listeners, target: str) -> None:
     def set_password(password: str) -> None:
         listeners.alter_user(upsertion("erin", "SCRAM-SHA-256", password))
         until("a login", 10, lambda: listeners.connect("SASL_PLAINTEXT").login("SCRAM-SHA-256", "erin", password) == 0)
@@ -153,7 +153,7 @@ def test_a_connection_outlives_a_password_change_but_not_a_deletion(listeners: L
         assert session.is_served()
         listeners.alter_user(UserScramCredentialDeletion("erin", ScramMechanism.SCRAM_SHA_256))
         set_password("third")
-        assert not session.is_served()
+        assert session.is_served() == (target == "kafka"), "only Kafka keeps the connection"
 
 
 def test_invalid_scram_changes_are_rejected(listeners: Listeners) -> None:

@@ -78,6 +78,6 @@ def search(systems: Systems, count: int, seed: int = 0, kinds: tuple[Kind, ...] 
             differences, history = run(systems, kind, number, pause_s=0.05)
             systems.sent = sent
             if differences:
-                yield "\n".join([*map(str, differences), f"in episode {number}, {kind.__name__}:", *history[-25:]])
+                yield "\n".join([*map(str, differences), f"in episode {number}, {kind.__name__}:", *history[-15:]])
             else:
                 print(f"episode {number} did not repeat: {first[0]}")

@@ -1,6 +1,7 @@
 """Ottla responds like Apache Kafka 4.4, except as docs/reference/compatibility.md lists."""
 
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -25,8 +26,8 @@ def kafka() -> Iterator[OneKafka]:
 @pytest.mark.parametrize("count", [10_000, pytest.param(100_000, marks=pytest.mark.long)])
 def test_every_difference_is_listed(kafka: OneKafka, binary: Path, count: int) -> None:
     with beside(kafka, binary) as systems:
-        report = next(search(systems, count), None)
-    assert report is None, report
+        reports = list(islice(search(systems, count), 20))
+    assert not reports, "\n\n".join(reports)
     versions = {
         (api, it) for api, all_versions in systems.versions.items() if api not in _NOT_SENT for it in all_versions
     }

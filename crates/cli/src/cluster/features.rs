@@ -16,7 +16,7 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  ottla cluster features\n  \
-    ottla cluster features --upgrade metadata.version=30 --dry-run")]
+    ottla cluster features --upgrade metadata.version=33 --dry-run")]
 pub(crate) struct FeaturesArguments {
     /// Upgrade a feature to this level (repeatable)
     #[arg(long, value_name = "FEATURE=LEVEL", value_parser = parse_level)]

@@ -58,7 +58,7 @@ impl SharePartition {
         self.archive_available(Offset::ZERO..log.start);
         let mut read: Option<Range<Offset>> = None;
         for (run, count) in self.available(log.start..log.end.min(self.window_end())) {
-            if let Some(end) = self.portion_end(run.start, count) {
+            if let Some(end) = self.portion_end(run.start, count, 1) {
                 return read.or(Some(
                     run.start..end.min(run.end).min(run.start.plus(records)),
                 ));
@@ -109,7 +109,11 @@ impl SharePartition {
             let end = end.max(self.window.end()).min(offsets.end);
             for (mut run, count) in self.available(first..end).collect::<Vec<_>>() {
                 // A portion is delivered without other records.
-                match (portion_end, self.portion_end(run.start, count)) {
+                let batch_records = offsets.end.since(offsets.start);
+                match (
+                    portion_end,
+                    self.portion_end(run.start, count, batch_records),
+                ) {
                     (None, Some(_)) if !acquired.is_empty() => return acquired,
                     (None, end) => portion_end = end,
                     (Some(_), _) => {}
@@ -261,15 +265,18 @@ impl SharePartition {
     /// Limits a delivery of the records from `start` that have failed `count` times, so that one bad
     /// record does not exhaust the attempts of its neighbors. As in Kafka, they are halved in each
     /// attempt after half of the delivery limit, and the last attempt has a single record.
-    fn portion_end(&self, start: Offset, count: u8) -> Option<Offset> {
+    ///
+    /// Kafka halves their first delivery, which was at least their batch of `batch_records`.
+    fn portion_end(&self, start: Offset, count: u8, batch_records: i64) -> Option<Offset> {
         let limit = self.rules.delivery_limit;
-        if count < limit.div_ceil(2).max(2) {
-            return None;
-        }
+        let halvings = count.checked_sub(limit.div_ceil(2).max(2))? + 1;
         let (run, _) = self.available(start..self.window.end()).next()?;
+        let half = (run.end.since(start) / 2).max(batch_records >> halvings.min(63));
         let is_last = count.saturating_add(1) >= limit;
-        let half = if is_last { 1 } else { run.end.since(start) / 2 };
-        Some(start.plus(half.max(1)))
+        Some(
+            run.end
+                .min(start.plus(if is_last { 1 } else { half.max(1) })),
+        )
     }
 
     fn archive_available(&mut self, offsets: Range<Offset>) {

@@ -117,7 +117,10 @@ def test_log_dirs_quorum_features_and_versions(servers: str) -> None:
         equal("__cluster_metadata" in quorum, True, f"the quorum: {quorum}")
         features = admin.describe_features()
         equal("finalized" in features["metadata.version"], True, f"features: {features}")
-        equal(bool(admin.api_versions()), True, "API versions")
+        try:
+            equal(bool(admin.api_versions()), True, "API versions")
+        except ValueError as error:  # Version 3.0.12 does not know the APIs of Kafka 4.4.
+            equal(str(error), "93 is not a valid ApiKey", "API versions")
 
 
 @pytest.mark.versions(3)
