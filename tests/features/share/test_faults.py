@@ -54,6 +54,7 @@ def test_dead_letters_name_their_origin(brokers: Brokers, partition: Partition, 
     assert [(record.key, record.value) for record in letters] == (copied if copies_record else [(None, None)] * 2)
 
 
+@pytest.mark.config("errors.deadletterqueue.group.enable")
 @pytest.mark.parametrize(("config", "name", "reason"), [
     ({}, "dlq.closed", "lacks errors.deadletterqueue.group.enable=true"),
     (CONSENT | COMPACT, "dlq.compacted", "is compacted"),

@@ -10,6 +10,7 @@ from faults.operations import test_internal_topics as internal
 from features.bucket import test_tiering as tiering
 from features.registry import test_validation as validation
 from features.security.access import test_replication_throttle as throttling
+from features.share import test_faults as sharing
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
 from protocol.configs.bench import Bench, Record, check, now_ms, rows
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.full
 SETTINGS = {"log.retention.check.interval.ms": "1000", "log.cleaner.backoff.ms": "100"}
 
 _HOUR_MS = 3_600_000
-_MESSAGE_TOO_LARGE, _NOT_ENOUGH_REPLICAS, _INVALID_TIMESTAMP = 10, 19, 32
+_MESSAGE_TOO_LARGE, _NOT_ENOUGH_REPLICAS, _INVALID_TIMESTAMP, _INVALID_RECORD = 10, 19, 32, 87
 _CREATE_TIME, _LOG_APPEND_TIME = 1, 2
 _MIB = 1 << 20
 #: The smallest segment size that Kafka allows, so that tests get several segments quickly.
@@ -41,6 +42,7 @@ def test_every_config_with_an_effect_is_tested_and_listed() -> None:
     marks = [mark for name, test in globals().items() if name.startswith("test_") for mark in test.pytestmark]
     marks += throttling.test_a_reassignment_copies_at_the_throttled_rate.pytestmark
     marks += internal.test_destructive_changes_need_the_override.pytestmark
+    marks += sharing.test_a_dead_letter_waits_for_a_suitable_topic.pytestmark
     assert used - validation.KEYS - tiering.KEYS <= {mark.args[0] for mark in marks if mark.name == "config"}
     readme = Path(__file__).with_name("README.md").read_text()
     assert [key for key in used if f"| `{key}` |" not in readme] == []
@@ -211,6 +213,13 @@ def test_oversized_batches_are_rejected(bench: Bench) -> None:
     check(bench.produce(topic, [Record(3000)]) == [_MESSAGE_TOO_LARGE], "a large batch is rejected")
     topic = bench.topic({"max.message.bytes": "4000000"})
     check(bench.produce(topic, [Record(3_000_000)]) == [], "a batch above the default limit is accepted")
+
+
+@pytest.mark.config("max.decompressed.message.bytes")
+def test_oversized_records_of_compressed_batches_are_rejected(bench: Bench) -> None:
+    topic = bench.topic({"max.decompressed.message.bytes": "2000", "compression.type": "gzip"})
+    check(bench.produce(topic, [Record(1000)]) == [], "a small record is accepted")
+    check(bench.produce(topic, [Record(3000)]) == [_INVALID_RECORD], "a large record is rejected")
 
 
 @pytest.mark.config("message.timestamp.after.max.ms")
