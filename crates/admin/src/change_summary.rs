@@ -117,6 +117,9 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
         Command::Quorum(QuorumCommand::RemoveVoter { node_id, .. }) => {
             vec![format!("remove voter {node_id}")]
         }
+        Command::Quorum(QuorumCommand::Unregister(node_id)) => {
+            vec![format!("unregister controller {node_id}")]
+        }
         _ => vec!["change the cluster metadata".to_owned()],
     }
 }
@@ -174,7 +177,7 @@ fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
         };
         let is_public = matches!(
             resource,
-            ConfigResource::Topic(_) | ConfigResource::Group(_)
+            ConfigResource::Topic(_) | ConfigResource::Group(_) | ConfigResource::ClientMetrics(_)
         ) || dynamic_key(key).is_some_and(|key| !key.is_sensitive());
         let value = if is_public { value } else { "[hidden]" };
         format!("{}{sign}{}", quoted(key), quoted(value))
@@ -182,6 +185,7 @@ fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
     let resource = match resource {
         ConfigResource::Topic(name) => format!("topic {name}"),
         ConfigResource::Group(id) => format!("group {id:?}"),
+        ConfigResource::ClientMetrics(name) => format!("subscription {name:?}"),
         ConfigResource::Broker(id) => format!("broker {id}"),
         ConfigResource::ClusterDefault => "all brokers".to_owned(),
         other => format!("{other:?}"),

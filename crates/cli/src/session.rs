@@ -106,6 +106,9 @@ impl Session {
                     .hint("check the settings in the --command-config file");
             }
             let message = format!("no broker responded at {}: {error}", self.bootstrap);
+            if let AdminError::Request(RequestError::UnsupportedVersion { .. }) = error {
+                return Failure::failed(message).hint("is it a controller's port? Name a broker");
+            }
             if self.bootstrap == "localhost:9092" {
                 return Failure::failed(message).hint(
                     "is the cluster up? If only this broker is down, name the others with -b or \

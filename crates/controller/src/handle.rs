@@ -132,6 +132,11 @@ impl ControllerHandle {
             && self.cluster_id().is_some()
     }
 
+    /// Returns whether this controller has caught up since it started, and a leader still updates it.
+    pub fn is_current(&self) -> bool {
+        self.quorum.has_caught_up() && (self.is_active() || self.contact.is_within(CONTACT_LIMIT))
+    }
+
     /// Returns why the quorum could not rely on this controller if another one stopped (P-36).
     pub fn not_ready_reason(&self) -> Option<&'static str> {
         let is_voter = self

@@ -3,7 +3,7 @@
 //! The gateway validates values and the controller applies them. Each resource succeeds or fails
 //! independently, and the changes to one resource are atomic.
 
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use ottla_access::{Operation, Resource};
 use ottla_config::{
@@ -189,20 +189,31 @@ pub(super) fn alteration(
 /// Rejects on a controller what only the broker can check, with its files and its listeners.
 fn check_remote_broker(
     cx: &RequestContext,
-    alteration: &ConfigAlteration,
+    ConfigAlteration { resource, ops }: &ConfigAlteration,
 ) -> Result<(), Rejection> {
-    let is_remote =
-        cx.is_on_controller() && matches!(alteration.resource, ConfigResource::Broker(_));
+    if !cx.is_on_controller() || !matches!(resource, ConfigResource::Broker(_)) {
+        return Ok(());
+    }
+    let (deleted, set): (Vec<_>, Vec<_>) = ops.iter().partition(|it| it.1 == AlterConfigOp::Delete);
     let needs_broker =
         |name: &str| dynamic_key(name).is_some_and(|it| it.dynamic != Dynamic::ClusterWide);
-    match alteration
-        .ops
-        .iter()
-        .find(|(name, op)| is_remote && needs_broker(name) && *op != AlterConfigOp::Delete)
-    {
+    if let Some((name, _)) = set.iter().find(|it| needs_broker(&it.0)) {
+        let reason = format!("{name}: only the broker can check it: use --bootstrap-server");
+        return reject(ErrorCode::InvalidRequest, reason);
+    }
+    let is_tls = |name: &str| dynamic_key(name).is_some_and(|it| it.name.starts_with("ssl."));
+    let deleted = BTreeSet::from_iter(deleted.iter().map(|it| &it.0).filter(|it| is_tls(it)));
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    cx.authorize_delegation().map_err(denial)?;
+    // A mix of dynamic and static TLS settings may not work.
+    let image = cx.image();
+    let mut stored = image.configs_of(resource).into_iter().flatten();
+    match stored.find(|(name, _)| is_tls(name) && !deleted.contains(name)) {
         Some((name, _)) => reject(
             ErrorCode::InvalidRequest,
-            format!("{name}: only the broker can check it: use --bootstrap-server"),
+            format!("{name} would remain: delete all TLS configs, or use --bootstrap-server"),
         ),
         None => Ok(()),
     }
@@ -212,14 +223,12 @@ fn check_remote_broker(
 async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result<(), Rejection> {
     let (ConfigAlteration { resource, ops }, server) = (alteration, &cx.config().server);
     let is_tls = |(name, _): &(String, AlterConfigOp)| server.update_of(name) == Update::Tls;
-    if !matches!(resource, ConfigResource::Broker(_)) || !ops.iter().any(is_tls) {
+    let is_local = matches!(resource, ConfigResource::Broker(_)) && !cx.is_on_controller();
+    if !is_local || !ops.iter().any(is_tls) {
         return Ok(());
     }
     // Whoever chooses a trust store can log in as anyone.
     cx.authorize_delegation().map_err(denial)?;
-    if cx.is_on_controller() {
-        return Ok(()); // Only deletions get here, which return a broker to its static configuration.
-    }
     let current = cx.image().configs_of(resource).cloned().unwrap_or_default();
     let mut configs = current.clone();
     for (name, op) in ops.iter().filter(|op| is_tls(op)) {

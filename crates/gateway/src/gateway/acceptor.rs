@@ -45,7 +45,7 @@ pub(super) struct Acceptor {
     own_rate: ConnectionRate,
     /// The creation rate of all listeners together.
     rate: Arc<ConnectionRate>,
-    shutdown: CancellationToken,
+    pub(super) shutdown: CancellationToken,
 }
 
 impl Acceptor {
@@ -146,7 +146,7 @@ impl Acceptor {
             limits.max_connection_creation_rate,
             own.max_connection_creation_rate,
         ];
-        let needs_login = self.security.protocol() != SecurityProtocol::Plaintext;
+        let needs_login = self.needs_login();
         let (this, tasks) = (Arc::clone(self), &self.shared.tasks);
         let span = tracing::debug_span!("connection", listener = self.listener, %address);
         let (connections, listener) = (&self.shared.connections, (self.listener.as_str(), own));
@@ -170,7 +170,7 @@ impl Acceptor {
         };
         let own = self.limits().1;
         let limits = &self.shared.config.server.network.connection_limits;
-        let (connections, needs_login) = (&self.shared.connections, self.security.sasl().is_some());
+        let (connections, needs_login) = (&self.shared.connections, self.needs_login());
         let Some(slot) =
             connections.try_register(address.ip(), (&self.listener, own), limits, needs_login)
         else {
@@ -186,6 +186,11 @@ impl Acceptor {
         self.shared
             .tasks
             .spawn(async move { this.serve(routed, address, slot).await });
+    }
+
+    /// Returns whether a connection is charged to its principal, and not to its address.
+    fn needs_login(&self) -> bool {
+        self.security.protocol() != SecurityProtocol::Plaintext
     }
 
     fn count_over_limit(&self, address: SocketAddr) {

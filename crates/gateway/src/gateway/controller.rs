@@ -12,7 +12,7 @@ use super::{Gateway, acceptor::Acceptor};
 use crate::{Administration, GatewayConfig, context::Role};
 
 /// The APIs whose handlers need no broker. Java's admin client sends no others to a controller.
-pub(super) const APIS: [Api; 23] = [
+pub(super) const APIS: [Api; 22] = [
     Api::SaslHandshake,
     Api::SaslAuthenticate,
     Api::ApiVersions,
@@ -28,7 +28,6 @@ pub(super) const APIS: [Api; 23] = [
     Api::DescribeClientQuotas,
     Api::AlterClientQuotas,
     Api::DescribeUserScramCredentials,
-    Api::AlterUserScramCredentials,
     Api::DescribeQuorum,
     Api::UpdateFeatures,
     Api::DescribeCluster,
@@ -44,7 +43,9 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 pub struct ControllerGateway {
     gateway: Gateway,
-    acceptor: Arc<Acceptor>,
+    security: Arc<ListenerSecurity>,
+    /// The open connections share it.
+    acceptor: Option<Arc<Acceptor>>,
 }
 
 impl ControllerGateway {
@@ -59,26 +60,33 @@ impl ControllerGateway {
         network.queued_max_request_bytes = Some(8 * REQUEST_BYTES_MAX);
         network.connection_limits.max_connections = CONNECTIONS_MAX;
         let (role, name) = (Role::Controller(link), security.name().to_owned());
-        let gateway = Gateway::new(
-            role,
-            admin,
-            config,
-            vec![name.clone()],
-            CancellationToken::new(),
-        );
-        let parts = (&gateway.shared, &gateway.shutdown);
-        let acceptor = Acceptor::new(parts, (name, security), None, Arc::default());
-        ControllerGateway { gateway, acceptor }
+        ControllerGateway {
+            gateway: Gateway::new(role, admin, config, vec![name], CancellationToken::new()),
+            security,
+            acceptor: None,
+        }
     }
 
     /// Serves a connection after its TLS handshake, if any. The link's metadata must have caught up,
     /// or ACLs could be missing.
-    pub fn serve(&self, stream: Stream, principal: Principal) {
-        self.acceptor.adopt(stream, principal);
+    pub fn serve(&mut self, stream: Stream, principal: Principal) {
+        let acceptor = self.acceptor.get_or_insert_with(|| {
+            let parts = (&self.gateway.shared, &self.gateway.shutdown.child_token());
+            let listener = (self.security.name().to_owned(), Arc::clone(&self.security));
+            Acceptor::new(parts, listener, None, Arc::default())
+        });
+        acceptor.adopt(stream, principal);
     }
 
     pub fn has_connections(&self) -> bool {
-        Arc::strong_count(&self.acceptor) > 1
+        (self.acceptor.as_ref()).is_some_and(|it| Arc::strong_count(it) > 1)
+    }
+
+    /// Closes the open connections, once they have responded to the requests that they have read.
+    pub fn disconnect(&mut self) {
+        if let Some(acceptor) = self.acceptor.take() {
+            acceptor.shutdown.cancel();
+        }
     }
 
     /// See [`Gateway::stop`].

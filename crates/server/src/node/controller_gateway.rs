@@ -1,8 +1,12 @@
 //! Serves Kafka's administrative APIs on the first controller listener (KIP-919).
+//!
+//! # Invariant
+//! Only a controller that a leader updates has clients. A removed one could still forward commands,
+//! which it would authorize with its last users and ACLs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::sleep};
 use tracing::warn;
 
 use ottla_admin::Loggers;
@@ -16,6 +20,7 @@ use crate::wiring;
 
 /// Connections between the gate and the gateway. Further ones are closed.
 pub(super) const QUEUED_MAX: usize = 16;
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Node {
     pub(super) fn serve_kafka_on_controller(
@@ -30,13 +35,13 @@ impl Node {
             wiring::controllers(server),
             connector,
         ));
-        let gateway = ControllerGateway::start(
+        let mut gateway = ControllerGateway::start(
             Arc::clone(&link),
             Box::new(self.state.admin(loggers)),
             GatewayConfig::new(Arc::clone(server)),
             self.state.security.listener(&server.listeners.controller.0),
         );
-        let (access, shutdown) = (Arc::clone(&self.peers.controller), self.shutdown.clone());
+        let shutdown = self.shutdown.clone();
         self.tasks.spawn(async move {
             let (mut changes, mut has_warned) = (controller.image_changes(), false);
             loop {
@@ -45,14 +50,16 @@ impl Node {
                     () = shutdown.cancelled() => break,
                     Some(connection) = accepted.recv() => Some(connection),
                     Ok(()) = changes.changed(), if gateway.has_connections() => None,
+                    () = sleep(CHECK_INTERVAL), if gateway.has_connections() => None,
                 };
-                if !access.is_loaded() {
-                    // The ACLs may be incomplete. The client connects again.
+                if !controller.is_current() || controller.cluster_id().is_none() {
+                    gateway.disconnect();
                     if connection.is_some() && !std::mem::replace(&mut has_warned, true) {
-                        warn!("kafka clients are refused until this controller has caught up with a quorum");
+                        warn!("kafka clients are refused while this controller does not follow a quorum leader");
                     }
                     continue;
                 }
+                has_warned = false;
                 let published = link.metadata.load().index;
                 let newer = controller.with_image(|it| (it.index != published).then(|| it.clone()));
                 link.metadata.publish(newer, drop);
