@@ -91,7 +91,8 @@ pub fn configuration_markdown() -> String {
     section(&mut page, "Topic keys", note, topics);
     let note =
         "Set for a group id at any time, within the broker's `group.*.min.*` and `group.*.max.*`.";
-    section(&mut page, "Group keys", note, group_keys().iter());
+    let groups = group_keys().iter().filter(|key| key.effect == Effect::Used);
+    section(&mut page, "Group keys", note, groups);
     let note = "Set for a subscription to [client metrics](../guide/clients.md#client-metrics).";
     section(&mut page, "Subscription keys", note, SUBSCRIPTION.iter());
     let note = "These features are not available, so only the default value is accepted.";
@@ -107,7 +108,8 @@ pub fn configuration_markdown() -> String {
     );
     let note = "Validated and accepted so that Kafka's files load, but otherwise ignored. A \
         warning at startup lists those that are set.";
-    let ignored = topic_keys().iter().filter(|key| key.effect == Effect::None);
+    let ignored =
+        (topic_keys().iter().chain(group_keys())).filter(|key| key.effect == Effect::None);
     section(
         &mut page,
         "Keys without effect",

@@ -170,6 +170,8 @@ pub fn level_of_key(name: &str) -> Level {
     }
 }
 
+/// The keys that a broker takes from a dedicated controller unless it sets them.
+pub const INHERITED_KEYS: [&str; 2] = ["num.partitions", "default.replication.factor"];
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 

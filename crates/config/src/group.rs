@@ -17,6 +17,7 @@ use crate::{
 /// The group config that names a share group's dead-letter topic (KIP-1191).
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+pub const DEAD_LETTER_CREATION: &str = "errors.deadletterqueue.auto.create.topics.enable";
 /// The group config of version 0.2, with `SOURCE:TARGET` pairs. It can only be deleted.
 pub const DEAD_LETTER_PAIRS: &str = "ottla.share.dead.letter.topics";
 
@@ -43,18 +44,17 @@ impl<'a> GroupSettings<'a> {
 
     pub fn text(&self, name: &str) -> &'a str {
         let key = group_key(name);
-        let inherited = key
-            .and_then(|key| key.synonyms.first().copied())
-            .unwrap_or(name);
+        // A broker's config with the name of a group key has no effect.
+        let inherited = key.map_or(Some(name), |key| key.synonyms.first().copied());
         let levels = [
-            (self.overrides, name),
+            (self.overrides, Some(name)),
             (self.layers.broker, inherited),
             (self.layers.cluster, inherited),
         ];
         levels
             .into_iter()
-            .find_map(|(level, name)| Some(level?.get(name)?.trim()))
-            .or_else(|| self.layers.statics.value(inherited))
+            .find_map(|(level, name)| Some(level?.get(name?)?.trim()))
+            .or_else(|| self.layers.statics.value(inherited?))
             .or_else(|| key?.default_text())
             .unwrap_or_default()
     }
@@ -161,4 +161,18 @@ fn bounds(statics: &StaticConfig, name: &str) -> RangeInclusive<u64> {
 fn bound_key(name: &str, side: &str) -> String {
     let (group_type, rest) = name.split_once('.').unwrap_or_default();
     ["group", group_type, side, rest.trim_start_matches("num.")].join(".")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tests::server_with;
+
+    #[test]
+    fn a_group_key_on_the_brokers_applies_to_no_group() {
+        let server = server_with("");
+        let cluster = BTreeMap::from([(DEAD_LETTER_TOPIC.to_owned(), "dlq.all".to_owned())]);
+        let settings = GroupSettings::new(None, None, Some(&cluster), &server);
+        assert_eq!(settings.text(DEAD_LETTER_TOPIC), "");
+    }
 }

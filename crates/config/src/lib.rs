@@ -64,10 +64,11 @@ pub use describe::{
     ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic, list_base,
 };
 pub use docs::configuration_markdown;
-pub use dynamic::{CORDONED_LOG_DIRS, Update, level_of_key};
+pub use dynamic::{CORDONED_LOG_DIRS, INHERITED_KEYS, Update, level_of_key};
 pub use error::{ConfigError, ConfigErrors};
 pub use group::{
-    DEAD_LETTER_PAIRS, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings, check_group_config,
+    DEAD_LETTER_CREATION, DEAD_LETTER_PAIRS, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings,
+    check_group_config,
 };
 pub use key::{ConfigKey, DefaultValue, Dynamic, Effect, Importance, Kind};
 pub use layers::{ConfigSource, ConfigSynonym};

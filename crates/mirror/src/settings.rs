@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_access::{Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, ResourceType};
 use ottla_client::{AdminError, ConfigEntry, ConfigResource as Resource, ErrorCode, RequestError};
 use ottla_config::{
-    DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config,
-    check_topic_config, describe_topic, group_key,
+    DEAD_LETTER_CREATION, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings,
+    REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, describe_topic,
+    group_key,
 };
 use ottla_metadata::{ConfigResource, Image, Setting, SettingValue, Settings};
 
@@ -42,6 +43,7 @@ type Configs = BTreeMap<String, String>;
 #[derive(Default)]
 pub(crate) struct Target {
     defaults: Configs,
+    cluster_configs: Configs,
     lacks_bucket: bool,
     server: Option<Arc<ServerConfig>>,
 }
@@ -55,9 +57,23 @@ impl Target {
             defaults: entries
                 .filter_map(|it| Some((it.name, it.value?)))
                 .collect(),
+            cluster_configs: cluster.cloned().unwrap_or_default(),
             lacks_bucket: cx.server.remote.is_none(),
             server: Some(Arc::clone(&cx.server)),
         }
+    }
+
+    /// Returns what dead letters for `topic` would wait for, if the mirror copies `topics`.
+    fn dead_letter_obstacle(&self, topic: &str, topics: &[&str]) -> Option<String> {
+        let (prefix, creates) = self.server.as_ref().map_or(("dlq.", false), |server| {
+            let own = GroupSettings::new(None, None, Some(&self.cluster_configs), server);
+            (own.text(DEAD_LETTER_PREFIX), own.flag(DEAD_LETTER_CREATION))
+        });
+        if !topic.starts_with(prefix) {
+            return Some(format!("{DEAD_LETTER_PREFIX} to admit topic {topic}"));
+        }
+        (!creates && !topics.contains(&topic))
+            .then(|| format!("topic {topic}, which is not copied, or {DEAD_LETTER_CREATION}=true"))
     }
 
     fn needs(&self, key: &str, entry: &ConfigEntry) -> bool {
@@ -83,7 +99,7 @@ pub(crate) async fn read(
     for (topic, configs) in configs {
         add_configs(&mut settings, &ConfigResource::Topic(topic), configs);
     }
-    read_groups(source, target, &mut settings, &mut notices).await?;
+    read_groups(source, target, &topics, &mut settings, &mut notices).await?;
     if !source.options.skips_access {
         read_acls(source, &mut settings, &mut notices).await?;
         read_quotas(source, &mut settings, &mut notices).await?;
@@ -156,6 +172,7 @@ async fn describe(
 async fn read_groups(
     source: &Source,
     target: &Target,
+    topics: &[&str],
     settings: &mut Settings,
     notices: &mut Vec<String>,
 ) -> Result<(), MirrorError> {
@@ -190,12 +207,11 @@ async fn read_groups(
                 Err(reason) => notices.push(format!("not copied for the group {group}: {reason}")),
             }
         }
-        let prefix = (target.server.as_ref()).and_then(|it| it.statics().value(DEAD_LETTER_PREFIX));
-        let prefix = prefix.unwrap_or("dlq.");
-        if (configs.get(DEAD_LETTER_TOPIC))
-            .is_some_and(|it| !it.is_empty() && !it.starts_with(prefix))
-        {
-            notices.push(format!("the dead letters of the group {group} wait until {DEAD_LETTER_PREFIX} admits their topic"));
+        let dead = configs.get(DEAD_LETTER_TOPIC).filter(|it| !it.is_empty());
+        if let Some(obstacle) = dead.and_then(|it| target.dead_letter_obstacle(it, topics)) {
+            notices.push(format!(
+                "the dead letters of the group {group} need {obstacle}"
+            ));
         }
         add_configs(settings, &ConfigResource::Group(group), configs);
     }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{ConfigEntry, GroupSettings, ServerConfig, describe_topic};
+use ottla_config::{ConfigEntry, GroupSettings, INHERITED_KEYS, ServerConfig, describe_topic};
 use ottla_metadata::{ConfigResource, Image};
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
 /// The dynamic per-broker configs and dynamic cluster-wide defaults.
 #[derive(Clone, Copy)]
@@ -22,19 +22,21 @@ impl<'a> DynamicLayers<'a> {
     }
 }
 
-/// Returns `num.partitions` and `default.replication.factor`. As in Kafka, a broker that does not set
-/// one uses the active controller's.
+/// Returns the active controller's value of a key that this broker does not set, as in Kafka.
+pub fn inherited<'a>(image: &'a Image, server: &ServerConfig, key: &str) -> Option<&'a str> {
+    let applies = INHERITED_KEYS.contains(&key)
+        && image.level() >= Level::V2
+        && server.statics().explicit(key).is_none();
+    let file = image.configs_of(&ConfigResource::ControllerFile)?;
+    Some(file.get(key).filter(|_| applies)?.trim())
+}
+
+/// Returns `num.partitions` and `default.replication.factor`.
 pub fn default_topic_size(image: &Image, server: &ServerConfig) -> (i32, Option<i16>) {
-    let inherited = |key: &str| {
-        let file = image.configs_of(&ConfigResource::ControllerFile)?;
-        let is_unset = server.statics().explicit(key).is_none();
-        Some(file.get(key).filter(|_| is_unset)?.trim())
-    };
-    let partitions = inherited("num.partitions").and_then(|it| it.parse().ok());
-    let factor = inherited("default.replication.factor").and_then(|it| it.parse().ok());
+    let [partitions, factor] = INHERITED_KEYS.map(|key| inherited(image, server, key));
     (
-        partitions.unwrap_or(server.topics.num_partitions),
-        factor.or(server.topics.default_replication_factor),
+        (partitions.and_then(|it| it.parse().ok())).unwrap_or(server.topics.num_partitions),
+        (factor.and_then(|it| it.parse().ok())).or(server.topics.default_replication_factor),
     )
 }
 

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource, Subject};
 use ottla_config::{
-    DEAD_LETTER_PAIRS, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, ServerConfig, TopicConfig,
+    DEAD_LETTER_CREATION, DEAD_LETTER_PAIRS, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, ServerConfig,
+    TopicConfig,
 };
 use ottla_coordinator_runtime::share::DeadLetterTopic;
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, CreateTopic, Image};
@@ -21,7 +22,6 @@ use crate::{
 
 const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
 const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
-const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 /// The hidden group config with the owner's `ADDRESS PRINCIPAL`. Version 0.2 appended `.SOURCE:TARGET`.
 const OWNER: &str = "ottla.share.dead.letter.owner";
 
@@ -64,6 +64,9 @@ pub(crate) fn target(
         )?;
         return Ok(Some(target));
     }
+    if name == source {
+        return Ok(None); // The record is there already, and a copy would fail again.
+    }
     // Only a mirror sets the keys without an owner, for a source on which the topic's consent was enough.
     let owner = owner_in(OWNER);
     if owner.is_some() {
@@ -72,7 +75,7 @@ pub(crate) fn target(
     check_name(image, server, name)?;
     if image.topic(name).is_some() {
         check_topic(image, server, name)?;
-    } else if settings.flag(AUTO_CREATE) {
+    } else if settings.flag(DEAD_LETTER_CREATION) {
         if let Some((authorizer, owner)) = server.authorizer.as_ref().zip(owner) {
             let decide = |it| authorizer.authorize(&image.acls, owner, Operation::Create, it);
             if !decide(Resource::CLUSTER).is_allowed() {
@@ -86,7 +89,7 @@ pub(crate) fn target(
         target.creation = Some(creation(default_topic_size(image, server), name, owner));
     } else {
         return Err(format!(
-            "topic {name} does not exist, and {AUTO_CREATE} is false"
+            "topic {name} does not exist, and {DEAD_LETTER_CREATION} is false"
         ));
     }
     Ok(Some(target))

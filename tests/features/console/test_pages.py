@@ -155,7 +155,7 @@ def test_a_share_group_shows_its_traffic_and_dead_letter_topic(site: Site, share
 
         until("consumed bytes", 60, shows_traffic)
     page = site.get("groups/view", id=group)
-    assert page.texts("#dead-letters a") == ["dlq.failed"]
+    assert page.texts("#dead-letters a") == ["dlq.failed"] and "Only the positions" in page.text
     assert page.texts("#dead-letters code") == ["errors.deadletterqueue.group.enable=true"]
 
 

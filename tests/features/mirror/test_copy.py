@@ -189,6 +189,13 @@ def test_check_reports_what_would_move_and_create_overwrites_nothing(source: Sit
     assert here.operator.json("mirror status") == []
 
 
+def test_check_notices_a_dead_letter_topic_that_would_be_missing(source: Site, here: Site) -> None:
+    source.operator.run("config set group/failing errors.deadletterqueue.topic.name=dlq.later")
+    done = ottla(here, f"mirror check --source {source.bootstrap} --topics {Topic(source).topic}")
+    source.operator.run("config unset group/failing errors.deadletterqueue.topic.name")
+    assert "need topic dlq.later, which is not copied" in done.stdout + done.stderr
+
+
 def _stops_and_refills(mirror: Mirror, topic: Topic, problem: str, kept: list[str]) -> None:
     """Checks that the mirror reports `problem` and leaves the copy at `kept`, until that is deleted."""
     mirror.reports("problems", problem)

@@ -75,6 +75,27 @@ def test_a_dead_letter_waits_for_a_suitable_topic(
     assert until("the dead letter", LIMIT_S, dead.read) == ["k0=v"]
 
 
+def test_a_record_that_is_deleted_while_it_waits_leaves_its_origin(brokers: Brokers, partition: Partition) -> None:
+    member = Member(queue := Queue(partition, 3, configs={DEAD_LETTERS: "dlq.late", COPY_RECORD: "true"}))
+    member.take()
+    assert not member.acknowledge((0, 2, REJECT))
+    partition.delete_records(2)
+    dead = queues.dead_letter_topic(brokers, name="dlq.late")
+    until("the dead letters", LIMIT_S, lambda: dead.offset() == 3)
+    letters = [record for found in dead.stored_batches() for record in found]
+    assert [(it.headers[2][1], it.value) for it in letters] == [(b"0", None), (b"1", None), (b"2", b"k2=v")]
+    until("archived records", LIMIT_S, lambda: queue.progress() == (3, 0))
+
+
+def test_a_rejected_dead_letter_is_not_copied_to_its_own_topic(brokers: Brokers) -> None:
+    dead = queues.dead_letter_topic(brokers)
+    member = Member(queue := Queue(dead, 1, configs={DEAD_LETTERS: dead.topic}))
+    member.take()
+    assert not member.acknowledge((0, 0, REJECT))
+    until("the archived record", LIMIT_S, lambda: queue.progress()[0] == 1)
+    assert dead.offset() == 1
+
+
 def test_invalid_dead_letter_settings_are_rejected(partition: Partition) -> None:
     queue = Queue(partition)
     names = "__consumer_offsets", "dlq.a:b", "unprefixed"

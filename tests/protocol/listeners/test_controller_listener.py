@@ -2,17 +2,20 @@
 
 import re
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
 
 from features.security.access import test_matrix
 from features.security.access.authorized import AuthorizedNode
-from harness import kafka, raw, requests
+from harness import http, kafka, raw, requests
 from harness.codec import Address, Client, errors
+from harness.configs import DELETE, SET
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.requests import CLUSTER, DENIED, Kind, Op, acl
+from harness.security import Pki
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
@@ -22,6 +25,8 @@ MISMATCHED_ENDPOINT_TYPE, CONTROLLER_ID_NOT_REGISTERED = 114, 136
 
 
 def controller(cluster: OttlaProcesses, node: int) -> Address:
+    """Returns a controller's address once it has caught up."""
+    until("a ready controller", 30, lambda: http.is_ready(cluster.nodes[node].http))
     return "127.0.0.1", cluster.nodes[node].controller_port
 
 
@@ -71,6 +76,7 @@ def test_tools_see_the_quorum_while_no_broker_runs(start_cluster: Callable[..., 
 def test_a_client_needs_a_login_and_a_permission(request: pytest.FixtureRequest, binary: Path) -> None:
     with running(AuthorizedNode("processes", binary), request.session) as node:
         address = "127.0.0.1", node.address[1] + 2
+        until("a ready controller", 30, lambda: http.is_ready(node.http))
         with Client(address) as client, pytest.raises(ConnectionError):
             client.call("DescribeQuorum", 2, **QUORUM)
         with Client(address) as client:
@@ -83,6 +89,22 @@ def test_a_client_needs_a_login_and_a_permission(request: pytest.FixtureRequest,
                 node.set_acls(acl("allow", granted, Kind.CLUSTER, CLUSTER))
                 until("the ACL", 10, lambda: errors(client.call("DescribeQuorum", 2, **QUORUM)) == expected)
                 assert errors(client.call("DescribeCluster", 1, EndpointType=2)) == expected
+
+
+def test_one_certificate_cannot_take_all_connections(
+    start_cluster: Callable[..., OttlaProcesses], tmp_path: Path
+) -> None:
+    pki = Pki(tmp_path / "pki")
+    operator, tenant = pki.issue("operator"), pki.issue("tenant")
+    protocols = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "ssl.client.auth": "required"}
+    cluster = start_cluster(pki.settings(operator) | protocols, brokers=1)
+    with ExitStack() as stack:
+        for identity in [tenant] * 32 + [operator]:
+            client = stack.enter_context(Client(controller(cluster, 1)))
+            client.socket = pki.context(identity).wrap_socket(client.socket, server_hostname="127.0.0.1")
+            with suppress(OSError):
+                client.call("ApiVersions", 0)
+        client.succeed("DescribeQuorum", 2, **QUORUM)
 
 
 def test_only_a_former_voter_can_be_unregistered(start_cluster: Callable[..., OttlaProcesses]) -> None:
@@ -103,11 +125,64 @@ def test_only_a_former_voter_can_be_unregistered(start_cluster: Callable[..., Ot
     cluster.kill(gone)
     assert (unregister(gone), unregister(gone)) == (set(), {CONTROLLER_ID_NOT_REGISTERED})
     until("no observer", 30, lambda: gone not in members("Observers"))
+    assert any(f"unregister controller {gone}" in cluster.log_path(node).read_text() for node in cluster.nodes)
 
 
-def test_a_topic_gets_the_controllers_default_size(start_cluster: Callable[..., OttlaProcesses]) -> None:
-    cluster = start_cluster(brokers=2, controllers=1, only={101: {"num.partitions": "5"}, 2: {"num.partitions": "2"}})
-    for node, expected in (1, 5), (2, 2):
-        request = requests.create_topic(f"t{node}", partitions=-1)
-        (row,) = raw.call(("127.0.0.1", cluster.nodes[node].kafka_port), "CreateTopics", 7, **request)["Topics"]
-        assert row["NumPartitions"] == expected
+def test_a_controller_without_a_leader_has_no_clients(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    """Its users and ACLs may be out of date."""
+    cluster = start_cluster(brokers=1, controllers=3)
+
+    def is_closed(client: Client) -> bool:
+        try:
+            client.call("ApiVersions", 0)
+        except ConnectionError:
+            return True
+        return False
+
+    with Client(address := controller(cluster, 101)) as client:
+        assert not is_closed(client)
+        cluster.kill(102), cluster.kill(103)
+        until("the end of the connection", 30, lambda: is_closed(client))
+    cluster.kill(101)
+    cluster.start_node(101)
+    log = cluster.log_path(101)
+
+    def is_refused() -> bool:
+        assert raw.try_call(address, "ApiVersions", 0) is None
+        return "kafka clients are refused" in log.read_text()
+
+    until("a refusal", 30, is_refused)
+
+
+def test_a_controller_deletes_all_of_a_brokers_tls_configs_or_none(
+    start_cluster: Callable[..., OttlaProcesses],
+) -> None:
+    cluster = start_cluster(brokers=1, controllers=1)
+    keys = [f"listener.name.other.ssl.keystore.{name}" for name in ("type", "location")]
+
+    def alter(address: Address, names: list[str], operation: int) -> set[int]:
+        configs = [dict(Name=name, ConfigOperation=operation, Value="PEM") for name in names]
+        resource = dict(ResourceType=4, ResourceName="1", Configs=configs)
+        return errors(raw.call(address, "IncrementalAlterConfigs", 1, Resources=[resource]))
+
+    assert not alter(("127.0.0.1", cluster.nodes[1].kafka_port), keys, SET)
+    assert alter(controller(cluster, 101), keys[:1], DELETE) == {requests.INVALID_REQUEST}
+    assert not alter(controller(cluster, 101), keys, DELETE)
+
+
+@pytest.mark.parametrize(("controllers", "only", "expected"), [
+    (1, {101: "5"}, 5), (1, {101: "5", 2: "2"}, 2), (0, {1: "5", 3: "5"}, 1),
+])
+def test_a_topic_gets_the_default_size_of_a_dedicated_controller(
+    start_cluster: Callable[..., OttlaProcesses], controllers: int, only: dict[int, str], expected: int
+) -> None:
+    sizes = {node: {"num.partitions": size} for node, size in only.items()}
+    cluster = start_cluster(brokers=3, controllers=controllers, only=sizes)
+    while cluster.active_controller() == 2:
+        cluster.stop(2)
+        cluster.restart(2)
+    with Client(("127.0.0.1", cluster.nodes[2].kafka_port)) as client:
+        (row,) = client.succeed("CreateTopics", 7, **requests.create_topic("t", partitions=-1))["Topics"]
+        resource = dict(ResourceType=4, ResourceName="2", ConfigurationKeys=["num.partitions"])
+        (config,) = client.succeed("DescribeConfigs", 4, Resources=[resource])["Results"][0]["Configs"]
+    assert (row["NumPartitions"], config["Value"]) == (expected, str(expected))

@@ -145,12 +145,14 @@ fn broker(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEn
     let facts = ClusterFacts {
         registered_brokers: image.brokers.len(),
     };
-    Ok(describe_broker(
-        layers.broker,
-        layers.cluster,
-        &cx.config().server,
-        facts,
-    ))
+    let server = &cx.config().server;
+    let mut entries = describe_broker(layers.broker, layers.cluster, server, facts);
+    for entry in &mut entries {
+        if let Some(value) = config_layers::inherited(image, server, &entry.name) {
+            (entry.value, entry.synonyms) = (Some(value.to_owned()), Vec::new());
+        }
+    }
+    Ok(entries)
 }
 
 fn rows(

@@ -99,7 +99,7 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), String> {
         };
         let offsets = first.max(log.readable.start)..log.readable.end;
         let mut records = FetchedRecords::Empty;
-        if !offsets.is_empty() {
+        if offsets.contains(&first) {
             let read = broker.read_range(log, offsets.clone(), BATCH_BYTES).await;
             let read = read.ok().filter(|(it, _)| !it.records.is_empty());
             records = read.ok_or("the records cannot be read")?.0.records;
@@ -169,16 +169,29 @@ struct Source {
     timestamp: i64,
 }
 
-/// A batch with the `count` dead letters below `end` that are still in the log.
+/// A batch with the `count` dead letters below `end`.
 struct Copies {
     batch: Bytes,
     count: u32,
     end: Offset,
 }
 
+impl Copies {
+    fn new(builder: BatchBuilder, end: Offset) -> Copies {
+        Copies {
+            count: builder.record_count().unsigned_abs(),
+            batch: builder.build().freeze(),
+            end,
+        }
+    }
+}
+
 impl Source {
     fn read(&self) -> Option<Copies> {
         let first = self.letters.first()?.offsets.start;
+        if first < self.offsets.start {
+            return self.deleted();
+        }
         let bytes = match &self.records {
             FetchedRecords::Empty => Bytes::new(),
             FetchedRecords::Memory(bytes) => bytes.clone(),
@@ -208,9 +221,7 @@ impl Source {
                 }
                 let offset = Offset::saturating(record.offset);
                 let letters = self.letters_from(offset);
-                let Some(letters) = letters
-                    .filter(|letters| letters.offsets.start.max(self.offsets.start) <= offset)
-                else {
+                let Some(letters) = letters.filter(|it| it.offsets.start <= offset) else {
                     continue;
                 };
                 if builder.record_count() > 0
@@ -223,11 +234,27 @@ impl Source {
             }
         }
         // A new leader's high watermark can still be below the first dead letter.
-        (end > first).then(|| Copies {
-            count: builder.record_count().unsigned_abs(),
-            batch: builder.build().freeze(),
-            end,
-        })
+        (end > first).then(|| Copies::new(builder, end))
+    }
+
+    /// Returns the origins of the first records that were deleted while they waited.
+    fn deleted(&self) -> Option<Copies> {
+        let letters = self.letters.first()?;
+        let (mut builder, mut end) = (BatchBuilder::new(self.timestamp), letters.offsets.start);
+        while end < letters.offsets.end.min(self.offsets.start)
+            && builder.size_bytes() < BATCH_BYTES
+        {
+            let record = Record {
+                offset: end.get(),
+                timestamp: self.timestamp,
+                key: None,
+                value: None,
+                headers: Vec::new(),
+            };
+            self.push(&mut builder, record, letters).then_some(())?;
+            end = end.next();
+        }
+        Some(Copies::new(builder, end))
     }
 
     /// Returns the first dead letters that end after `offset`.

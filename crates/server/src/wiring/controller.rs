@@ -2,16 +2,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ottla_config::ServerConfig;
+use ottla_config::{INHERITED_KEYS, ServerConfig};
 use ottla_controller::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 
 /// Static configs that become cluster-wide defaults when the quorum first forms. Eligible leader
 /// replicas (KIP-966) require all controllers to use the same `min.insync.replicas`.
 const FORMATION_KEYS: [&str; 1] = ["min.insync.replicas"];
 /// Static configs whose value on the active controller applies to the whole cluster.
-const FILE_KEYS: [&str; 10] = [
-    "default.replication.factor",
-    "num.partitions",
+const FILE_KEYS: [&str; 8] = [
     "ottla.balancer.bytes.per.second",
     "ottla.balancer.delay.ms",
     "ottla.balancer.disk.percent.max",
@@ -47,6 +45,10 @@ pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
         Duration::from_millis(cluster.leader_imbalance_check_interval_ms);
     config.initial_cluster_configs = explicit(server, &FORMATION_KEYS);
     config.file_configs = explicit(server, &FILE_KEYS);
+    // A combined node has these for its broker, and an election must not change them for the others.
+    if !server.roles.broker {
+        (config.file_configs).extend(explicit(server, &INHERITED_KEYS));
+    }
     config.quorum = quorum_timing(
         cluster.controller_heartbeat_interval_ms,
         cluster.controller_election_timeout_ms,

@@ -11,14 +11,15 @@ use crate::{context::Context, pages::sources};
 /// The time limit of each call. The page has already waited for the lag.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const DEAD_LETTERS_KEY: &str = "errors.deadletterqueue.topic.name";
+const COPY_KEY: &str = "errors.deadletterqueue.copy.record.enable";
 const CONSENT_KEY: &str = "errors.deadletterqueue.group.enable";
 
 pub(super) struct Hints {
     /// The number of partitions with records but without a committed offset.
     pub(super) uncommitted: usize,
     pub(super) blocking: Vec<BlockingTransaction>,
-    /// A share group's dead-letter topic, and whether it accepts dead letters.
-    pub(super) dead_letters: Option<(String, bool)>,
+    /// A share group's dead-letter topic, whether it accepts dead letters, and whether they are copies.
+    pub(super) dead_letters: Option<(String, bool, bool)>,
 }
 
 impl Hints {
@@ -51,16 +52,22 @@ async fn dead_letters(
     admin: &Admin,
     id: &str,
     group: &GroupLag,
-) -> Option<(String, bool)> {
+) -> Option<(String, bool, bool)> {
     if group.kind != "share" || !cx.allows(Operation::DescribeConfigs, Resource::group(id)) {
         return None;
     }
     let resource = ConfigResource::Group(id.to_owned());
     let mut configs = admin.describe_configs(&resource).await.ok()?;
     let name = configs.remove(DEAD_LETTERS_KEY)?.value?;
+    let is_true = |value: &String| value.trim().eq_ignore_ascii_case("true");
+    let copies = configs
+        .remove(COPY_KEY)?
+        .value
+        .as_ref()
+        .is_some_and(is_true);
     let image = cx.image();
     let configs = image.topic_configs(&name);
     let consent = configs.as_ref().and_then(|it| it.get(CONSENT_KEY));
-    let is_ready = consent.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
-    (!name.is_empty() && sources::sees_topic(cx, &name)).then_some((name, is_ready))
+    let is_ready = consent.is_some_and(is_true);
+    (!name.is_empty() && sources::sees_topic(cx, &name)).then_some((name, is_ready, copies))
 }
