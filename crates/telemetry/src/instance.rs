@@ -60,14 +60,14 @@ impl Instance {
         let old = slot.take_if(|it| {
             (it.id, it.subscription_id) != (offer.instance_id, offer.subscription_id)
         });
+        let renamed = old.filter(|it| it.id != offer.instance_id);
         slot.get_or_insert_with(|| {
             Box::new(Instance {
                 id: offer.instance_id,
                 subscription_id: offer.subscription_id,
                 interval_ms: offer.interval_ms.unsigned_abs().into(),
-                pushed_at: old
-                    .filter(|it| it.id != offer.instance_id)
-                    .and_then(|it| it.pushed_at),
+                pushed_at: renamed.as_ref().and_then(|it| it.pushed_at),
+                has_terminated: renamed.is_some_and(|it| it.has_terminated),
                 ..Instance::default()
             })
         })

@@ -115,12 +115,14 @@ impl SeriesName {
         Some(SeriesName { name, labels })
     }
 
+    /// Returns the length of the name and the labels together.
+    pub fn text_bytes(&self) -> usize {
+        let labels = self.labels.iter().map(|it| it.0.len() + it.1.len());
+        self.name.len() + labels.sum::<usize>()
+    }
+
     fn bytes(&self) -> usize {
-        let labels = self
-            .labels
-            .iter()
-            .map(|(key, value)| ENTRY_BYTES + key.len() + value.len());
-        ENTRY_BYTES + self.name.len() + labels.sum::<usize>()
+        ENTRY_BYTES * (1 + self.labels.len()) + self.text_bytes()
     }
 }
 

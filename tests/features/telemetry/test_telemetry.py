@@ -104,14 +104,23 @@ def test_a_new_instance_id_waits_for_the_interval(shared_cluster: OttlaProcesses
     instance = Instance(shared_cluster, "churn")
     assert not instance.push(b"")
     assert errors(instance.client.call("GetTelemetrySubscriptions", 0)) == {THROTTLED}
+    last = [instance.push(b"", Terminating=True, ClientInstanceId=bytes([id] * 16)) for id in (1, 2)]
+    assert last == [{UNKNOWN_SUBSCRIPTION}, {requests.INVALID_REQUEST}]
 
 
-def test_a_page_has_a_limited_number_of_client_series(shared_cluster: OttlaProcesses) -> None:
+@pytest.mark.parametrize(("label", "weight"), [("short", 1), ("l" * 250, 2)], ids=["short", "long"])
+def test_a_page_has_a_limited_number_of_client_series(shared_cluster: OttlaProcesses, label: str, weight: int) -> None:
+    def count() -> int:
+        return sum(line.startswith("kafka_client_") for line in lines(shared_cluster, 1))
+
+    until("no earlier series", 30, lambda: count() == 0)
     subscribe(shared_cluster, "page")
     instances = [Instance(shared_cluster, "page") for _ in range(3)]
     for instance in instances:
-        assert not instance.push(payload(*(f"page.n{number}" for number in range(2000))))
-    assert sum(line.startswith("kafka_client_") for line in lines(shared_cluster, 1)) == SERIES_MAX
+        assert not instance.push(payload(*(f"page.n{number}" for number in range(2000)), label=label))
+    assert count() == SERIES_MAX // weight
+    for instance in instances:
+        instance.client.close()
 
 
 def test_the_console_shows_librdkafka_with_its_risks_and_metrics(shared_cluster: OttlaProcesses) -> None:

@@ -72,7 +72,7 @@ def render(
     parts += ["## Not yet\n", "These features are not implemented. Tests check for a prompt, clear error.\n"]
     rejected = [(case.part, case.claim, case.difference) for case in cases if case.client == NOT_YET]
     parts.append(_table(("tool", "test", "reason"), rejected))
-    parts += ["## APIs\n", "The API versions that brokers advertise to clients.\n"]
+    parts += ["## APIs\n", "The API versions that brokers advertise to clients, beside the Kafka version above.\n"]
     columns = [_apis(results, before, n) for n, results in enumerate((ours, theirs))]
     keys = sorted({key for column in columns for key in column})
     apis = [(key, NAMES.get(key, "?"), *(column.get(key, "–") for column in columns)) for key in keys]

@@ -12,16 +12,17 @@ import pytest
 from features.console.site import Site
 from features.security.access.authorized import AuthorizedNode
 from features.share import queues
-from features.transactions.brokers import LIMIT_S, Brokers
+from features.transactions.brokers import GROUP, LIMIT_S, Brokers
 from features.transactions.partition import Partition
 from harness import kafka, requests, topics
 from harness.batches import batch_of
-from harness.codec import errors
+from harness.codec import Client, errors
 from harness.codes import Code
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.requests import DENIED, Kind, Op, acl
 from harness.waiting import until
+from protocol.contract.streams import join_request
 
 pytestmark = pytest.mark.full
 
@@ -105,6 +106,17 @@ def test_streams_counts_exactly_once_and_shows_its_topology(brokers: Brokers, to
         page = site.wait("groups/topology?id=counter", "stores: totals")
         assert page.texts(".topology h2") == ["Subtopology 0", "Subtopology 1"]
         assert "(topic: counts)" in tool("streams-groups", "--describe --group counter --topology")
+
+
+def test_the_page_of_a_topology_is_limited(brokers: Brokers) -> None:
+    join = join_request("large", "m", [dict(SourceTopics=[Partition(brokers).topic])])
+    with Client(brokers.addresses[brokers.coordinator("large", GROUP)]) as client:
+        until("the member", LIMIT_S, lambda: not errors(client.call("StreamsGroupHeartbeat", 1, **join)))
+        for ids, text in (["x" * 30_000], "Subtopology x"), ([""] * 5000, "Too large to draw"):
+            description = dict(Subtopologies=[dict(SubtopologyId=it) for it in ids])
+            update = dict(GroupId="large", MemberId="m", TopologyDescription=description)
+            client.succeed("StreamsGroupTopologyDescriptionUpdate", 0, **update)
+            assert len(Site(brokers.cluster.nodes[1].http).wait("groups/topology?id=large", text).text) < 10_000
 
 
 def test_the_decompressed_size_of_a_record_is_limited(brokers: Brokers) -> None:

@@ -13,6 +13,9 @@ use ottla_types::{MonotonicMs, TopicId};
 
 use super::encode::{gauge_family, metrics};
 
+/// A longer line counts as several series.
+const LINE_BYTES: usize = 256;
+
 #[derive(Debug, Default)]
 pub(crate) struct ClientMetrics {
     risky: [usize; Risk::ALL.len()],
@@ -44,9 +47,12 @@ impl ClientMetrics {
             let mut samples = connected.samples();
             samples.retain(|(series, _)| !series.labels.iter().any(is_excluded));
             let shown = shown.get_mut(&connected.identity.tenant)?;
-            hidden += samples.len().saturating_sub(share - *shown);
-            samples.truncate(share - *shown);
-            *shown += samples.len();
+            let identity = connected.identity.client_id.len() + connected.identity.principal.len();
+            samples.retain(|(series, _)| {
+                *shown += (series.text_bytes() + identity).div_ceil(LINE_BYTES);
+                hidden += usize::from(*shown > share);
+                *shown <= share
+            });
             Some((TopicId::new(id)?.to_string(), connected, samples))
         }));
         let all = clients.all();

@@ -17,6 +17,9 @@ use crate::{
 const BOX: (usize, usize) = (280, 44);
 const CELL: (usize, usize) = (304, 76);
 const LINE_CHARACTERS_MAX: usize = 38;
+/// These keep a page below 3 MiB, whatever a member has sent. Items are titles, boxes and edges.
+const TEXT_CHARACTERS_MAX: usize = 100;
+const ITEMS_MAX: usize = 2_000;
 
 #[derive(Template)]
 #[template(path = "topology.html")]
@@ -24,6 +27,7 @@ struct Page<'a> {
     cx: &'a Context,
     id: &'a str,
     drawings: Vec<Drawing>,
+    is_too_large: bool,
 }
 
 struct Drawing {
@@ -49,15 +53,17 @@ pub(in crate::pages) async fn show(
     params.allow(&["id"])?;
     let id = params.get("id");
     super::describe(&cx, id).await?;
-    let parts = sources::reader(&cx)
-        .describe_topology(id)
-        .await?
-        .into_iter();
+    let parts = sources::reader(&cx).describe_topology(id).await?;
+    let nodes = parts.iter().flat_map(|(_, nodes)| nodes);
+    let items = parts.len() + nodes.map(|it| 1 + it.successors.len()).sum::<usize>();
+    let is_too_large = items > ITEMS_MAX;
+    let parts = parts.into_iter().filter(|_| !is_too_large);
     let drawings = parts.map(|(title, nodes)| draw(title, &nodes)).collect();
     render(&Page {
         cx: &cx,
         id,
         drawings,
+        is_too_large,
     })
 }
 
@@ -85,7 +91,7 @@ fn draw(title: String, nodes: &[TopologyNode]) -> Drawing {
     });
     let corners = boxes.iter().map(|it| (it.at.0 + BOX.0, it.at.1 + BOX.1));
     Drawing {
-        title,
+        title: shorten(&title),
         size: corners.fold((0, 0), |size, it| (size.0.max(it.0), size.1.max(it.1))),
         edges: edges.collect(),
         boxes,
@@ -123,9 +129,13 @@ fn node_box(node: &TopologyNode, at: (usize, usize)) -> NodeBox {
     NodeBox {
         at,
         kind,
-        name: node.name.to_string(),
-        details: details.unwrap_or_default(),
+        name: shorten(&node.name),
+        details: shorten(&details.unwrap_or_default()),
     }
+}
+
+fn shorten(text: &str) -> String {
+    text.chars().take(TEXT_CHARACTERS_MAX).collect()
 }
 
 #[cfg(test)]
