@@ -50,7 +50,7 @@ def topics(e: Episode) -> None:
     def create() -> None:
         rows = [new_topic(name()) for _ in range(e.one(1, 2))]
         e.call("CreateTopics", Topics=rows, timeoutMs=10_000, validateOnly=e.one(False, True))
-        for row in e.call("Metadata", 12, Topics=None)["Topics"]:
+        for row in e.call("Metadata", 10 + len(e.history) % 4, Topics=None)["Topics"]:
             e.topic_ids[row["Name"]] = row["TopicId"]
 
     def delete() -> None:

@@ -169,7 +169,10 @@ def consumer(e: Episode) -> None:
         response = e.call("ConsumerGroupHeartbeat", **fields)
         _advance(member, response)
         if assignment := response.get("Assignment"):
-            member.owned = assignment["TopicPartitions"]
+            # An assignment that only Ottla repeats has only Ottla's topic ids.
+            pairs = {pair.ottla: pair for pair in e.topic_ids.values()}
+            rows = assignment["TopicPartitions"]
+            member.owned = [row | {"TopicId": pairs.get(row["TopicId"], row["TopicId"])} for row in rows]
 
     for topic in topics:
         e.create_topic(topic)
@@ -203,9 +206,11 @@ def streams(e: Episode) -> None:
             fields |= dict(RebalanceTimeoutMs=_TIMEOUT_MS, Topology=topology(), ProcessId="process", RackId="rack")
         if epoch == 0 or e.flip():
             fields |= dict(ActiveTasks=[] if epoch == 0 else member.owned, StandbyTasks=[], WarmupTasks=[])
+        # Kafka shuts an application down even for a member that it refuses.
+        shutdown = {"ShutdownApplication": 0 not in (epoch, member.epoch)}
         fields |= e.one(
             {}, {"GroupId": ""}, {"MemberId": ""}, {"RackId": ""}, {"StandbyTasks": None}, {"Topology": None},
-            {"Topology": topology()}, {"ShutdownApplication": epoch != 0}, {"TaskOffsets": []},
+            {"Topology": topology()}, shutdown, {"TaskOffsets": []},
         )
         response = e.call("StreamsGroupHeartbeat", **fields)
         _advance(member, response)

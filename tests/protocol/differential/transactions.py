@@ -61,6 +61,7 @@ def transactions(e: Episode) -> None:
         # Kafka remembers the sequence of a batch that was not in a transaction, and then refuses later ones.
         due = sequences[partition]
         sequence = e.one(due, max(due - 2 * (is_new or partition in written), 0), due + 3 * (is_new or due > 0))
+        sequence = max(sequence, due) if own["ProducerEpoch"] > producer["ProducerEpoch"] else sequence
         response = e.produce(
             topic, partition, 2, version("Produce", 12, 3), TransactionalId=own["TransactionalId"],
             attributes=TRANSACTIONAL, producer_id=own["ProducerId"], producer_epoch=own["ProducerEpoch"],

@@ -73,16 +73,21 @@ async fn update(cx: &RequestContext, request: &Request) -> Result<(), Rejection>
     reject(ErrorCode::InvalidRequest, problem)
 }
 
+/// Keeps only the fields that the node's type has.
 fn node(sent: &sent::TopologyDescriptionNode) -> Node {
     let names = |names: &[StrBytes]| names.iter().map(ToString::to_string).collect();
-    Node {
+    let mut node = Node {
         name: sent.name.to_string(),
         kind: sent.node_type,
-        source_topics: sent.source_topics.iter().map(|it| it.to_string()).collect(),
-        sink_topic: sent.sink_topic.as_ref().map(|it| it.to_string()),
-        stores: names(&sent.stores),
         successors: names(&sent.successors),
+        ..Node::default()
+    };
+    match node.kind {
+        SOURCE => node.source_topics = sent.source_topics.iter().map(|it| it.to_string()).collect(),
+        SINK => node.sink_topic = sent.sink_topic.as_ref().map(|it| it.to_string()),
+        _ => node.stores = names(&sent.stores),
     }
+    node
 }
 
 pub(super) fn describe(description: &Description) -> described::TopologyDescription {

@@ -53,20 +53,18 @@ async fn epoch_end_offset(
         Ok(id) => id,
         Err(code) => return row.with_error_code(code.code()),
     };
-    // A negative leader epoch is undefined, so its end offset is -1.
-    let Some(epoch) = LeaderEpoch::new(requested.leader_epoch) else {
-        return row;
-    };
+    // A negative leader epoch is undefined, so its end offset is -1. The leadership is still checked.
+    let epoch = LeaderEpoch::new(requested.leader_epoch);
     let current = LeaderEpoch::new(requested.current_leader_epoch);
     match cx
         .broker()
-        .offset_for_leader_epoch(id, current, epoch)
+        .offset_for_leader_epoch(id, current, epoch.unwrap_or(LeaderEpoch::ZERO))
         .await
     {
-        Ok(None) => row,
-        Ok(Some((epoch, end))) => row
-            .with_leader_epoch(epoch.get())
+        Ok(Some((found, end))) if epoch.is_some() => row
+            .with_leader_epoch(found.get())
             .with_end_offset(end.get()),
+        Ok(_) => row,
         Err(error) => row.with_error_code(error_code::list_offsets(&error).code()),
     }
 }
