@@ -73,7 +73,8 @@ def _outside(arguments: argparse.Namespace) -> int:
         left -= minutes
         directory = run_directory(f"chaos-{seed}")
         console.step(f"episode with seed {seed}, {minutes:g} min: {directory}")
-        command = [sys.executable, "-m", "faults.chaos", *sys.argv[1:], f"--seed={seed}", f"--minutes={minutes}"]
+        python = [sys.executable, "-X", "faulthandler"]  # A client library can end the process without a word.
+        command = [*python, "-m", "faults.chaos", *sys.argv[1:], f"--seed={seed}", f"--minutes={minutes}"]
         child = subprocess.Popen(["unshare", "--net", "--mount", "--", *command, f"--inside={directory}"])
         try:
             code = child.wait()
@@ -83,7 +84,7 @@ def _outside(arguments: argparse.Namespace) -> int:
         if code == SKIPPED and seed == first_seed:
             return SKIPPED
         if code:
-            failed.append(f"seed {seed}: logs and data are kept in {directory}")
+            failed.append(f"seed {seed} exited with code {code}: logs and data are kept in {directory}")
         else:
             shutil.rmtree(directory, ignore_errors=True)
         seed += 1

@@ -108,7 +108,7 @@ def test_x8_an_unfinished_login_times_out(start_cluster: Callable[..., OttlaProc
     }, brokers=1)
     finished, started, silent = (listeners.connect("CLIENT", tls) for tls in (pki.context(), pki.context(), None))
     assert finished.login("PLAIN") == started.handshake("PLAIN") == 0
-    assert started.receive(10) is None and silent.receive(10) is None
+    assert started.receive_frame(10) == silent.receive_frame(10) == b""
     assert finished.is_served()
 
 

@@ -88,7 +88,8 @@ def test_a_tenant_gets_its_share_once_even_across_a_restart(start_cluster: Start
     cluster, greedy = _start(start_cluster, 1, {"ottla.state.bytes.max": str(2 << 20)})
     names = [f"{number:032000}" for number in range(64)]
     for kind in ("groups", "ids"):
-        assert set(greedy.create(kind, names)) == {Code.NONE, Code.POLICY_VIOLATION}
+        # One at a time, or a name whose coordinator is still loading would lose its place.
+        assert {greedy.create(kind, [name])[0] for name in names} == {Code.NONE, Code.POLICY_VIOLATION}
         assert greedy.create(kind, names[:1]) == [Code.NONE]
     greedy.close()
     cluster.stop(node := cluster.node_ids[0])
