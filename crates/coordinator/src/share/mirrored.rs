@@ -15,7 +15,7 @@ use crate::codec::{DecodeError, ReadOwned, Reader};
 const ACKNOWLEDGED: i8 = 2;
 const ARCHIVED: i8 = 4;
 
-/// A start offset, and the encoded [`Window`] from there on.
+/// A start offset, and the encoded `Window` from there on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirroredShare(Offset, Bytes);
 
