@@ -73,7 +73,7 @@ def _outside(arguments: argparse.Namespace) -> int:
         left -= minutes
         directory = run_directory(f"chaos-{seed}")
         console.step(f"episode with seed {seed}, {minutes:g} min: {directory}")
-        python = [sys.executable, "-X", "faulthandler"]  # A client library can end the process without a word.
+        python = [sys.executable, "-X", "faulthandler"]  # Prints the stacks if native code crashes.
         command = [*python, "-m", "faults.chaos", *sys.argv[1:], f"--seed={seed}", f"--minutes={minutes}"]
         child = subprocess.Popen(["unshare", "--net", "--mount", "--", *command, f"--inside={directory}"])
         try:
