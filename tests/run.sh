@@ -2,7 +2,8 @@
 # Runs the tests, on Linux with rustup's Rust: bash tests/run.sh [--full] [STEP...]
 #
 # The quick tier has the lints, the unit tests, the known seeds, the demo and a sample of every end-to-end suite.
-# It reuses the demo's build. --full runs everything, on the release profile unless OTTLA_PROFILE names another.
+# It reuses the demo's build. --full runs everything, and the steps from `build` on with the release profile.
+# OTTLA_PROFILE names one profile for all steps.
 # STEP selects the steps whose name begins with it. A failed step does not stop the others.
 # Tests that need root, Docker or KAFKA_HOME are skipped without them and say so. Nothing is written into the clone.
 set -uo pipefail
@@ -12,7 +13,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
 export CARGO_TERM_COLOR=never
 
-# in_profile COMMAND ARGUMENT...: all steps use one profile, so that nothing is compiled twice.
+# in_profile COMMAND ARGUMENT...: steps share a profile, so that they reuse each other's build.
 in_profile() { cargo "$1" --locked --profile "$OTTLA_PROFILE" "${@:2}"; }
 
 step_lint() {
@@ -101,8 +102,12 @@ step_e2e() {
 }
 
 step_deny() {
-    export PATH=$PATH:$OTTLA_CACHE/ottla-tools/bin
-    command -v cargo-deny >/dev/null || cargo install --locked --debug --root "$OTTLA_CACHE/ottla-tools" cargo-deny || return
+    local tools=$OTTLA_CACHE/ottla-tools
+    export PATH=$PATH:$tools/bin
+    # Compiling it takes six minutes on two cores.
+    command -v cargo-deny >/dev/null ||
+        micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge cargo-deny=0.19 ||
+        cargo install --locked --debug --root "$tools" cargo-deny || return
     cargo deny check bans licenses sources || return
     if timeout 60 cargo deny fetch db; then
         cargo deny check advisories
@@ -146,16 +151,17 @@ packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromiu
 prepare_build "${packages[@]}" && tests/python.sh --version || exit
 logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
-OTTLA_PROFILE=${OTTLA_PROFILE:-${full:+release}}
+programs_profile=${OTTLA_PROFILE:-${full:+release}}
 export full logs OTTLA_PROFILE=${OTTLA_PROFILE:-quick}
-export built=$CARGO_TARGET_DIR/$OTTLA_PROFILE
 
 for name in lint unit ${full:+lint-more one-build deny}; do
     if is_selected "$name"; then step "$name" 60; fi
 done
+OTTLA_PROFILE=${programs_profile:-quick}
+export built=$CARGO_TARGET_DIR/$OTTLA_PROFILE
 for name in costs sim-known ${full:+sim-fresh} e2e; do
     is_selected "$name" || continue
-    [ -n "$is_built" ] || step build 40 || break
+    [ -n "$is_built" ] || step build 60 || break
     is_built=yes
     step "$name" 90
 done
