@@ -31,7 +31,7 @@ use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image};
 
 /// How long all moves wait for a broker that has just come into service to report and be reached.
 const USAGE_WAIT: Duration = Duration::from_secs(10);
-/// A move is cancelled once a broker that it copies to has been down this long.
+/// A move, started or planned, gets another target once its broker has been down this long.
 const TARGET_WAIT: Duration = Duration::from_secs(30);
 /// A drained broker is removed this long after its fencing, by when a stopping one has exited.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);

@@ -148,9 +148,9 @@ impl Balancer {
         let accepts = |record: &BrokerRecord| {
             let usage = self.usage_of(record);
             let has_disk = usage.is_none_or(|it| it.total_bytes == 0 || it.largest_free_bytes > 0);
-            record.in_service()
+            // A broker that restarts keeps its share, which would otherwise be copied twice.
+            !self.is_unfit(record, now)
                 && record.flags.is_empty()
-                && !record.no_space
                 && has_disk
                 && !self.is_unreachable(record.broker_id, now)
         };

@@ -10,7 +10,7 @@ use super::{
     Survey, slots::Slots,
 };
 use crate::elections::{Electable, electable};
-use crate::{BalanceCommand, BrokerFlag, Image, PartitionRecord, PlannedMove};
+use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord, PlannedMove};
 
 /// Leveling starts when two brokers differ by the first percentage of the mean, and continues to
 /// the second.
@@ -177,7 +177,7 @@ impl Balancer {
         moves.take(MOVES_PER_ROUND_MAX).collect()
     }
 
-    /// Returns the most urgent moves for which the receiving brokers have a free slot.
+    /// Returns the most urgent moves whose receiving brokers are in service and have a free slot.
     fn admit(
         &mut self,
         view: &View<'_>,
@@ -202,8 +202,12 @@ impl Balancer {
                 .iter()
                 .filter(|it| !record.replicas.contains(it));
             let is_repair = !step.reason.is_optional();
+            let is_ready = |it: &BrokerId| {
+                view.image.broker(*it).is_some_and(BrokerRecord::in_service)
+                    && slots.admits(id, *it, is_repair)
+            };
             if admitted.len() < MOVES_PER_ROUND_MAX
-                && added.clone().all(|it| slots.admits(id, *it, is_repair))
+                && added.clone().all(is_ready)
                 && let Some(checked) = view.checked(step.partition, Some(step.replicas.clone()))
             {
                 added.for_each(|it| slots.take(id, *it, is_repair));

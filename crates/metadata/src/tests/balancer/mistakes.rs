@@ -60,6 +60,37 @@ fn repair_does_not_wait_for_leveling() {
 }
 
 #[test]
+fn a_drain_waits_for_a_target_that_restarts_but_not_for_one_that_stays_down() {
+    let start = |site: &mut Site, id: i32| {
+        let registration = Registration {
+            rack: Some(((id - 1) / 2).to_string()),
+            ..site.world.registration(id)
+        };
+        site.world.register(registration);
+        site.world.unfence(id);
+    };
+    for returns in [true, false] {
+        let mut site = Site::new(6, 1);
+        (1..=6).for_each(|id| start(&mut site, id));
+        let id = site.world.create_on(2, &[1, 3, 5]);
+        site.settle(10 * MINUTE);
+        // Only broker 6 is in the rack of broker 5. A copy to any other would be made twice.
+        site.world.fence(6);
+        site.flag(5, Decommissioning, true);
+        let status = site.settle(Duration::from_secs(29));
+        assert_eq!(site.world.record(id).replicas, ids(&[1, 3, 5]));
+        assert!(status.totals.planned > 0 && status.totals.blocked == 0);
+        if returns {
+            start(&mut site, 6);
+        }
+        site.settle(Duration::from_secs(1));
+        let replicas = &site.world.record(id).replicas;
+        assert_eq!(replicas.contains(&BrokerId(6)), returns);
+        assert_eq!(site.held(5), 0);
+    }
+}
+
+#[test]
 fn an_outage_of_most_brokers_declares_none_lost_and_restarts_the_delay() {
     let mut site = Site::new(5, 10);
     let elsewhere = site.world.create_on(2, &[1]);
