@@ -205,10 +205,8 @@ impl World {
         term: u64,
         command: Command,
     ) {
-        let same = self.controllers.term == term && self.controllers.active.is_some();
-        let later = self.controllers.active.is_none() && self.rng.chance(500);
-        if later {
-            // The entry survives in a voter's log, so the next active controller may commit it.
+        if self.controllers.active.is_none() {
+            // The next active controller may have the entry in its log.
             let event = Event::Commit {
                 from,
                 incarnation,
@@ -220,7 +218,8 @@ impl World {
             return;
         }
         // After a failover the entry may or may not survive. The response is lost either way.
-        if !same && (self.controllers.active.is_none() || self.rng.chance(500)) {
+        let same = self.controllers.term == term;
+        if !same && self.rng.chance(500) {
             self.trace.reach("a command was lost with its controller");
             return;
         }
