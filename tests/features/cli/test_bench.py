@@ -14,7 +14,10 @@ _SHORT = ("--duration", "2s", "--warm-up", "500ms", "--record-bytes", 100)
 
 
 @pytest.mark.full
+@pytest.mark.alone
 def test_every_workload_is_measured_and_leaves_nothing_behind(world: World) -> None:
+    # A new Kafka cluster can take longer than a whole run to acknowledge its first record.
+    world.fill(world.topic("warm"), 100)
     with tempfile.TemporaryDirectory() as directory:
         plot = Path(directory) / "plot.svg"
         for workload in ("produce", "e2e", "consume", "replay"):
