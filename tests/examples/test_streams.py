@@ -79,7 +79,7 @@ def test_daily_delays_equal_an_offline_computation(
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("count", [30_000, pytest.param(FLIGHTS, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [30_000, FLIGHTS])
 @pytest.mark.parametrize("protocol", ["classic", "streams"])
 def test_exactly_once_counts_each_departure_once(
     cluster: Cluster, apps: Applications, protocol: str, count: int

@@ -15,6 +15,7 @@ import org.apache.kafka.common.utils.Bytes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.Topology;
+import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Grouped;
 import org.apache.kafka.streams.kstream.Materialized;
@@ -90,8 +91,19 @@ public class FlightDelays {
         boolean exactlyOnce = "exactly_once_v2".equals(properties.get("processing.guarantee"));
         var streams = new KafkaStreams(topology(!exactlyOnce), properties);
         streams.setGlobalStateRestoreListener(new PrintRestores());
+        streams.setUncaughtExceptionHandler(FlightDelays::onError);
         Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
         streams.start();
+    }
+
+    /**
+     * With the streams protocol, {@code poll} of kafka-clients 4.3.1 can throw when a leader changes: its network thread
+     * invalidates the position that the polling thread is about to advance. A new thread resumes from the last commit.
+     */
+    static StreamThreadExceptionResponse onError(Throwable error) {
+        return String.valueOf(error.getMessage()).contains("without a valid current position")
+            ? StreamThreadExceptionResponse.REPLACE_THREAD
+            : StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
     }
 
     static class ToDeparture extends ContextualFixedKeyProcessor<String, Flight, Departure> {
