@@ -97,8 +97,8 @@ public class FlightDelays {
     }
 
     /**
-     * With the streams protocol, {@code poll} of kafka-clients 4.3.1 can throw when a leader changes: its network thread
-     * invalidates the position that the polling thread is about to advance. A new thread resumes from the last commit.
+     * With the streams protocol, {@code poll} of kafka-clients 4.3.1 has thrown this error after a leader change.
+     * The stack trace suggests a race with its network thread. A new thread resumes from the last commit.
      */
     static StreamThreadExceptionResponse onError(Throwable error) {
         return String.valueOf(error.getMessage()).contains("without a valid current position")
