@@ -28,8 +28,11 @@ def test_a_second_worker_continues_the_totals_of_the_first(cluster: Cluster, app
     for name, half in (("first", flights[::2]), ("second", flights[1::2])):
         apps.start(
             name, sys.executable, EXAMPLES / "faust_app/mileage.py", "--datadir", apps.workspace / name, "worker",
-            "--without-web", PYTHONPATH=str(packages), BROKER_URL="kafka://" + bootstrap.replace(",", ";"),
+            "--without-web", "--loglevel=info",
+            PYTHONPATH=str(packages), BROKER_URL="kafka://" + bootstrap.replace(",", ";"),
         )
+        # A fetch that is in flight when the restore ends can still repeat a record: docs/guide/frameworks.md.
+        apps.until("the table to be restored", lambda: "Worker ready" in apps.log(name))
         clients.produce(bootstrap, "flights", half)
         for flight in half:
             expected[flight.key.decode()] += int(json.loads(flight.value)["distance"])

@@ -16,5 +16,11 @@ async def add_miles(stream: faust.Stream) -> None:
         miles[tail] += int(flight["distance"])
 
 
+@app.on_rebalance_complete.connect
+async def pause_until_seek(sender: faust.App, **_: object) -> None:
+    """Faust 0.15.3 resumes its input before it seeks, and can then skip or repeat records. It undoes this pause."""
+    sender.consumer.stop_flow()
+
+
 if __name__ == "__main__":
     app.main()
