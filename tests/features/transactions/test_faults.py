@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from faults.reassign.moves import Moves
-from features.transactions.brokers import LIMIT_S, SETTINGS, TRANSACTION, Brokers
+from features.transactions.brokers import GROUP, LIMIT_S, SETTINGS, TRANSACTION, Brokers
 from features.transactions.partition import COMPACT, EARLIEST, GroupOffset, Partition
 from features.transactions.producer import Producer
 from features.transactions.protocol import V1, V2, Versions
@@ -92,6 +92,8 @@ def test_transactions_survive_a_restart_of_all_nodes(brokers: Brokers, how: str)
 @pytest.mark.parametrize("commit", [True, False])
 def test_a_new_coordinator_completes_a_decided_transaction(brokers: Brokers, versions: Versions, commit: bool) -> None:
     cluster, producer = brokers.cluster, Producer(brokers, versions, brokers.key_on(1, TRANSACTION)).start()
+    # Creates the offsets topic. Until the coordinator knows it, AddOffsetsToTxn gets COORDINATOR_LOAD_IN_PROGRESS.
+    brokers.coordinator("g", GROUP)
     online, offline = Partition(brokers), Partition(brokers, {"min.insync.replicas": "1"}, [3])
     producer.send(online, "a")
     producer.send(offline, "a")
