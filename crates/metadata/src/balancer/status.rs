@@ -172,7 +172,7 @@ impl Survey {
                     .is_some()
             {
                 add(step.partition, step.replicas, Cause::Planned(step.reason));
-            } else {
+            } else if !blocked.contains(&step.partition) {
                 add(step.partition, Vec::new(), Cause::Unsafe);
             }
         }
