@@ -217,7 +217,7 @@ impl Image {
 
 /// Starts a move of the balancer, or without a `target` cancels a reassignment. Returns `None` if
 /// there is no leader, or if the replicas that remain would have fewer in-sync ones, other than by a
-/// lower replication factor (P-56).
+/// lower replication factor (P-56). A move never changes the factor that the partition is to have.
 pub(crate) fn balanced(
     before: &PartitionRecord,
     target: Option<&[BrokerId]>,
@@ -229,9 +229,8 @@ pub(crate) fn balanced(
     let kept = target.unwrap_or(&originals);
     // Added replicas count, because the reassignment completes only once they are in sync.
     let in_sync = |id: &&BrokerId| before.isr.contains(id) || !originals.contains(id);
-    let asked = before.final_replication_factor().max(originals.len());
-    let factor = target.map_or(asked, <[_]>::len);
-    if kept.iter().filter(in_sync).count() < before.isr.len().min(factor) {
+    let factor = before.final_replication_factor();
+    if kept.iter().filter(in_sync).count() < before.isr.len().min(factor.max(kept.len())) {
         return None;
     }
     match target {
@@ -240,6 +239,11 @@ pub(crate) fn balanced(
             (after.adding_replicas).retain(|id| target.contains(id) || !before.isr.contains(id));
             begin(&mut after, target, electable, rules);
             after.balancing = true;
+            // The replica list cannot tell the factor if the target is short of brokers, or if a
+            // cancellation would keep such a filled replica.
+            if target.len() != factor || after.original_replicas().len() > originals.len() {
+                after.wanted_replicas = factor.try_into().ok();
+            }
             complete(&mut after, electable, rules);
             forget_finished_move(&mut after);
         }

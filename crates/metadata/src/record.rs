@@ -168,7 +168,7 @@ pub struct PartitionRecord {
     /// Whether the balancer started the reassignment in progress, so that its throttle applies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub balancing: bool,
-    /// The replication factor that an operator asked for, until the partition has it.
+    /// The replication factor that the partition is to have, while `replicas` does not tell it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wanted_replicas: Option<u16>,
     /// Whether the partition was undeleted, so that no ISR member may start with an empty log (P-39).

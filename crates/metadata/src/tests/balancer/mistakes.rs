@@ -199,3 +199,48 @@ fn p56_a_move_of_two_replicas_waits_if_the_third_has_failed_meanwhile() {
     assert!((4..=6).all(|it| site.world.record(id).isr.contains(&BrokerId(it))));
     assert_eq!(site.moving(), 0);
 }
+
+/// Returns a partition on brokers 1 to 3 that moves from the `leaving` ones to brokers 4 and up,
+/// with the added replicas, of which the first has caught up.
+fn half_drained(leaving: &[i32], brokers: i32) -> (Site, PartitionId, Vec<i32>) {
+    let (mut site, id) = (Site::new(3, 1), part(1, 0));
+    (4..=brokers).for_each(|id| site.world.start(id));
+    for id in leaving {
+        site.flag(*id, Decommissioning, true);
+    }
+    site.round();
+    let added = site.world.record(id).adding_replicas.clone();
+    let added = Vec::from_iter(added.iter().map(|it| it.get()));
+    site.world.set_isr(id, &[1, 2, 3, added[0]]).unwrap();
+    (site, id, added)
+}
+
+#[test]
+fn a_move_that_got_a_new_target_and_is_cancelled_does_not_raise_the_factor() {
+    let (mut site, id, added) = half_drained(&[2, 3], 6);
+    site.flag(added[0], Decommissioning, true);
+    site.round();
+    site.flag(added[1], Maintenance, true);
+    site.round();
+    assert_eq!(site.world.record(id).replicas.len(), 4);
+    site.flag(added[1], Maintenance, false);
+    assert_eq!(site.settle(MINUTE).partitions, []);
+    assert_eq!(site.world.record(id).replicas.len(), 3);
+}
+
+#[test]
+fn p56_a_move_that_finds_too_few_brokers_does_not_lower_the_factor() {
+    for down in [&[3][..], &[2, 3]] {
+        let (mut site, id, added) = half_drained(&[1, 2, 3], 7);
+        down.iter().for_each(|id| site.world.fence(*id));
+        for full in &added[1..] {
+            site.world.report_space(*full, true);
+        }
+        assert_eq!(site.settle(MINUTE).totals.blocked, 1);
+        assert_eq!(site.world.record(id).isr.len(), 4 - down.len());
+        site.world.report_space(added[1], false);
+        site.world.report_space(added[2], false);
+        assert_eq!(site.settle(MINUTE).partitions, []);
+        assert_eq!(site.world.record(id).isr.len(), 3);
+    }
+}

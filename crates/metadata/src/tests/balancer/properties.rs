@@ -28,6 +28,9 @@ proptest! {
                 _ => {}
             }
             site.round();
+            for (_, record) in site.records() {
+                prop_assert_eq!(record.final_replication_factor(), factor.into(), "{:?}", record);
+            }
         }
         for id in Vec::from_iter(site.world.state.image().brokers.keys().map(|id| id.get())) {
             site.world.start(id);
