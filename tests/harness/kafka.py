@@ -27,9 +27,9 @@ def kafka_4_4_home() -> Path | None:
     return Path(home) if home else None
 
 
-#: JVM options for short-lived tools: a small heap and fast startup, without the optimizing compiler.
+#: JVM options for short-lived programs: a small heap and fast startup, without the optimizing compiler.
 QUICK_JVM = {"KAFKA_HEAP_OPTS": "-Xmx128M", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseSerialGC -XX:TieredStopAtLevel=1"}
-#: JVM options for benchmark tools, which keep Kafka's default performance options.
+#: JVM options for benchmarks, which keep Kafka's default performance options.
 FULL_JVM = {"KAFKA_HEAP_OPTS": "-Xmx512M"}
 
 
@@ -48,7 +48,10 @@ def tool(
 
 
 class KafkaNodes(LocalCluster):
-    """Three combined broker and controller nodes, created by `bin/three-nodes.py` in KAFKA_HOME."""
+    """Three combined broker and controller nodes, created by `bin/three-nodes.py` in KAFKA_HOME.
+
+    `heap` replaces the heap size in `jvm`.
+    """
 
     name = "Apache Kafka"
     heal_limit_s = 120.0
@@ -56,13 +59,15 @@ class KafkaNodes(LocalCluster):
     clean_exits = (0, 143)
 
     def __init__(
-        self, home: Path, extra: Mapping[str, str] | None = None, flush: bool = False, heap: str = "512m"
+        self, home: Path, extra: Mapping[str, str] | None = None, flush: bool = False, heap: str = "512m",
+        jvm: Mapping[str, str] = FULL_JVM,
     ) -> None:
         # three-nodes.py requires a directory that does not exist yet.
         super().__init__(run_directory("kafka"), "cluster")
         self._home = home
         self._extra = extra or {}
         self._flush, self._heap = flush, heap
+        self._environment = {**os.environ, **jvm}
         self._port = free_block(20)
         self._log_start: dict[int, int] = {}
         self.node_ids = self.broker_ids = (1, 2, 3)
@@ -73,7 +78,7 @@ class KafkaNodes(LocalCluster):
         command += ["--port", str(self._port), "--heap", self._heap, *(["--flush"] if self._flush else [])]
         for key, value in self._extra.items():
             command += ["--set", f"{key}={value}"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=180, env=self._environment, check=False)
         for node in self.node_ids:
             pid = self.directory / f"node-{node}.pid"
             if pid.exists():
@@ -86,7 +91,7 @@ class KafkaNodes(LocalCluster):
         log = self.log_path(node)
         self._log_start[node] = log.stat().st_size
         environment = dict(
-            os.environ,
+            self._environment,
             KAFKA_HEAP_OPTS=f"-Xms{self._heap} -Xmx{self._heap}",
             KAFKA_LOG4J_CONFIG=str(self._home / "config/server-log4j2.properties"),
         )

@@ -9,7 +9,7 @@ from typing import Any
 
 from harness import containers
 from harness.cluster import Cluster
-from harness.kafka import KafkaNodes, kafka_home
+from harness.kafka import QUICK_JVM, KafkaNodes, kafka_home
 from harness.ottla import OttlaProcesses
 
 #: The cargo profiles whose binaries are used by default.
@@ -60,14 +60,19 @@ def make(arguments: argparse.Namespace, extra: Mapping[str, str] | None = None, 
     return create(arguments.target, arguments.binary, extra, brokers=brokers)
 
 
-def create(target: str, binary: Path, extra: Mapping[str, str] | None = None, **layout: Any) -> Cluster:
-    """Creates a cluster without starting it. `layout` is passed to `OttlaProcesses` and ignored by other targets."""
+def create(
+    target: str, binary: Path, extra: Mapping[str, str] | None = None, jvm: Mapping[str, str] = QUICK_JVM, **layout: Any
+) -> Cluster:
+    """Creates a cluster without starting it.
+
+    `jvm` applies only to Kafka, which needs `FULL_JVM` to be measured. `layout` applies only to `OttlaProcesses`.
+    """
     match target:
         case "kafka":
             home = kafka_home()
             if home is None:
                 sys.exit("--target kafka: KAFKA_HOME is not set")
-            return KafkaNodes(home, extra)
+            return KafkaNodes(home, extra, jvm=jvm)
         case "compose":
             require_binary(binary)
             missing = containers.engine_missing()

@@ -9,6 +9,7 @@ from bench.figures.figure import PARTITIONS, RATE, TOPIC, Bench, Figure, Sample
 from faults.nodes.flow import run_for, slowest, warm_up
 from harness import raw, target, topics
 from harness.cluster import Cluster
+from harness.kafka import FULL_JVM
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -21,7 +22,7 @@ _OUTAGE_S = 2.2
 
 def broker_killed(bench: Bench) -> Iterator[Sample]:
     """Measures the time from SIGKILL until the slowest partition acknowledges a record sent after the kill."""
-    with target.create(bench.target, bench.binary) as cluster:
+    with target.create(bench.target, bench.binary, jvm=FULL_JVM) as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         for victim in itertools.islice(_victims(cluster), bench.repeat):
             partitions = topics.wait_in_sync(cluster, TOPIC)

@@ -12,16 +12,12 @@ from examples.applications import Applications
 from features.bucket.rig import SETTINGS, Rig, Site
 from features.mirror.rig import KAFKA, OTTLA, Kafka, Start, ottla
 from harness import stores
-from harness.kafka import QUICK_JVM
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 
 
 def _clusters(request: pytest.FixtureRequest, binary: Path) -> Iterator[Start]:
     with ExitStack() as stack:
-        stack.enter_context(pytest.MonkeyPatch.context()).setenv(
-            "KAFKA_JVM_PERFORMANCE_OPTS", QUICK_JVM["KAFKA_JVM_PERFORMANCE_OPTS"]
-        )
 
         def start(kind: str = OTTLA, extra: Mapping[str, str] | None = None, **layout: int) -> Site:
             create = Kafka if kind == KAFKA else OttlaProcesses

@@ -41,7 +41,8 @@ class Kafka(kafka.KafkaNodes):
     """One or three nodes of Apache Kafka. `binary` is the command line that a `Site` runs against them."""
 
     def __init__(self, binary: Path, extra: Mapping[str, str], brokers: int = 3) -> None:
-        super().__init__(kafka.kafka_home(), {"log.cleaner.dedupe.buffer.size": str(4 << 20), **extra}, heap="384m")
+        extra = {"log.cleaner.dedupe.buffer.size": str(4 << 20), **extra}
+        super().__init__(kafka.kafka_home(), extra, heap="384m", jvm=kafka.QUICK_JVM)
         self.binary, self.node_ids = binary, self.node_ids[:brokers]
         self.broker_ids, self.bootstrap = self.node_ids, ",".join(self.bootstrap.split(",")[:brokers])
 

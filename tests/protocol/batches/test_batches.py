@@ -16,7 +16,7 @@ from confluent_kafka.admin import OffsetSpec
 from harness import topics
 from harness.cluster import Cluster
 from harness.codes import Code
-from harness.kafka import KafkaNodes, kafka_home
+from harness.kafka import QUICK_JVM, KafkaNodes, kafka_home
 from protocol.batches.cases import CODECS, TIMES, TOPICS, Case, batch, generate, records, zstd_stream
 from protocol.batches.observe import Outcome, observe
 
@@ -55,7 +55,7 @@ def outcomes(shared_cluster: Cluster) -> dict[str, list[Outcome]]:
 @pytest.mark.full
 @pytest.mark.kafka_home
 def test_the_table_matches_kafka() -> None:
-    with KafkaNodes(kafka_home()) as cluster:
+    with KafkaNodes(kafka_home(), jvm=QUICK_JVM) as cluster:
         rows = [outcome.row() for found in observe_all(cluster).values() for outcome in found]
     lines = ["\t".join(fields) for fields in [rows[0].keys(), *map(dict.values, rows)]]
     if os.environ.get("UPDATE_TABLES"):
