@@ -217,7 +217,8 @@ impl Image {
 
 /// Starts a move of the balancer, or without a `target` cancels a reassignment. Returns `None` if
 /// there is no leader, or if the replicas that remain would have fewer in-sync ones, other than by a
-/// lower replication factor (P-56). A move never changes the factor that the partition is to have.
+/// lower replication factor (P-56). A move never changes the factor that the partition is to have,
+/// and gives up no copy for a target that is below it.
 pub(crate) fn balanced(
     before: &PartitionRecord,
     target: Option<&[BrokerId]>,
@@ -229,19 +230,26 @@ pub(crate) fn balanced(
     let kept = target.unwrap_or(&originals);
     // Added replicas count, because the reassignment completes only once they are in sync.
     let in_sync = |id: &&BrokerId| before.isr.contains(id) || !originals.contains(id);
+    let is_unfilled = |id: &BrokerId| !originals.contains(id) && !before.isr.contains(id);
     let factor = before.final_replication_factor();
     if kept.iter().filter(in_sync).count() < before.isr.len().min(factor.max(kept.len())) {
         return None;
     }
     match target {
         Some(target) => {
+            let is_short = target.len() < factor;
+            if is_short && !without(&before.replicas, target).iter().all(is_unfilled) {
+                return None;
+            }
             // A replica that an earlier move has filled stays until its successor is in sync.
             (after.adding_replicas).retain(|id| target.contains(id) || !before.isr.contains(id));
             begin(&mut after, target, electable, rules);
             after.balancing = true;
             // The replica list cannot tell the factor if the target is short of brokers, or if a
-            // cancellation would keep such a filled replica.
-            if target.len() != factor || after.original_replicas().len() > originals.len() {
+            // cancellation would keep such a filled replica. An operator's change of the factor
+            // is not recorded, because a cancellation must undo it.
+            let has_surplus = originals.len() == factor && after.original_replicas().len() > factor;
+            if is_short || has_surplus {
                 after.wanted_replicas = factor.try_into().ok();
             }
             complete(&mut after, electable, rules);

@@ -237,10 +237,27 @@ fn p56_a_move_that_finds_too_few_brokers_does_not_lower_the_factor() {
             site.world.report_space(*full, true);
         }
         assert_eq!(site.settle(MINUTE).totals.blocked, 1);
-        assert_eq!(site.world.record(id).isr.len(), 4 - down.len());
+        let record = site.world.record(id);
+        assert_eq!(record.isr.len(), 4 - down.len());
+        assert_eq!(record.target_replicas().len(), 3);
         site.world.report_space(added[1], false);
         site.world.report_space(added[2], false);
         assert_eq!(site.settle(MINUTE).partitions, []);
         assert_eq!(site.world.record(id).isr.len(), 3);
     }
+}
+
+#[test]
+fn a_lower_factor_that_an_operator_cancels_is_not_applied_after_a_new_target() {
+    let (mut site, id) = (Site::new(3, 1), part(1, 0));
+    (4..=6).for_each(|id| site.world.start(id));
+    site.world.reassign(id, Some(&[4, 5])).unwrap();
+    site.world.set_isr(id, &[1, 2, 3, 4]).unwrap();
+    site.flag(4, Decommissioning, true);
+    site.round();
+    assert!(site.world.record(id).balancing);
+    site.world.reassign(id, None).unwrap();
+    site.settle(MINUTE);
+    let isr = site.world.record(id).isr.clone();
+    assert!((1..=3).all(|it| isr.contains(&BrokerId(it))), "{isr:?}");
 }
