@@ -324,9 +324,9 @@ impl World {
                 .and_then(|broker| broker.link().broker_epoch());
             if full && node.degraded && own.is_some() && own == registered {
                 node.degraded = degraded;
-                // The log of a deleted topic is never repaired, and may not have been opened yet.
-                let exists = |id| image.partition(id).is_some();
-                node.lost_files.take_if(|id| !degraded && exists(*id));
+                // A log that was deleted or moved is never repaired, and may not have been opened yet.
+                let is_here = |id| image.partitions_of(node.id).any(|(held, _)| held == id);
+                node.lost_files.take_if(|id| !degraded && is_here(*id));
             }
         }
         self.net.hidden.take_if(|node| !self.nodes[*node].degraded);
