@@ -49,7 +49,7 @@ def start_cluster(request: pytest.FixtureRequest, target: str, binary: Path) -> 
 
 @pytest.fixture
 def cluster(start_cluster: Callable[..., Cluster]) -> Cluster:
-    """Three running nodes with default settings, for this test only."""
+    """Three running nodes, for this test only."""
     return start_cluster()
 
 

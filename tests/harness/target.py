@@ -14,6 +14,7 @@ from harness.ottla import OttlaProcesses
 
 #: The cargo profiles whose binaries are used by default.
 TESTS, BENCHMARKS = "quick", "release"
+_RETENTION_CHECK, _DAY_MS = "log.retention.check.interval.ms", "86400000"
 
 
 def add_arguments(parser: argparse.ArgumentParser, profile: str = TESTS) -> None:
@@ -66,7 +67,12 @@ def create(
     """Creates a cluster without starting it.
 
     `jvm` applies only to Kafka, which needs `FULL_JVM` to be measured. `layout` applies only to `OttlaProcesses`.
+    Local nodes apply retention only if `extra` sets its interval, because many tests write fixed, old timestamps.
     """
+    if _RETENTION_CHECK not in (extra or {}):
+        # Kafka's first check does not wait for the interval.
+        first = {"log.initial.task.delay.ms": _DAY_MS} if target == "kafka" else {}
+        extra = {_RETENTION_CHECK: _DAY_MS, **first, **(extra or {})}
     match target:
         case "kafka":
             home = kafka_home()
