@@ -16,6 +16,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 from kafka import BrokerConnection, ConsumerRebalanceListener, KafkaConsumer, TopicPartition
+from kafka.errors import KafkaConnectionError
 
 from examples.flights.data import row_of
 from harness.history import Fields, History, place, polled
@@ -59,6 +60,7 @@ def main() -> None:
     logging.basicConfig(level=logging.CRITICAL)
     stop, assigned = threading.Event(), threading.Event()
     threading.Thread(target=_await_end_of_input, args=(stop,), daemon=True).start()
+    survive_resets_before_tls()
     consumer = KafkaConsumer(
         bootstrap_servers=arguments.bootstrap.split(","), group_id=arguments.group, auto_offset_reset="earliest",
         enable_auto_commit=True, auto_commit_interval_ms=500, session_timeout_ms=10_000, heartbeat_interval_ms=1_000,
@@ -104,6 +106,19 @@ def _lock_logins(lock: AbstractContextManager[object]) -> None:
 
     for name in ("connect", "_handle_sasl_handshake_response"):
         setattr(BrokerConnection, name, locked(getattr(BrokerConnection, name)))
+
+
+def survive_resets_before_tls() -> None:
+    """Makes kafka-python 2.3 reconnect, instead of raising, if a broker dies just before the TLS handshake."""
+    wrap = BrokerConnection._wrap_ssl
+
+    def wrap_or_close(connection: BrokerConnection) -> None:
+        try:
+            wrap(connection)
+        except ConnectionError as error:
+            connection.close(KafkaConnectionError(error))
+
+    BrokerConnection._wrap_ssl = wrap_or_close
 
 
 def _await_end_of_input(stop: threading.Event) -> None:

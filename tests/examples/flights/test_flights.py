@@ -2,12 +2,20 @@
 
 import json
 import os
+import select
+import socket
+import ssl
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from kafka import BrokerConnection, KafkaConsumer
+
+from examples.flights.member import survive_resets_before_tls
+from harness.waiting import until
 
 
 @pytest.mark.timeout(1200)
@@ -27,3 +35,31 @@ def test_every_flight_arrives_once_and_in_order(binary: Path, workspace: Path) -
 @pytest.mark.timeout(1200)
 def test_a_secured_cluster_rotates_certificates_under_load(run_program: Callable[..., None], target: str) -> None:
     run_program("examples.flights.secure", f"--target={target}", "--duration=25")
+
+
+def test_a_consumer_reconnects_after_a_reset_before_the_handshake(monkeypatch: pytest.MonkeyPatch) -> None:
+    dying, living = socket.create_server(("127.0.0.1", 0)), socket.socket()
+    address = dying.getsockname()
+
+    class Context(ssl.SSLContext):
+        def wrap_socket(self, connection: socket.socket, **options: object) -> ssl.SSLSocket:
+            if dying.fileno() >= 0:
+                dying.close()
+                select.select([connection], [], [], 30)
+                living.bind(address)
+                living.listen()
+            return super().wrap_socket(connection, **options)
+
+    monkeypatch.setattr(BrokerConnection, "_wrap_ssl", BrokerConnection._wrap_ssl)
+    survive_resets_before_tls()
+    consumer = KafkaConsumer(
+        "t", bootstrap_servers=f"127.0.0.1:{address[1]}", api_version=(3, 9), security_protocol="SSL",
+        ssl_context=Context(ssl.PROTOCOL_TLS_CLIENT),
+    )
+
+    def has_reconnected() -> bool:
+        consumer.poll(timeout_ms=100)
+        return dying.fileno() < 0 and bool(select.select([living], [], [], 0)[0])
+
+    with living, closing(consumer):
+        until("the consumer connects again", 30, has_reconnected)
