@@ -1,12 +1,13 @@
 //! Tests of unreadable logs and failing disks.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
-use crate::support::cluster::{Cluster, partition, produce, read_all, wait_for};
+use crate::support::cluster::{Cluster, partition, produce, read_all, soon, wait_for};
 use ottla_broker::{Acks, NotServed, ProduceError, Reader};
 use ottla_metadata::{Command, DeleteTopic, TopicRef};
 use ottla_storage::testing::Faults;
 use ottla_types::{BrokerId, PartitionId};
+use tokio::time::Instant;
 
 /// Returns the path of the first segment of a topic's partition 0 on a broker.
 fn first_segment(cluster: &Cluster, broker: i32, name: &str) -> PathBuf {
@@ -175,7 +176,15 @@ async fn p25_a_disk_failure_moves_leadership_without_losing_acknowledged_records
             leader.image().partition(id).unwrap().leader == record.leader
         })
         .await;
-        let redirected = produce(&leader, id, "elsewhere", Acks::All).await;
+        // Its shard learns of that leader a moment after the broker's image does.
+        let deadline = soon();
+        let redirected = loop {
+            let result = produce(&leader, id, "elsewhere", Acks::All).await;
+            if !matches!(result, Err(ProduceError::Storage)) || Instant::now() > deadline {
+                break result;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        };
         let hint = matches!(redirected, Err(ProduceError::NotServed(NotServed::NotLeader(Some((to, _)))))
             if Some(to) == record.leader);
         assert!(hint, "{redirected:?}");
