@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # kafka-python 2.3.3: if a broker dies between the TCP connect and the TLS handshake, the socket's error leaves the
-# client as an exception. At any other moment the client closes the connection and retries. It catches only SSLError
+# client as an exception, instead of causing a reconnect. The client catches only SSLError
 # around wrap_socket(), which raises ConnectionResetError there (Python 3.11). A listener stands in for the broker, and
 # the TLS context only fixes the moment. Output seen: "ConnectionResetError: [Errno 104] Connection reset by peer".
 # The script fails if that changes.
