@@ -56,17 +56,19 @@ def test_a_produce_over_the_quota_succeeds_and_mutes_its_connection(node: Author
 @also_on_kafka
 def test_a_fetch_over_the_quota_has_no_records(node: AuthorizedNode, set_quota: SetQuota) -> None:
     node.ensure_topic("fetched")
-    node.admin.succeed("Produce", 9, **requests.produce("fetched", 103_000))
+    # Kafka 4.3.1 measures over a window that grows from 10 to 11 s, so the batch exceeds 11 s of the quota.
+    node.admin.succeed("Produce", 9, **requests.produce("fetched", 113_000))
     set_quota({"client-id": "reader"}, "consumer_byte_rate", 10_000)
     clients, began = [node.connect("alice", "reader") for _ in range(2)], time.monotonic()
     for attempt, client in enumerate(clients):  # The first attempt is not charged.
         response = client.succeed("Fetch", 12, **requests.fetch("fetched"))
-        # From the first attempt on, the burst allowance shrinks by the time that passes.
-        shrunk_ms = attempt * 1000 * (time.monotonic() - began)
-        assert response["Responses"] == [] and 300 <= response["ThrottleTimeMs"] <= 330 + shrunk_ms
+        # From the first attempt on, the time that passes adds to Kafka's allowance and is taken from ours.
+        passed_ms = attempt * 1000 * (time.monotonic() - began)
+        least, most = (1300 - passed_ms, 1330) if node.is_kafka else (1300, 1330 + passed_ms)
+        assert response["Responses"] == [] and least <= response["ThrottleTimeMs"] <= most
     if not node.is_kafka:
         response = client.succeed("Fetch", 12, **requests.fetch("fetched"))
-        assert len(response["Responses"][0]["Partitions"][0]["Records"]) > 103_000
+        assert len(response["Responses"][0]["Partitions"][0]["Records"]) > 113_000
 
 
 @also_on_kafka
