@@ -84,15 +84,14 @@ impl Admin {
     pub async fn list_groups(&self) -> Result<BTreeMap<String, GroupListing>, AdminError> {
         let brokers = self.brokers(self.deadline()).await?;
         let calls = brokers.into_iter().map(|broker| async move {
-            let listed = self.send_to_broker(broker, |_| ListGroupsRequest::default());
-            let response = match listed.await {
-                Ok(response) => response,
+            let build = |_version: i16| ListGroupsRequest::default();
+            let listed = self.send_to_coordinators(broker, build, |response| response.error_code);
+            match listed.await {
+                Ok(response) => Ok(response.groups),
                 // A retriable error is only returned here if the broker has left the cluster.
-                Err(AdminError::Request(error)) if error.is_retriable() => return Ok(Vec::new()),
-                Err(error) => return Err(error),
-            };
-            super::route::check_response(response.error_code, None)?;
-            Ok::<_, AdminError>(response.groups)
+                Err(AdminError::Request(error)) if error.is_retriable() => Ok(Vec::new()),
+                Err(error) => Err(error),
+            }
         });
         let groups = try_join_all(calls)
             .await?

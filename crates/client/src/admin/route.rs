@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, Request};
@@ -124,6 +124,26 @@ impl Admin {
                     }
                 }
             }
+        }
+    }
+
+    /// Like [`Admin::send_to_broker`], for a request that reads all of the broker's coordinators.
+    /// Repeats it until the deadline while the top-level error, which `error_of` extracts, is
+    /// retriable, as it is while a coordinator loads.
+    pub(super) async fn send_to_coordinators<R: Request>(
+        &self,
+        broker: BrokerId,
+        build: impl Fn(i16) -> R,
+        error_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, AdminError> {
+        let deadline = self.deadline();
+        loop {
+            let response = self.send_to_broker(broker, &build).await?;
+            let number = error_of(&response);
+            if !crate::error::code(number).is_retriable() || Instant::now() >= deadline {
+                return check_response(number, None).map(|()| response);
+            }
+            sleep(self.cluster.config().retry_backoff_max).await;
         }
     }
 

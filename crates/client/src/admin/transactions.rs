@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
-use tokio::time::{Instant, sleep};
 
 use ottla_types::{BrokerId, ProducerId};
 use ottla_wire::{
@@ -15,10 +14,7 @@ use ottla_wire::{
     },
 };
 
-use super::{
-    Admin, AdminError, ProducerState,
-    route::{check_response, missing_in_response},
-};
+use super::{Admin, AdminError, ProducerState, route::missing_in_response};
 use crate::{
     cluster::Lane,
     error::{check, code},
@@ -78,16 +74,9 @@ impl Admin {
         &self,
         broker: BrokerId,
     ) -> Result<Vec<(String, TransactionListing)>, AdminError> {
-        let deadline = self.deadline();
-        let response = loop {
-            let listed = self.send_to_broker(broker, |_| ListTransactionsRequest::default());
-            let response = listed.await?;
-            if !code(response.error_code).is_retriable() || Instant::now() >= deadline {
-                break response;
-            }
-            sleep(self.cluster.config().retry_backoff_max).await;
-        };
-        check_response(response.error_code, None)?;
+        let build = |_version: i16| ListTransactionsRequest::default();
+        let listed = self.send_to_coordinators(broker, build, |response| response.error_code);
+        let response = listed.await?;
         let rows = response.transaction_states.iter().map(|row| {
             let listing = TransactionListing {
                 coordinator: broker,

@@ -14,7 +14,8 @@ use ottla_client::{
 use ottla_wire::{
     Api, RequestHeader, StrBytes, decode_request,
     messages::{
-        DeleteRecordsRequest, DeleteRecordsResponse, DescribeClusterResponse, ListOffsetsResponse,
+        DeleteRecordsRequest, DeleteRecordsResponse, DescribeClusterResponse, ListGroupsResponse,
+        ListOffsetsResponse, ListTransactionsResponse,
         delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
         list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
     },
@@ -78,6 +79,30 @@ async fn delete_all_keeps_records_appended_during_retries() {
     let mut deleted = admin.delete_records(all).await;
     assert_eq!(deleted.remove(&partition).unwrap().unwrap(), 10);
     assert_eq!(log.lock().deletions, [10, 10, 10]);
+    admin.close().await;
+}
+
+#[tokio::test]
+async fn lists_wait_for_coordinators_that_are_loading() {
+    let cluster = FakeCluster::start(1).await;
+    let codes = [ErrorCode::CoordinatorLoadInProgress, ErrorCode::None];
+    let mut codes = codes.map(ErrorCode::code).into_iter().cycle();
+    let handler: Handler = Box::new(move |_, _, header, _| {
+        let code = codes.next().unwrap();
+        match header.api {
+            Api::ListGroups => {
+                respond(header, &ListGroupsResponse::default().with_error_code(code))
+            }
+            _ => respond(
+                header,
+                &ListTransactionsResponse::default().with_error_code(code),
+            ),
+        }
+    });
+    cluster.model.lock().handler = Some(handler);
+    let admin = Admin::new(ClientConfig::new(cluster.bootstrap())).unwrap();
+    admin.list_transactions().await.unwrap();
+    admin.list_groups().await.unwrap();
     admin.close().await;
 }
 
