@@ -139,8 +139,12 @@ impl DerivedFiles {
         let manifest = written.txn_indexes.write(log, snapshot.offset)?;
         let ours = producer_snapshot::encode(&snapshot.producers, &manifest);
         let path = |suffix| self.dir.join(names::segment_file(snapshot.offset, suffix));
-        // Skip the fsync, which would delay produce responses. A torn snapshot fails its checksum.
-        self.state.replace_derived(&path(names::PRODUCERS), &ours)?;
+        // An fsync delays produce responses, but the state of deleted batches cannot be rebuilt (P-8).
+        if snapshot.producers.len() > 0 {
+            self.state.replace_file(&path(names::PRODUCERS), &ours)?;
+        } else {
+            self.state.replace_derived(&path(names::PRODUCERS), &ours)?;
+        }
         self.state.replace_derived(&path(names::SNAPSHOT), &kafka)
     }
 

@@ -51,6 +51,7 @@ impl Partition {
         }
         self.follower.ack_due = true;
         self.on_log_changed(env, now);
+        self.delete_obsolete_segments(env, now);
     }
 
     pub(super) fn start_flush_in_mode_ack(&mut self, env: &Env) {

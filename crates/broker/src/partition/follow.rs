@@ -133,6 +133,7 @@ impl Partition {
                 self.restart_at(env, now, offset);
                 if let Some(log) = self.log.as_mut().filter(|it| it.log_end_offset() == offset) {
                     log.adopt_producers(&input.producers);
+                    self.start_flush(env);
                 }
             }
         }

@@ -133,6 +133,14 @@ impl Partition {
         }
     }
 
+    /// Deletes the segments that waited for a flush.
+    pub(super) fn delete_obsolete_segments(&mut self, env: &Env, now: Now) {
+        if let Some(log) = self.log.as_mut().filter(|log| log.has_obsolete_segment()) {
+            let outcome = log.set_log_start_offset(log.log_start_offset());
+            self.on_segments_deleted(env, now, outcome);
+        }
+    }
+
     /// Applies the leader's log start offset while replication is paused by a full disk. Deleting
     /// records may be the only way to free space (P-23).
     pub(super) fn delete_while_disk_full(&mut self, env: &Env, now: Now, frame: &FrameHeader) {
@@ -252,6 +260,9 @@ impl Partition {
                 // Delay removing the segment files, because fetches may still be reading them.
                 let due = now.at.plus_ms(self.settings.log.file_delete_delay_ms);
                 self.disk.trash.put(deleted, due);
+                if self.log.as_deref().is_some_and(Log::has_obsolete_segment) {
+                    self.start_flush(env);
+                }
             }
             Err(error) => self.on_log_error(env, &error),
         }

@@ -104,7 +104,7 @@ impl Partition {
         let Some(remote) = &mut self.remote else {
             return match is_own {
                 true => log.apply_retention(time, below),
-                false => Ok(Vec::new()),
+                false => log.set_log_start_offset(log.log_start_offset()),
             };
         };
         let mut start = log.log_start_offset();

@@ -219,7 +219,7 @@ mod tests {
     use super::*;
     use crate::{
         maintenance,
-        shard::testing::{Rig, id, on, topic},
+        shard::testing::{Rig, batch, id, on, topic},
     };
 
     #[test]
@@ -233,6 +233,33 @@ mod tests {
         assert_eq!(rig.directories("t-0"), 1);
         rig.settle();
         assert_eq!(rig.directories("t-0"), 0);
+    }
+
+    #[test]
+    fn p8_a_segment_is_deleted_as_soon_as_its_producers_are_in_a_snapshot() {
+        let mut rig = Rig::new(|config| {
+            config.tune_log = Some(Arc::new(|_, _, log| log.segment_bytes = 100));
+        });
+        rig.apply(&topic(1, "t", 1, &on(1)));
+        drop(rig.produce([batch(id(1, 0), (7, 0))]));
+        rig.settle();
+        let (handle, files) = (rig.parts.handle(), rig.files.clone());
+        let first = std::path::PathBuf::from(format!("/data/t-0/{:020}.log", 0));
+
+        // This batch rolls the segment.
+        drop(rig.produce([batch(id(1, 0), (7, 1))]));
+        rig.step();
+        let deadline = handle.clock().instant() + std::time::Duration::from_secs(1);
+        let before = ottla_types::Offset::new(1);
+        handle
+            .delete_records(id(1, 0), before, deadline)
+            .now_or_never();
+        rig.step();
+        let status = handle.replica_status(id(1, 0)).unwrap();
+        assert_eq!(Some(status.log_start_offset), before);
+        assert!(files.content(&first).is_some());
+        rig.settle();
+        assert!(files.content(&first).is_none());
     }
 
     #[test]

@@ -51,7 +51,8 @@ pub struct FlushDone {
     sealed: Vec<Arc<Segment>>,
     retired_links: Vec<Arc<Link>>,
     dir_changes: u64,
-    wrote_snapshots: bool,
+    /// The offset of the job's newest snapshot, and whether that was written.
+    snapshot: Option<(Offset, bool)>,
     result: Result<(), DiskError>,
 }
 
@@ -81,8 +82,16 @@ impl FlushJob {
     /// Fsyncs the sealed segments, then the directory, then the active segment (S-8).
     #[must_use]
     pub fn run(self) -> FlushDone {
-        let result = self.sync();
-        self.complete(result)
+        let result = self.sync().and_then(|()| match self.write_derived() {
+            // Snapshots and the epoch checkpoint can be written later, so the flush still succeeds.
+            Err(error) if error.is_transient() => Ok(false),
+            result => result.map(|()| true),
+        });
+        let is_written = matches!(result, Ok(true));
+        FlushDone {
+            snapshot: self.snapshots.last().map(|it| (it.offset, is_written)),
+            ..self.complete(result.map(drop))
+        }
     }
 
     pub(crate) fn journal_entry(&self) -> Option<&JournalEntry> {
@@ -96,7 +105,7 @@ impl FlushJob {
             sealed: self.sealed,
             retired_links: self.retired_links,
             dir_changes: self.dir_changes,
-            wrote_snapshots: !self.snapshots.is_empty(),
+            snapshot: None,
             result,
         }
     }
@@ -120,11 +129,7 @@ impl FlushJob {
         if let Some(file) = &self.active {
             self.state.check_sync("sync", &self.dir, file.sync())?;
         }
-        match self.write_derived() {
-            // Snapshots and the epoch checkpoint can be rebuilt, so the flush still succeeds.
-            Err(error) if error.is_transient() => Ok(()),
-            result => result,
-        }
+        Ok(())
     }
 
     fn write_derived(&self) -> Result<(), DiskError> {
@@ -241,10 +246,19 @@ impl Log {
     /// # Errors
     /// The flush failed. Unless the error is transient, the log directory is now offline (S-6).
     pub fn on_flushed(&mut self, done: FlushDone) -> Result<(), LogError> {
-        done.result?;
         if done.generation != self.generation {
-            return Ok(());
+            return Ok(done.result?);
         }
+        if let Some((offset, is_written)) = done.snapshot {
+            // After a failure, a deletion that waits must go on, because it frees space (P-23).
+            let limit = if is_written {
+                offset
+            } else {
+                self.log_start_offset
+            };
+            self.durable_snapshot = self.durable_snapshot.max(offset.min(limit));
+        }
+        done.result?;
         assert!(
             done.up_to <= self.log_end_offset(),
             "{}: a flush up to {} is beyond the log end {}",
@@ -266,7 +280,7 @@ impl Log {
         self.mark.set(self.flushed_offset);
         self.remove_obsolete_floor()?;
         // Prune only after writing a snapshot, because the cost grows with the number of segments.
-        if done.wrote_snapshots {
+        if done.snapshot.is_some() {
             self.remove_obsolete_snapshots()?;
         }
         Ok(())
@@ -284,10 +298,11 @@ impl Log {
     }
 
     fn remove_obsolete_snapshots(&mut self) -> Result<(), LogError> {
-        // Keep the two newest snapshots and those at segment base offsets.
+        // Keep the two newest snapshots, the durable one and those at segment base offsets.
         while self.snapshots.len() > 2 {
             let surplus = self.snapshots.iter().rev().skip(2).copied().find(|offset| {
                 *offset != self.active.base_offset()
+                    && *offset != self.durable_snapshot
                     && self
                         .sealed
                         .binary_search_by_key(offset, |s| s.base_offset)

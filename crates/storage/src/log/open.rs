@@ -347,6 +347,7 @@ impl OpenLog {
             pending_snapshots: Vec::new(),
             unsnapshotted_bytes: 0,
             snapshots: listing.snapshots,
+            durable_snapshot: Offset::ZERO,
             floor: None,
             detached: false,
             producers_stale: false,

@@ -168,6 +168,7 @@ impl Log {
         let may_miss_markers = start.producers.unstable.first_open().is_some()
             && start.offset < self.first_base_offset().max(self.cleaner_marks().touched);
         self.producers = start.producers;
+        self.durable_snapshot = start.offset;
         self.unsnapshotted_bytes = 0;
         let mut aborted = Vec::new();
         self.for_each_batch(start.offset, |log, segment, found, start| {

@@ -4,6 +4,7 @@
 //! * The log start offset never decreases and never exceeds the log end offset.
 //! * Segments are deleted oldest first, so a crash leaves no gap (S-9).
 //! * Retention never deletes a segment with records at or above the high watermark.
+//! * A segment is deleted only after a durable snapshot has the state of its producers (P-8).
 
 use std::io;
 use std::path::PathBuf;
@@ -95,7 +96,8 @@ impl DeletedSegment {
 }
 
 impl Log {
-    /// Advances the log start offset to `offset` and deletes the segments entirely below it.
+    /// Advances the log start offset to `offset` and deletes the segments entirely below it, except
+    /// for those of [`Log::has_obsolete_segment`].
     ///
     /// # Errors
     /// The offset is beyond the log end offset, or the directory cannot be modified.
@@ -190,6 +192,13 @@ impl Log {
         Ok(last.end().offset.max(self.log_start_offset))
     }
 
+    /// Returns whether a segment below the log start offset waits for a producer snapshot. After the
+    /// next flush, [`Log::set_log_start_offset`] deletes it.
+    pub fn has_obsolete_segment(&self) -> bool {
+        let oldest = self.sealed.first();
+        oldest.is_some_and(|segment| segment.end().offset <= self.log_start_offset)
+    }
+
     fn sizes(&self) -> impl Iterator<Item = u64> {
         let active = self.active.end().position;
         self.sealed
@@ -237,7 +246,16 @@ impl Log {
 
     /// Deletes the sealed segments that lie entirely below the log start offset.
     fn delete_below_start(&mut self) -> Result<Vec<DeletedSegment>, LogError> {
-        let start = self.log_start_offset;
+        let mut start = self.log_start_offset;
+        if self.producers.len() > 0 && !self.producers_stale {
+            let is_held = |segment: &Arc<Segment>| {
+                (self.durable_snapshot.next()..=start).contains(&segment.end().offset)
+            };
+            if self.pending_snapshots.is_empty() && self.sealed.iter().any(is_held) {
+                self.queue_snapshot();
+            }
+            start = start.min(self.durable_snapshot);
+        }
         let below = self
             .sealed
             .partition_point(|segment| segment.end().offset <= start);

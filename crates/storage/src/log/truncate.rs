@@ -232,6 +232,7 @@ impl Log {
                 self.derived.remove_snapshot(offset)?;
             }
         }
+        self.durable_snapshot = self.durable_snapshot.min(end);
         self.epochs.truncate_from_end(end);
         self.epochs_version += 1;
         match self.derived.write_epochs(&self.pending_epochs()) {

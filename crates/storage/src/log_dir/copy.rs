@@ -164,10 +164,9 @@ impl LogCopy {
         let oldest_kept = snapshots.iter().rev().take(SNAPSHOTS).min();
         for name in entries.iter().map(|it| &*it.name).filter(|it| is_state(it)) {
             if snapshot_of(name).is_none_or(|offset| Some(&offset) >= oldest_kept) {
-                // Transaction indexes and older snapshots have checksums, and can be rebuilt.
-                let needs_sync = names::parse_segment_file(name).is_none_or(|(offset, suffix)| {
-                    suffix == names::PRODUCERS && Some(&offset) == snapshots.last()
-                });
+                // Transaction indexes and Kafka's snapshots have checksums, and can be rebuilt.
+                let needs_sync = names::parse_segment_file(name)
+                    .is_none_or(|(_, suffix)| suffix == names::PRODUCERS);
                 self.copy_file(log, name, needs_sync)?;
             }
         }

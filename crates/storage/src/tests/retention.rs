@@ -8,7 +8,7 @@ use ottla_types::{BrokerId, WallClockMs};
 
 use super::damage::{flip, scrub};
 use super::support::{
-    NOW, TOPIC, TestLog, batch_at, config, epoch, fill, id, offset, segment_path,
+    NOW, TOPIC, TestLog, batch_at, config, epoch, fill, id, idempotent, offset, segment_path,
 };
 use crate::testing::Faults;
 use crate::{LogConfig, LogDir, OsFiles};
@@ -419,5 +419,60 @@ fn a_deleted_segment_is_freed_in_steps_unless_it_has_a_reader() {
         }
         let file = observer.metadata().unwrap();
         assert_eq!((file.nlink(), file.len() > 8 << 20), (0, has_reader));
+    }
+}
+
+/// Found by the simulator: a retry was stored twice after local retention and a power loss.
+#[test]
+fn p8_a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
+    for seed in 0..60 {
+        let mut rig = TestLog::new(LogConfig {
+            segment_ms: 1,
+            ..config()
+        });
+        let batch = idempotent(7, 0, 0, 2);
+        let header = ottla_records::BatchHeader::parse(&batch).unwrap();
+        let appended = rig.log.append_as_leader(batch, epoch(0), WallClockMs(0));
+        appended.unwrap();
+        rig.flush();
+        assert!(rig.log.maybe_roll(WallClockMs(i64::MAX / 2)).unwrap());
+        // The snapshot of the roll is written, lost with the process, or still waiting.
+        match seed % 3 {
+            0 => rig.flush(),
+            1 => rig = rig.kill(),
+            _ => {}
+        }
+        rig.log.set_log_start_offset(offset(2)).unwrap();
+        if seed % 2 == 0 {
+            rig.flush();
+            rig.log.set_log_start_offset(offset(2)).unwrap();
+            assert_eq!(rig.log.segment_count(), 1);
+        }
+        rig.checkpoint();
+
+        let verdict = rig.power_cut(seed).log.check_sequence(&header);
+        let is_duplicate = matches!(verdict, crate::SequenceVerdict::Duplicate { .. });
+        assert!(is_duplicate, "seed {seed}: {verdict:?}");
+    }
+}
+
+#[test]
+fn p8_p23_a_snapshot_that_cannot_be_written_releases_only_a_waiting_deletion() {
+    let mut rig = TestLog::new(LogConfig {
+        segment_ms: 1,
+        ..config()
+    });
+    let batch = idempotent(7, 0, 0, 2);
+    let appended = rig.log.append_as_leader(batch, epoch(0), WallClockMs(0));
+    appended.unwrap();
+    assert!(rig.log.maybe_roll(WallClockMs(i64::MAX / 2)).unwrap());
+    rig.files.set_faults(Faults {
+        space_left: Some(0),
+        ..Faults::default()
+    });
+    for deleted in [0, 1] {
+        rig.flush();
+        let segments = rig.log.set_log_start_offset(offset(2)).unwrap();
+        assert_eq!(segments.len(), deleted);
     }
 }
