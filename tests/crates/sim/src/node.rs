@@ -15,7 +15,6 @@ use ottla_broker::{
 };
 use ottla_bucket::{Bucket, testing::MemoryStore};
 use ottla_coordinator::{Coordinator, transaction::TxnCoordinator};
-use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
 use ottla_link::{RequestId, Subject};
 use ottla_metadata::sessions::Beat;
 use ottla_storage::testing::{Faults, MemFiles};
@@ -297,10 +296,11 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     };
     let compaction = params.compaction;
     config.cleaner = compaction.map(|compaction| compaction.cleaner);
-    config.tune_log = Some(Arc::new(move |topic, _, log| {
-        *log = settings.clone();
-        // The internal topics must not expire records by age.
-        log.cleanup_delete = topic != OFFSETS_TOPIC && topic != TRANSACTIONS_TOPIC;
+    config.tune_log = Some(Arc::new(move |_, _, log| {
+        *log = LogConfig {
+            cleanup_delete: log.cleanup_delete,
+            ..settings.clone()
+        };
         if let Some(compaction) = compaction {
             compaction.apply(log);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, CreateTopic, DeleteTopic, TopicRef,
 };
@@ -110,7 +111,10 @@ impl World {
         };
         // The checks of the share group know only the local log.
         let is_tiered = name == OUTPUT_TOPIC && !self.params.has_share_group();
-        let configs = is_tiered.then(|| self.tiering_configs());
+        let mut configs = is_tiered.then(|| self.tiering_configs());
+        if [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name) {
+            configs = Some([("cleanup.policy".to_owned(), "compact".to_owned())].into());
+        }
         self.commit(Command::CreateTopics {
             topics: vec![CreateTopic {
                 name: name.to_owned(),
