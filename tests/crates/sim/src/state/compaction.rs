@@ -110,9 +110,12 @@ impl Compaction {
                     }
                     return Some(("L-5", offset, "is missing above the touched offset"));
                 }
-                if batch.is_aborted {
+                // The dead letter of a deleted record has no key.
+                if batch.is_aborted || record.key.is_none() {
                     if is_stored && offset < marks.clean.get() {
-                        return Some(("L-5", offset, "is aborted but kept below the clean offset"));
+                        let message =
+                            "is aborted or has no key, but is kept below the clean offset";
+                        return Some(("L-5", offset, message));
                     }
                     continue;
                 }
