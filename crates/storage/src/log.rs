@@ -96,8 +96,8 @@ pub struct Log {
     unsnapshotted_bytes: u64,
     /// Offsets of the producer snapshots that are on disk or waiting to be written.
     snapshots: BTreeSet<Offset>,
-    /// The offset of the newest producer snapshot on disk. The state of later batches exists only in
-    /// their segments.
+    /// The offset up to which segments may be deleted: that of the newest producer snapshot on disk,
+    /// or the log start offset at which a later one could not be written (P-23).
     durable_snapshot: Offset,
     /// Set while the `recovery-floor` file exists. The file can be removed once a checkpoint with a
     /// higher serial number than this is durable.

@@ -294,22 +294,18 @@ impl OpenLog {
     fn assemble(
         self,
         mut recovered: Recovered,
-        mut listing: Listing,
+        listing: Listing,
         active_file: ActiveFile,
         floor: bool,
         mut recovery: Recovery,
     ) -> Result<(Log, Recovery), LogError> {
         let log_start_offset = self.reconcile_offsets(&mut recovered, &mut recovery)?;
         let log_end_offset = recovered.active.end().offset;
-        let later = listing.snapshots.split_off(&log_end_offset.next());
         let generation = self.state.new_generation();
         let derived = DerivedFiles::new(self.dir.clone(), Arc::clone(&self.state), generation);
         derived.set_epochs_version(1);
         for base_offset in listing.txn_indexes {
             derived.txn_indexes().insert(base_offset);
-        }
-        for offset in &later {
-            derived.remove_snapshot(*offset)?;
         }
         let flushed = self.state.register(
             &self.topic,
@@ -358,6 +354,7 @@ impl OpenLog {
         // The next checkpoint that this process starts supersedes an existing `recovery-floor`
         // file.
         log.floor = floor.then(|| log.state.checkpoints_begun());
+        let had_later_snapshots = log.remove_later_snapshots()?;
         log.record_log_start(log_start_offset)?;
         log.record_active_segment();
         log.report_damage_at_open(recovered.bad_header);
@@ -368,7 +365,7 @@ impl OpenLog {
             log.dir_changes += 1;
             // Without the file, the log start offset is zero too.
             log.mark.set_start_file_unsynced(false);
-        } else if !self.clean || !later.is_empty() || changed {
+        } else if !self.clean || had_later_snapshots || changed {
             log.state.sync_dir(&log.dir)?;
             log.mark.set_start_file_unsynced(false);
         }

@@ -131,15 +131,7 @@ impl Log {
             .rev()
             .copied()
         {
-            let read = |suffix| {
-                let path = self.dir.join(names::segment_file(offset, suffix));
-                let bytes = read_small_file(&*self.state.files, &path, SNAPSHOT_BYTES_MAX);
-                match check_partition_read("read", &path, bytes) {
-                    // Skip only a damaged snapshot: a replay cannot see batches that were deleted.
-                    Err(error) if !error.is_transient() => Ok(None),
-                    result => result,
-                }
-            };
+            let read = |suffix| self.read_snapshot(offset, suffix);
             if let Some((producers, manifest)) =
                 read(names::PRODUCERS)?.and_then(|b| producer_snapshot::decode(&b))
             {
@@ -160,6 +152,60 @@ impl Log {
             kafka_snapshot,
             ..ReplayStart::default()
         })
+    }
+
+    /// Returns `None` if the file is missing or unreadable.
+    fn read_snapshot(&self, offset: Offset, suffix: &str) -> Result<Option<Vec<u8>>, DiskError> {
+        let path = self.dir.join(names::segment_file(offset, suffix));
+        let bytes = read_small_file(&*self.state.files, &path, SNAPSHOT_BYTES_MAX);
+        match check_partition_read("read", &path, bytes) {
+            // Skip only a damaged snapshot: a replay cannot see batches that were deleted.
+            Err(error) if !error.is_transient() => Ok(None),
+            result => result,
+        }
+    }
+
+    /// Removes the producer snapshots beyond the log end offset. Returns whether there were any.
+    pub(super) fn remove_later_snapshots(&mut self) -> Result<bool, DiskError> {
+        let end = self.log_end_offset();
+        let has_later = self.snapshots.last() > Some(&end);
+        if has_later {
+            match self.keep_deleted_producers() {
+                Err(error) if !error.is_transient() => return Err(error),
+                // The snapshots must go even on a full disk, because they list truncated batches.
+                Ok(()) | Err(_) => self.remove_snapshots_from(end.next())?,
+            }
+        }
+        Ok(has_later)
+    }
+
+    /// Writes the producer state of the deleted segments as a snapshot, if only the snapshots beyond
+    /// the log end offset have it (P-8).
+    fn keep_deleted_producers(&mut self) -> Result<(), DiskError> {
+        let first = self.first_base_offset();
+        for offset in self.snapshots.range(first..).copied().collect::<Vec<_>>() {
+            let bytes = self.read_snapshot(offset, names::PRODUCERS)?;
+            let Some((producers, _)) = bytes.and_then(|it| producer_snapshot::decode(&it)) else {
+                continue;
+            };
+            let deleted = (offset > self.log_end_offset()).then(|| producers.below(first));
+            if let Some(deleted) = deleted.filter(|it| it.len() > 0) {
+                let path = self.dir.join(names::segment_file(first, names::PRODUCERS));
+                let bytes = producer_snapshot::encode(&deleted, &Manifest::default());
+                self.state.replace_file(&path, &bytes)?;
+                self.snapshots.insert(first);
+            }
+            break;
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_snapshots_from(&mut self, from: Offset) -> Result<(), DiskError> {
+        while let Some(offset) = self.snapshots.range(from..).next_back().copied() {
+            self.snapshots.remove(&offset);
+            self.derived.remove_snapshot(offset)?;
+        }
+        Ok(())
     }
 
     fn replay_from(&mut self, start: ReplayStart, is_index_valid: bool) -> Result<(), LogError> {

@@ -4,7 +4,8 @@
 //! * The log start offset never decreases and never exceeds the log end offset.
 //! * Segments are deleted oldest first, so a crash leaves no gap (S-9).
 //! * Retention never deletes a segment with records at or above the high watermark.
-//! * A segment is deleted only after a durable snapshot has the state of its producers (P-8).
+//! * A segment is deleted only after a durable snapshot has the state of its producers (P-8), unless
+//!   that snapshot cannot be written (P-23).
 
 use std::io;
 use std::path::PathBuf;

@@ -145,6 +145,8 @@ impl Log {
         self.active_file.record(&self.state, &self.dir, None)?;
         self.detached = true;
         self.enter_new_generation();
+        // After a crash, a remaining snapshot would be taken for the state of the restarted log.
+        self.remove_snapshots_from(Offset::ZERO)?;
         self.remove_segment(self.active.base_offset())?;
         for segment in std::mem::take(&mut self.sealed).iter().rev() {
             self.remove_segment(segment.base_offset)?;
@@ -226,12 +228,7 @@ impl Log {
         self.unsynced.retain(|segment| segment.end().offset <= end);
         self.unsynced
             .retain(|kept| self.sealed.iter().any(|s| Arc::ptr_eq(s, kept)));
-        for offset in self.snapshots.iter().rev().copied().collect::<Vec<_>>() {
-            if offset > end || end == Offset::ZERO {
-                self.snapshots.remove(&offset);
-                self.derived.remove_snapshot(offset)?;
-            }
-        }
+        self.remove_later_snapshots()?;
         self.durable_snapshot = self.durable_snapshot.min(end);
         self.epochs.truncate_from_end(end);
         self.epochs_version += 1;

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
+use ottla_types::WallClockMs;
 
 use super::support::{NOW, TestLog, batch, config, epoch, fill, idempotent, offset, segment_path};
+use crate::testing::Faults;
 use crate::{LogConfig, LogError, ReadError, SequenceVerdict};
 
 fn next_offset(bytes: &[u8]) -> i64 {
@@ -327,4 +329,45 @@ fn t8_producer_state_that_corruption_cut_short_is_not_used() {
     assert_eq!(rig.log.advance_last_stable_offset(offset(199)), offset(0));
     rig.log.quarantine_damage().unwrap();
     rig.log.ensure_producer_state().unwrap();
+}
+
+#[test]
+fn p8_truncation_below_the_only_snapshot_keeps_the_producers_of_deleted_segments() {
+    for calls in (0..40).map(Some).chain([None]) {
+        let mut rig = TestLog::new(LogConfig {
+            segment_ms: 1,
+            ..config()
+        });
+        let append = |rig: &mut TestLog, batch| {
+            rig.log.append_as_leader(batch, epoch(0), NOW).unwrap();
+        };
+        append(&mut rig, idempotent(7, 0, 0, 2));
+        rig.flush();
+        assert!(rig.log.maybe_roll(WallClockMs(i64::MAX / 2)).unwrap());
+        // The snapshot of the roll is lost, so the deletion takes one at the log end offset.
+        let mut rig = rig.kill();
+        append(&mut rig, idempotent(8, 0, 0, 1));
+        append(&mut rig, idempotent(7, 0, 2, 1));
+        rig.log.set_log_start_offset(offset(2)).unwrap();
+        rig.flush();
+        assert_eq!(rig.log.set_log_start_offset(offset(2)).unwrap().len(), 1);
+        rig.checkpoint();
+
+        rig.files.set_faults(Faults {
+            calls_left: calls,
+            ..Faults::default()
+        });
+        let _ = rig.log.truncate_to(offset(3));
+        if let Some(seed) = calls {
+            rig = rig.power_cut(seed);
+            rig.log.truncate_to(offset(3)).unwrap();
+        }
+        let verdict = |sequence, count| {
+            let batch = idempotent(7, 0, sequence, count);
+            rig.log.check_sequence(&BatchHeader::parse(&batch).unwrap())
+        };
+        let is_duplicate = matches!(verdict(0, 2), SequenceVerdict::Duplicate { .. });
+        assert!(is_duplicate, "power lost after {calls:?} calls");
+        assert_eq!(verdict(2, 1), SequenceVerdict::New);
+    }
 }
