@@ -23,7 +23,7 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
 pub(crate) use follower::{CreditGuard, Outbound, SendQueue};
 
-/// Maximum record bytes in one message to a follower, unless a single frame is larger.
+/// Maximum bytes of records and producer state in one message, unless a single frame is larger.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// Minimum delay after a message before sending one that only updates high watermarks and log start
 /// offsets.
@@ -120,7 +120,8 @@ impl Lane {
             self.close(); // The follower keeps subscribing without reading the responses.
             return;
         }
-        state.frames.push_back((frame, 0));
+        let bytes = frame.producers.len();
+        state.frames.push_back((frame, bytes));
         drop(state);
         self.notify.notify_one();
     }
@@ -251,5 +252,17 @@ mod tests {
         assert!(!wakes() && !is_sent(now) && is_sent(due));
         assert_eq!(lane.take(due + MARKS_INTERVAL), Err(None));
         assert!(wakes());
+    }
+
+    #[test]
+    fn producer_state_counts_towards_the_size_of_a_message() {
+        let lane = Lane::new(1, BrokerId(2), BrokerEpoch::saturating(1), 100);
+        let frame = Frame {
+            producers: vec![0; MESSAGE_BYTES_MAX].into(),
+            ..Frame::default()
+        };
+        lane.push_control(frame.clone());
+        lane.push_control(frame);
+        assert_eq!(lane.take(Instant::now()).unwrap().unwrap().frames.len(), 1);
     }
 }
