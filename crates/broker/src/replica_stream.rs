@@ -195,6 +195,7 @@ impl FollowerStreams {
                 id,
                 subscription,
                 last_epoch: LeaderEpoch::new(subscribe.last_epoch),
+                needs_producers: subscribe.needs_producers,
                 report: FollowerReport {
                     broker_id: follower,
                     incarnation: lane.incarnation,

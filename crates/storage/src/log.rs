@@ -106,6 +106,9 @@ pub struct Log {
     detached: bool,
     /// Set while `producers` does not match the log, because a truncation could not rebuild it.
     producers_stale: bool,
+    /// The base offset of the first segment when the log was opened or last truncated, if no snapshot
+    /// covered the offsets below it.
+    lacks_producers_below: Option<Offset>,
     /// The last leader epoch of the records that were imported, if any were.
     imported_epoch: Option<LeaderEpoch>,
     /// Time when the cleaner first saw each dirty segment, by base offset. Tracked only if

@@ -57,6 +57,8 @@ pub(crate) struct SubscribeInput {
     pub(crate) report: FollowerReport,
     /// Leader epoch of the follower's last record, or `None` if its log is empty.
     pub(crate) last_epoch: Option<LeaderEpoch>,
+    /// See [`ottla_storage::Log::needs_producers`].
+    pub(crate) needs_producers: bool,
     pub(crate) lane: Arc<Lane>,
 }
 

@@ -97,6 +97,7 @@ impl Partition {
             unsubscribe: false,
             no_space: self.follower.no_space,
             stalled: self.disk.space.stalled(),
+            needs_producers: self.log.as_deref().is_some_and(Log::needs_producers),
         };
         env.peers.fetchers.subscribe(leader, message);
     }
@@ -126,18 +127,32 @@ impl Partition {
             FrameAction::Truncate { to } if self.would_lose_committed(to) => {
                 self.reject_truncation(env, now, input, to);
             }
+            // The log is already empty at that offset, so it only has to subscribe again.
+            FrameAction::RestartAt { offset } if self.adopt_producers(env, offset, input) => {
+                self.after_truncation(env, now, Ok(()));
+            }
             FrameAction::Truncate { .. } | FrameAction::RestartAt { .. }
                 if self.waits_for_disk(now) => {}
             FrameAction::Truncate { to } => self.truncate(env, now, to),
             FrameAction::RestartAt { offset } => {
                 self.restart_at(env, now, offset);
-                if let Some(log) = self.log.as_mut().filter(|it| it.log_end_offset() == offset) {
-                    log.adopt_producers(&input.producers);
-                    self.start_flush(env);
-                }
+                self.adopt_producers(env, offset, input);
             }
         }
         self.perform(env, now);
+    }
+
+    /// Takes the leader's producer state if the log is empty at `offset` and lacks it (P-8). Returns
+    /// whether it did.
+    fn adopt_producers(&mut self, env: &Env, offset: Offset, input: &FrameInput) -> bool {
+        let log = self.log.as_mut();
+        let Some(log) = log.filter(|it| it.needs_producers() && it.log_end_offset() == offset)
+        else {
+            return false;
+        };
+        log.adopt_producers(&input.producers);
+        self.start_flush(env);
+        true
     }
 
     fn append_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {

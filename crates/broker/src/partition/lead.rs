@@ -124,7 +124,17 @@ impl Partition {
         if input.last_epoch.is_none() && follower_end > start && !is_electable {
             return Position::OutOfRange;
         }
+        // At the same offset, the follower only adopts the producer state (P-8).
+        if input.needs_producers && follower_end == start {
+            return Position::OutOfRange;
+        }
         lineage::compare(&self.epochs, start, end, input.last_epoch, follower_end)
+    }
+
+    /// Returns the producer state for a follower that must restart at the local log start offset.
+    fn producers_for_follower(&self) -> Bytes {
+        let log = self.log.as_ref();
+        log.map_or_else(Bytes::new, |log| log.producers_below_start().into())
     }
 
     fn accept(&mut self, env: &Env, now: Now, input: &SubscribeInput) {

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tracing::warn;
 
 use ottla_metadata::{Image, PartitionRecord};
@@ -137,15 +136,5 @@ impl Partition {
     /// Returns the offset from which tombstones must stay, because the bucket may have older values.
     pub(super) fn current_purge_end(&self) -> Offset {
         self.remote.as_ref().map_or(Offset::MAX, |it| it.log.clean)
-    }
-
-    /// Returns the producer state for a follower that must restart at the local log start.
-    pub(super) fn producers_for_follower(&self) -> Bytes {
-        let log = self
-            .log
-            .as_ref()
-            .filter(|log| self.first_offset() < log.log_start_offset());
-        log.map(|log| log.producers_below_start().into())
-            .unwrap_or_default()
     }
 }

@@ -376,6 +376,49 @@ async fn every_replica_describes_the_same_producers() {
     );
 }
 
+/// Deletes a producer's only batch, and checks that a follower which lacks it learns the producer.
+/// The follower is offline meanwhile, or loses power afterwards with `power_cut` as the seed.
+async fn restart_follower_without_a_deleted_batch(power_cut: Option<u64>) {
+    let mut cluster = Cluster::start_in_memory(3).await;
+    let mode_page = [("flush.messages", "1000")];
+    let id = partition(cluster.create_topic("lacks", 1, 3, &mode_page).await, 0);
+    fill(&cluster, id, 0..1).await;
+    cluster.wait_in_sync(id, 3).await;
+    let follower = follower_of(&cluster, id).await;
+    if power_cut.is_none() {
+        cluster.stop(follower).await;
+    }
+    let leader = cluster.leader(id).await;
+    let entries = vec![entry(id, "v", Some((7, 0, 0)))];
+    let mut produced = leader.produce(entries, Acks::All, soon()).await;
+    produced.remove(0).unwrap();
+    assert_eq!(leader.delete_records(id, None, soon()).await, Ok(o(2)));
+    if let Some(seed) = power_cut {
+        let files = cluster.memory[&follower].after_power_cut(seed);
+        cluster.kill(follower).await;
+        cluster.memory.insert(follower, files);
+    }
+    cluster.start_broker(follower).await;
+    cluster.wait_running(follower).await;
+    fill(&cluster, id, 2..3).await;
+    cluster.wait_in_sync(id, 3).await;
+    let described = cluster.handle(follower).describe_producers(id).await;
+    assert_eq!(described, leader.describe_producers(id).await);
+    assert_eq!(described.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p8_a_follower_that_missed_a_deleted_batch_learns_its_producer() {
+    restart_follower_without_a_deleted_batch(None).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p8_a_follower_that_lost_a_deleted_batch_learns_its_producer() {
+    for seed in 0..3 {
+        restart_follower_without_a_deleted_batch(Some(seed)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_replica_copies_the_whole_log_after_an_unclean_election() {
     let mut cluster = Cluster::start(2).await;

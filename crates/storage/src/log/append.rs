@@ -219,6 +219,10 @@ impl Log {
         };
         self.publish_segments();
         self.publish_log_start_offset();
+        // The new generation may have dropped the snapshot of adopted producers (P-8).
+        if self.producers.len() > 0 {
+            self.queue_snapshot();
+        }
         self.remove_segment(unused)?;
         appended
     }

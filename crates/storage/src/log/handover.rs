@@ -1,4 +1,5 @@
-//! Passes the producer state to a replica that starts after records which are only in the bucket.
+//! Passes the producer state to a replica that starts after records which were deleted, or which are
+//! only in the bucket (P-8).
 
 use super::Log;
 use crate::{producer_snapshot, txn_index::Manifest};
@@ -7,6 +8,11 @@ use crate::{producer_snapshot, txn_index::Manifest};
 const PRODUCERS_MAX: usize = 100_000;
 
 impl Log {
+    /// Returns whether the log is empty and should get its leader's [`Log::producers_below_start`].
+    pub fn needs_producers(&self) -> bool {
+        !self.detached && self.lacks_producers_below == Some(self.log_end_offset())
+    }
+
     /// Encodes what a replica cannot learn about the producers from the batches of this log.
     pub fn producers_below_start(&self) -> Vec<u8> {
         let mut producers = self.producers.below(self.log_start_offset);
@@ -14,9 +20,11 @@ impl Log {
         producer_snapshot::encode(&producers, &Manifest::default())
     }
 
-    /// Takes over the result of [`Log::producers_below_start`] in a log that was just reset to that
-    /// start. The next flush stores it.
+    /// Takes over the result of [`Log::producers_below_start`] in a log that is empty at that start.
+    /// The next flush stores it.
     pub fn adopt_producers(&mut self, encoded: &[u8]) {
+        // Asking again would not help if the leader has nothing that this release can read.
+        self.lacks_producers_below = None;
         if self.size_bytes() == 0
             && let Some((producers, _)) = producer_snapshot::decode(encoded)
         {

@@ -347,6 +347,7 @@ impl OpenLog {
             floor: None,
             detached: false,
             producers_stale: false,
+            lacks_producers_below: None,
             imported_epoch: None,
             dirty_since: BTreeMap::new(),
             closed_since: BTreeMap::new(),

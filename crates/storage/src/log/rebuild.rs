@@ -176,6 +176,8 @@ impl Log {
                 Ok(()) | Err(_) => self.remove_snapshots_from(end.next())?,
             }
         }
+        let newest = self.snapshots.last().copied().unwrap_or(Offset::ZERO);
+        self.lacks_producers_below = Some(self.first_base_offset()).filter(|it| *it > newest);
         Ok(has_later)
     }
 

@@ -371,3 +371,44 @@ fn p8_truncation_below_the_only_snapshot_keeps_the_producers_of_deleted_segments
         assert_eq!(verdict(2, 1), SequenceVerdict::New);
     }
 }
+
+#[test]
+fn p8_only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
+    let mut leader = TestLog::new(config());
+    for sequence in [0, 2] {
+        let batch = idempotent(7 + i64::from(sequence), 0, sequence, 2);
+        leader.log.append_as_leader(batch, epoch(0), NOW).unwrap();
+    }
+    leader.log.set_log_start_offset(offset(3)).unwrap();
+    let (below, batches) = (leader.log.producers_below_start(), leader.contents());
+
+    let mut rig = TestLog::new(config());
+    rig.log.truncate_fully_and_start_at(offset(3)).unwrap();
+    let mut rig = rig.kill();
+    assert!(rig.log.needs_producers());
+    // A log that could not be restarted must be restarted again first.
+    rig.files.set_faults(Faults {
+        space_left: Some(0),
+        ..Faults::default()
+    });
+    assert!(rig.log.truncate_fully_and_start_at(offset(3)).is_err());
+    assert!(!rig.log.needs_producers());
+    rig.files.set_faults(Faults::default());
+    rig.log.truncate_fully_and_start_at(offset(3)).unwrap();
+    assert!(rig.log.needs_producers());
+    rig.log.adopt_producers(&below);
+    assert!(!rig.log.needs_producers());
+    // This batch begins below the log start offset.
+    rig.log.append_as_follower(&batches, NOW).unwrap();
+    rig.flush();
+    assert_eq!(rig.kill().log.producers(), leader.log.producers());
+
+    // A log that retention has emptied keeps its own state.
+    for _ in 0..2 {
+        let later = WallClockMs(i64::MAX / 2);
+        leader.log.apply_retention(later, offset(4)).unwrap();
+        leader.flush();
+    }
+    assert_eq!(leader.log.size_bytes(), 0);
+    assert!(!leader.log.needs_producers());
+}
