@@ -344,6 +344,11 @@ impl Producers {
     pub(crate) fn below(&self, offset: Offset) -> Producers {
         let mut below = Producers::default();
         for (id, mut producer) in self.producers.clone() {
+            // Without a batch, an entry expects sequence 0. An unknown producer may start anywhere.
+            let oldest = producer.batches().first();
+            if oldest.is_some_and(|it| it.last_offset >= offset.get() && it.first_sequence() != 0) {
+                continue;
+            }
             let batches = producer.batches.iter().copied();
             producer.batches = batches.filter(|it| it.last_offset < offset.get()).collect();
             producer.last_marker = producer

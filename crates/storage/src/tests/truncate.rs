@@ -1,8 +1,8 @@
 //! Tests for log truncation and the state that it invalidates.
 
 use bytes::Bytes;
-use ottla_records::BatchHeader;
-use ottla_types::WallClockMs;
+use ottla_records::{BatchHeader, end_transaction_marker};
+use ottla_types::{ProducerEpoch, ProducerId, WallClockMs};
 
 use super::support::{NOW, TestLog, batch, config, epoch, fill, idempotent, offset, segment_path};
 use crate::testing::Faults;
@@ -411,4 +411,23 @@ fn p8_only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
     }
     assert_eq!(leader.log.size_bytes(), 0);
     assert!(!leader.log.needs_producers());
+}
+
+#[test]
+fn p8_adopted_state_does_not_expect_a_continuing_producer_to_start_at_zero() {
+    let mut leader = TestLog::new(config());
+    let marker = end_transaction_marker(0, ProducerId(7), ProducerEpoch::ZERO, true, 0);
+    for batch in [idempotent(7, 0, 0, 1), marker] {
+        leader.log.append_as_leader(batch, epoch(0), NOW).unwrap();
+    }
+    leader.log.set_log_start_offset(offset(2)).unwrap();
+    for sequence in 1..=5 {
+        let batch = idempotent(7, 0, sequence, 1);
+        leader.log.append_as_leader(batch, epoch(0), NOW).unwrap();
+    }
+    let mut rig = TestLog::new(config());
+    rig.log.truncate_fully_and_start_at(offset(2)).unwrap();
+    rig.log.adopt_producers(&leader.log.producers_below_start());
+    let retry = BatchHeader::parse(&idempotent(7, 0, 1, 1)).unwrap();
+    assert_eq!(rig.log.check_sequence(&retry), SequenceVerdict::New);
 }
