@@ -144,6 +144,12 @@ pub enum ProduceError {
     /// Nothing was written: the producer's sequence number has a gap.
     #[error("sequence out of order")]
     OutOfOrderSequence,
+    /// Nothing was written now, but an earlier attempt may have been: the partition has dropped the
+    /// producer's state before it expired (P-8).
+    #[error(
+        "the partition has forgotten this producer, and cannot tell whether it has stored the batch"
+    )]
+    ProducerForgotten,
     /// Nothing was written: the producer must first resend an earlier batch that was rejected
     /// (P-9).
     #[error("an earlier batch from this producer was rejected and must be resent first")]

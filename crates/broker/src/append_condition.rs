@@ -86,7 +86,9 @@ impl AppendCondition {
             return Ok(());
         }
         match log.check_sequence(header) {
-            SequenceVerdict::New | SequenceVerdict::OutOfOrder { .. } => Err(Unmet::Transaction),
+            SequenceVerdict::New
+            | SequenceVerdict::OutOfOrder { .. }
+            | SequenceVerdict::Forgotten => Err(Unmet::Transaction),
             // These append nothing. A duplicate gets its first result even after its transaction.
             SequenceVerdict::Duplicate { .. }
             | SequenceVerdict::FencedEpoch { .. }

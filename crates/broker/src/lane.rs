@@ -37,7 +37,7 @@ struct LaneState {
     frames: VecDeque<(Frame, usize)>,
     /// The latest unsent high watermark and log start offset of each partition.
     marks: BTreeMap<PartitionId, Frame>,
-    /// Record bytes for which the follower has not returned flow-control credit.
+    /// Bytes of records and producer state for which the follower has not returned credit.
     used: usize,
     /// Partitions that are blocked until flow-control credit returns.
     waiting: Vec<PartitionId>,
@@ -109,7 +109,13 @@ impl Lane {
         true
     }
 
-    /// Queues a frame without records, bypassing flow control.
+    /// Returns whether any flow-control credit is left.
+    pub(crate) fn has_credit(&self) -> bool {
+        self.state.lock().used < self.window
+    }
+
+    /// Queues a frame without records immediately. Its producer state uses up credit, so check
+    /// [`Lane::has_credit`] before adding any.
     pub(crate) fn push_control(&self, frame: Frame) {
         let mut state = self.state.lock();
         if state.closed {
@@ -121,6 +127,7 @@ impl Lane {
             return;
         }
         let bytes = frame.producers.len();
+        state.used += bytes;
         state.frames.push_back((frame, bytes));
         drop(state);
         self.notify.notify_one();

@@ -67,8 +67,10 @@ counters! {
 
 counters! {
     BrokerMetrics, CounterValues, "one broker";
-    /// Producers that were forgotten because the broker held too many.
+    /// Producers that were forgotten because the broker or one partition held too many.
     evicted_producers,
+    /// Batches that were refused because their producer was forgotten (P-8).
+    forgotten_producer_batches,
     /// Checks that found a log with more segments than its share.
     held_rolls,
     /// Bytes appended for producers.

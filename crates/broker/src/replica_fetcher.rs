@@ -339,7 +339,7 @@ impl Fetchers {
         for frame in message.frames {
             let bytes: usize = frame.records.iter().map(Bytes::len).sum();
             let credit = CreditGuard {
-                bytes: u64::try_from(bytes).unwrap_or(0),
+                bytes: u64::try_from(bytes + frame.producers.len()).unwrap_or(0),
                 out: Arc::downgrade(out),
             };
             let Ok(id) = convert::partition_id(&frame.topic_id, frame.partition) else {

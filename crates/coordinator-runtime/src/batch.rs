@@ -165,6 +165,7 @@ pub(crate) fn write_error(error: &ProduceError) -> CoordinatorError {
         ProduceError::InvalidTxnState => CoordinatorError::TransactionEnded,
         // Unexpected for a well-formed batch without sequence numbers.
         ProduceError::OutOfOrderSequence
+        | ProduceError::ProducerForgotten
         | ProduceError::EarlierBatchRejected
         | ProduceError::CoordinatorFenced
         | ProduceError::ReadOnly

@@ -76,6 +76,16 @@ pub enum Mutant {
     JournalReusedEarly,
     /// MU-28: a truncation leaves the journal entries of the removed batches valid.
     TruncatedBatchesReplayed,
+    /// MU-29: after an outage, followers truncate without comparing logs or keeping a copy.
+    TailNotCompared,
+    /// MU-30: an evicted producer counts as a new one.
+    EvictedProducerAccepted,
+    /// MU-31: on a full disk, segments are deleted without a trace of their producers.
+    UnsavedProducersNotRecorded,
+    /// MU-32: an emptied follower saves its empty producer state as complete.
+    MissingProducersSnapshotted,
+    /// MU-33: `min.insync.replicas` in a node's configuration file is not enforced.
+    FileMinIsrIgnored,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

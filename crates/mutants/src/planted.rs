@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 28] = [
+    pub const ALL: [Mutant; 33] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -49,6 +49,11 @@ impl Mutant {
         Mutant::JournalNotSynced,
         Mutant::JournalReusedEarly,
         Mutant::TruncatedBatchesReplayed,
+        Mutant::TailNotCompared,
+        Mutant::EvictedProducerAccepted,
+        Mutant::UnsavedProducersNotRecorded,
+        Mutant::MissingProducersSnapshotted,
+        Mutant::FileMinIsrIgnored,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -82,6 +87,11 @@ impl Mutant {
             Mutant::JournalNotSynced => 26,
             Mutant::JournalReusedEarly => 27,
             Mutant::TruncatedBatchesReplayed => 28,
+            Mutant::TailNotCompared => 29,
+            Mutant::EvictedProducerAccepted => 30,
+            Mutant::UnsavedProducersNotRecorded => 31,
+            Mutant::MissingProducersSnapshotted => 32,
+            Mutant::FileMinIsrIgnored => 33,
         }
     }
 }

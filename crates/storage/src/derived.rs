@@ -140,7 +140,7 @@ impl DerivedFiles {
         let ours = producer_snapshot::encode(&snapshot.producers, &manifest);
         let path = |suffix| self.dir.join(names::segment_file(snapshot.offset, suffix));
         // An fsync delays produce responses, but the state of deleted batches cannot be rebuilt (P-8).
-        if snapshot.producers.len() > 0 {
+        if !snapshot.producers.is_empty() {
             self.state.replace_file(&path(names::PRODUCERS), &ours)?;
         } else {
             self.state.replace_derived(&path(names::PRODUCERS), &ours)?;

@@ -43,6 +43,7 @@ mod retention;
 mod start_file;
 mod transactions;
 mod truncate;
+mod unsaved;
 
 pub use append::Appended;
 pub(crate) use damage::write_damage_marker;
@@ -96,9 +97,14 @@ pub struct Log {
     unsnapshotted_bytes: u64,
     /// Offsets of the producer snapshots that are on disk or waiting to be written.
     snapshots: BTreeSet<Offset>,
-    /// The offset up to which segments may be deleted: that of the newest producer snapshot on disk,
-    /// or the log start offset at which a later one could not be written (P-23).
+    /// The offset of the newest producer snapshot on disk, up to which segments may be deleted.
     durable_snapshot: Offset,
+    /// The log start offset at which a producer snapshot could not be written. Segments below it are
+    /// deleted once `unsaved` has their producers (P-23).
+    failed_snapshot: Offset,
+    unsaved: unsaved::UnsavedProducers,
+    /// Producers that appends have evicted since the last [`Log::evict_producers`].
+    evictions: usize,
     /// Set while the `recovery-floor` file exists. The file can be removed once a checkpoint with a
     /// higher serial number than this is durable.
     floor: Option<u64>,
@@ -202,8 +208,7 @@ impl Log {
         self.producers.check(header, self.imported_end())
     }
 
-    /// Returns whether the log has state for this producer. Unknown producers skip the sequence
-    /// check.
+    /// Returns whether the log has state for this producer.
     pub fn knows_producer(&self, producer_id: i64) -> bool {
         self.producers
             .own(producer_id, self.imported_end())
@@ -220,6 +225,11 @@ impl Log {
         self.producers.len()
     }
 
+    /// Returns whether [`Log::expire_producers`] has anything to look at.
+    pub fn has_producers(&self) -> bool {
+        !self.producers.is_empty()
+    }
+
     /// Expires producers that have been idle for `producer_id_expiration_ms`. Call it periodically:
     /// idle time is measured from the first call after a producer's last write. Returns whether it
     /// took a snapshot, which the next [`FlushJob`] writes.
@@ -232,16 +242,15 @@ impl Log {
         is_snapshot_due
     }
 
-    /// Forgets the least recently active producers if more than `max` have no open transaction, and
-    /// returns their number. It then takes a snapshot, so that recovery does not load them again.
+    /// Forgets the least recently active producers if more than `max` have no open transaction. It
+    /// then takes a snapshot, so that recovery does not load them again. Returns their number, plus
+    /// the number that appends have evicted since the last call.
     pub fn evict_producers(&mut self, max: usize) -> usize {
-        let before = self.producers.len();
-        self.producers.bound(max);
-        let evicted = before - self.producers.len();
+        let evicted = self.producers.bound(max);
         if evicted > 0 {
             self.queue_snapshot();
         }
-        evicted
+        evicted + std::mem::take(&mut self.evictions)
     }
 
     /// Includes the active segment.
@@ -278,6 +287,7 @@ impl Log {
     fn queue_snapshot(&mut self) {
         let offset = self.log_end_offset();
         if self.producers_stale
+            || self.needs_producers()
             || self
                 .pending_snapshots
                 .last()
@@ -330,7 +340,9 @@ impl Log {
     pub(crate) fn sync_all(&mut self) -> Result<(), LogError> {
         let synced = self.sync_files();
         // Even a failure may have left a snapshot, which a truncation must remove.
-        self.snapshots.insert(self.log_end_offset());
+        if !self.needs_producers() {
+            self.snapshots.insert(self.log_end_offset());
+        }
         synced?;
         Ok(self.state.sync_dir(&self.dir)?)
     }
@@ -351,6 +363,10 @@ impl Log {
         self.epochs_version += 1;
         let epochs = self.pending_epochs();
         self.derived.write_epochs(&epochs)?;
+        // With a snapshot, the next process would not ask its leader for the producer state.
+        if self.needs_producers() && !active(Mutant::MissingProducersSnapshotted) {
+            return Ok(());
+        }
         let snapshot = self.snapshot();
         Ok((self.derived).write_snapshot(&self.shared, self.generation, &snapshot)?)
     }

@@ -2,14 +2,15 @@
 //!
 //! Kafka's `.snapshot` holds each producer's last batch. Ottla's `.producers` holds the last five,
 //! so that a retry of any in-flight batch is still detected as a duplicate after a restart (P-8).
-//! The state of transaction markers follows the producers, and their idle times come last.
+//! The state of transaction markers follows the producers, then their idle times, then the forgotten
+//! ids. Release 0.2.0 takes those for the idle times of producers with negative ids, and skips them.
 
 use bytes::{Buf, BufMut};
 
 use ottla_format::PRODUCERS;
 use ottla_types::Offset;
 
-use crate::producers::{BATCHES_KEPT, Completed, Producer, Producers, WrittenBatch};
+use crate::producers::{BATCHES_KEPT, Completed, IdRange, Producer, Producers, WrittenBatch};
 use crate::txn_index::{Checksum, Manifest};
 
 /// Format version of Kafka's `.snapshot` file.
@@ -20,6 +21,9 @@ const KAFKA_ENTRY: usize = 46;
 const ENTRY: usize = 31;
 /// Size in bytes of a batch entry in a `.producers` file.
 const BATCH: usize = 24;
+
+/// Stands in the place of a producer id at the start of a range of forgotten ids.
+const FORGOTTEN: i64 = -1;
 
 /// Estimates the combined size of both snapshot files.
 pub(crate) fn size_bytes(producers: &Producers) -> u64 {
@@ -174,6 +178,12 @@ fn encode_transactions(producers: &Producers, manifest: &Manifest, out: &mut Vec
         out.put_i64(id);
         out.put_i64(at);
     }
+    for range in producers.forgotten.ranges() {
+        out.put_i64(FORGOTTEN);
+        out.put_i64(range.epoch.map_or(i64::MIN, i64::from));
+        out.put_i64(!range.first);
+        out.put_i64(range.last);
+    }
 }
 
 fn decode_transactions(mut input: &[u8], producers: &mut Producers) -> Option<Manifest> {
@@ -195,7 +205,14 @@ fn decode_transactions(mut input: &[u8], producers: &mut Producers) -> Option<Ma
         manifest.segments.insert(base_offset, Checksum { len, crc });
     }
     while !input.is_empty() {
-        producers.set_idle_at(input.try_get_i64().ok()?, input.try_get_i64().ok()?);
+        match (input.try_get_i64().ok()?, input.try_get_i64().ok()?) {
+            (FORGOTTEN, epoch) => producers.forgotten.extend([IdRange {
+                epoch: epoch.try_into().ok(),
+                first: (!input.try_get_i64().ok()?).max(0),
+                last: input.try_get_i64().ok()?.max(0),
+            }]),
+            (id, at) => producers.set_idle_at(id, at),
+        }
     }
     Some(manifest)
 }
@@ -282,5 +299,15 @@ mod tests {
         });
         let bytes = encode(&producers, &sample_manifest());
         ottla_golden::check_bytes(ottla_types::Level::V1, "producers", &bytes);
+
+        let evicted = IdRange {
+            epoch: Some(3),
+            first: 10,
+            last: 19,
+        };
+        producers.forgotten.extend([evicted, IdRange::UNKNOWN]);
+        let bytes = encode(&producers, &sample_manifest());
+        ottla_golden::check_bytes(ottla_types::Level::V2, "producers-forgotten", &bytes);
+        assert_eq!(decode(&bytes), Some((producers, sample_manifest())));
     }
 }

@@ -8,11 +8,15 @@
 //!   uses client-supplied timestamps (P-8, P-50, P-35).
 //! * At most `producer_ids_max` producers without an open transaction are tracked. A
 //!   producer with an open transaction is never removed.
+//! * A producer that is dropped before it expires stays listed in [`Forgotten`] (P-8).
 
+mod forgotten;
+mod producer;
 mod transactions;
 
 use std::collections::HashMap;
 
+use ottla_mutants::{Mutant, active};
 use ottla_records::{BatchHeader, EndTransaction, next_sequence};
 use ottla_types::{
     CLOCK_TOLERANCE_MS, MonotonicMs, Offset, ProducerEpoch, ProducerId, TimeBounds,
@@ -21,203 +25,20 @@ use ottla_types::{
 
 use crate::aborted::AbortedTransaction;
 
+pub(crate) use forgotten::{Forgotten, IdRange};
+use producer::NOT_IDLE;
+pub use producer::SequenceVerdict;
+pub(crate) use producer::{BATCHES_KEPT, Producer, WrittenBatch};
 pub(crate) use transactions::{Completed, UnstableTransactions};
-
-/// Number of recent batches per producer that are kept for duplicate detection.
-pub(crate) const BATCHES_KEPT: usize = 5;
 
 /// The memory that is charged for one producer: its batches, its entry in a hash table that is half
 /// empty after it has grown, and an allowance for the copies that snapshots make.
 pub const PRODUCER_BYTES: usize = 400;
 
-/// The value of [`Producer::idle_since`] until the first expiration check.
-const NOT_IDLE: MonotonicMs = MonotonicMs(u64::MAX);
-
-/// Number of distinct sequence numbers before they wrap to zero.
-const SEQUENCES: i64 = i32::MAX as i64 + 1;
-
-/// Sequence and offset range of a recently appended batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct WrittenBatch {
-    pub(crate) last_sequence: i32,
-    pub(crate) last_offset: i64,
-    pub(crate) offset_delta: i32,
-    pub(crate) timestamp: i64,
-}
-
-impl WrittenBatch {
-    fn first_sequence(self) -> i32 {
-        let first =
-            (i64::from(self.last_sequence) - i64::from(self.offset_delta)).rem_euclid(SEQUENCES);
-        i32::try_from(first).unwrap_or(0)
-    }
-
-    fn first_offset(self) -> Offset {
-        Offset::saturating(
-            self.last_offset
-                .saturating_sub(i64::from(self.offset_delta)),
-        )
-    }
-}
-
-/// Kept small, because a client that uses each producer id once leaves thousands per partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Producer {
-    pub(crate) epoch: i16,
-    /// Coordinator epoch of the last transaction marker, or -1 if there was none.
-    pub(crate) coordinator_epoch: i32,
-    /// Offset of the last transaction marker, or -1.
-    last_marker: i64,
-    /// First offset of the open transaction, or -1.
-    pub(crate) transaction_start: i64,
-    /// Timestamp of the producer's last batch. Informational only: expiration does not use it.
-    pub(crate) last_timestamp: i64,
-    /// Time of the first expiration check since the producer last wrote or was loaded.
-    idle_since: MonotonicMs,
-    /// The cluster's time at an expiration check since the producer last wrote, or zero.
-    pub(crate) idle_at: i64,
-    /// Whether `idle_at` was set after the last snapshot that expiration asked for.
-    is_unsaved: bool,
-    batches: Box<[WrittenBatch]>,
-}
-
-const _: () = assert!(size_of::<Producer>() <= 64);
-
-impl Producer {
-    pub(crate) fn new(epoch: i16) -> Producer {
-        Producer {
-            epoch,
-            coordinator_epoch: -1,
-            last_marker: -1,
-            transaction_start: -1,
-            last_timestamp: -1,
-            idle_since: NOT_IDLE,
-            idle_at: 0,
-            is_unsaved: false,
-            batches: Box::default(),
-        }
-    }
-
-    pub(crate) fn last_marker(&self) -> Option<i64> {
-        (self.last_marker >= 0).then_some(self.last_marker)
-    }
-
-    fn open_transaction(&self) -> Option<i64> {
-        (self.transaction_start >= 0).then_some(self.transaction_start)
-    }
-
-    /// Returns the producer's recent batches, oldest first.
-    pub(crate) fn batches(&self) -> &[WrittenBatch] {
-        &self.batches
-    }
-
-    pub(crate) fn last(&self) -> Option<WrittenBatch> {
-        self.batches().last().copied()
-    }
-
-    pub(crate) fn push(&mut self, batch: WrittenBatch) {
-        if self.batches.len() == BATCHES_KEPT {
-            self.batches.copy_within(1.., 0);
-            self.batches[BATCHES_KEPT - 1] = batch;
-        } else {
-            self.batches = [&*self.batches, &[batch]].concat().into();
-        }
-        self.last_timestamp = batch.timestamp;
-    }
-
-    /// Returns the offset of the producer's last batch or marker.
-    fn last_offset(&self) -> Option<i64> {
-        self.last()
-            .map(|batch| batch.last_offset)
-            .max(self.last_marker())
-    }
-
-    fn enter_epoch(&mut self, epoch: i16) {
-        if self.epoch != epoch {
-            self.epoch = epoch;
-            self.batches = Box::default();
-        }
-    }
-
-    fn apply(&mut self, header: &BatchHeader) {
-        self.enter_epoch(header.producer_epoch);
-        self.last_timestamp = header.max_timestamp;
-        if header.base_sequence >= 0 {
-            self.push(WrittenBatch {
-                last_sequence: header.last_sequence(),
-                last_offset: header.last_offset().get(),
-                offset_delta: header.last_offset_delta,
-                timestamp: header.max_timestamp,
-            });
-        }
-    }
-
-    /// Checks a batch in Kafka's order: duplicate, then producer epoch, then sequence number.
-    /// Ignores the batches below `imported_end`.
-    fn check(&self, header: &BatchHeader, imported_end: i64) -> SequenceVerdict {
-        let is_own = |batch: &WrittenBatch| batch.last_offset >= imported_end;
-        if header.producer_epoch == self.epoch {
-            let (first, last) = (header.base_sequence, header.last_sequence());
-            let same = |batch: &&WrittenBatch| {
-                batch.first_sequence() == first && batch.last_sequence == last && is_own(batch)
-            };
-            if let Some(batch) = self.batches().iter().find(same) {
-                return SequenceVerdict::Duplicate {
-                    base_offset: batch.first_offset(),
-                    last_offset: Offset::saturating(batch.last_offset),
-                    timestamp: batch.timestamp,
-                };
-            }
-        }
-        if header.producer_epoch < self.epoch {
-            return SequenceVerdict::FencedEpoch {
-                current: ProducerEpoch::saturating(self.epoch),
-            };
-        }
-        // The group coordinator writes transactional offsets without sequence numbers.
-        if header.base_sequence < 0 && header.attributes.is_transactional() {
-            return SequenceVerdict::New;
-        }
-        let expected = if header.producer_epoch > self.epoch {
-            0
-        } else {
-            // After a transaction marker bumps the producer epoch, sequences restart at 0.
-            self.last()
-                .filter(is_own)
-                .map_or(0, |batch| next_sequence(batch.last_sequence))
-        };
-        if header.base_sequence != expected {
-            return SequenceVerdict::OutOfOrder { expected };
-        }
-        if self.open_transaction().is_some() && !header.attributes.is_transactional() {
-            return SequenceVerdict::TransactionOpen;
-        }
-        SequenceVerdict::New
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SequenceVerdict {
-    New,
-    /// The batch is already in the log. Respond with success and its original offsets.
-    Duplicate {
-        /// The base offset of the original batch.
-        base_offset: Offset,
-        /// The last offset of the original batch.
-        last_offset: Offset,
-        /// The max timestamp of the original batch, which is the append time under `LogAppendTime`.
-        timestamp: i64,
-    },
-    /// The sequence number leaves a gap, or is older than the last five batches.
-    OutOfOrder {
-        expected: i32,
-    },
-    FencedEpoch {
-        current: ProducerEpoch,
-    },
-    /// The batch is non-transactional, but the producer has an open transaction in this partition.
-    TransactionOpen,
-}
+/// The number of id ranges for evicted producers is a sixteenth of the tracked ones, within these
+/// bounds. The first batch of each producer is compared with all ranges.
+const RANGES_MIN: usize = 16;
+const RANGES_MAX: usize = 1024;
 
 /// The state of one producer, as returned by DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -237,11 +58,17 @@ pub struct ActiveProducer {
 pub(crate) struct Producers {
     producers: HashMap<i64, Producer>,
     pub(crate) unstable: UnstableTransactions,
+    pub(crate) forgotten: Forgotten,
 }
 
 impl Producers {
     pub(crate) fn len(&self) -> usize {
         self.producers.len()
+    }
+
+    /// Returns whether there is nothing to store, not even forgotten ids.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.producers.is_empty() && self.forgotten.is_empty()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, &Producer)> {
@@ -273,8 +100,18 @@ impl Producers {
             return SequenceVerdict::New;
         }
         match self.own(header.producer_id, imported_end) {
-            Some(producer) => producer.check(header, imported_end),
-            // An unknown producer (new, expired or removed by retention) may start at any sequence.
+            Some(producer) => match producer.check(header, imported_end) {
+                // A follower that had dropped the producer knows only the batches since.
+                SequenceVerdict::OutOfOrder { expected }
+                    if header.base_sequence < expected
+                        && self.forgotten.contains(header.producer_id) =>
+                {
+                    SequenceVerdict::Forgotten
+                }
+                verdict => verdict,
+            },
+            None if self.forgotten.casts_doubt_on(header) => SequenceVerdict::Forgotten,
+            // As in Kafka, a new or expired producer may start at any sequence.
             None => SequenceVerdict::New,
         }
     }
@@ -342,7 +179,10 @@ impl Producers {
     /// Returns the state without the batches and markers from `offset` on, and without transactions.
     /// Applying those batches leads to this state again.
     pub(crate) fn below(&self, offset: Offset) -> Producers {
-        let mut below = Producers::default();
+        let mut below = Producers {
+            forgotten: self.forgotten.clone(),
+            ..Producers::default()
+        };
         for (id, mut producer) in self.producers.clone() {
             // Without a batch, an entry expects sequence 0. An unknown producer may start anywhere.
             let oldest = producer.batches().first();
@@ -406,7 +246,7 @@ impl Producers {
         let grace_ms = restart_grace_ms(expiration_ms);
         let wait_ms = expiration_ms.saturating_add(CLOCK_TOLERANCE_MS);
         let cutoff = time.earliest.0.saturating_sub_unsigned(wait_ms);
-        let mut is_snapshot_due = false;
+        let mut is_snapshot_due = self.forgotten.expire(now, expiration_ms);
         self.producers.retain(|_, producer| {
             producer.idle_since = producer.idle_since.min(now);
             let idle_ms = now.ms_since(producer.idle_since);
@@ -426,12 +266,19 @@ impl Producers {
         is_snapshot_due
     }
 
-    /// If more than `max` producers have no open transaction, evicts the least recently active of
-    /// them down to 90% of `max`.
-    pub(crate) fn bound(&mut self, max: usize) {
+    /// If more than `max` producers have no open transaction, evicts them down to 90% of `max`.
+    /// Returns how many it has evicted.
+    #[inline]
+    pub(crate) fn bound(&mut self, max: usize) -> usize {
         if self.producers.len() <= max.saturating_add(self.unstable.open.len()) {
-            return;
+            return 0;
         }
+        self.evict(max)
+    }
+
+    /// Evicts the least recently active producers. Within the older half, those that have sent only
+    /// one batch go first, so that short-lived producers do not displace an idle long-lived one.
+    fn evict(&mut self, max: usize) -> usize {
         let mut order: Vec<(i64, i64)> = self
             .producers
             .iter()
@@ -440,10 +287,27 @@ impl Producers {
             .collect();
         order.sort_unstable();
         let surplus = order.len().saturating_sub(max - max / 10);
+        let older_half = order.len() / 2;
+        order[..older_half].sort_by_cached_key(|(_, id)| self.producers[id].batches().len() > 1);
         for (_, id) in order.into_iter().take(surplus) {
-            self.producers.remove(&id);
+            if let Some(producer) = self.producers.remove(&id)
+                && !active(Mutant::EvictedProducerAccepted)
+            {
+                self.forgotten.extend([range_of(id, &producer)]);
+            }
         }
+        self.forgotten
+            .merge_to((max / 16).clamp(RANGES_MIN, RANGES_MAX));
         self.shrink();
+        surplus
+    }
+
+    /// Returns the ids of all tracked and forgotten producers, in few ranges.
+    pub(crate) fn all_ids(&self) -> Forgotten {
+        let mut ids = self.forgotten.clone();
+        ids.extend(self.iter().map(|(id, producer)| range_of(id, producer)));
+        ids.merge_to(RANGES_MIN);
+        ids
     }
 
     fn shrink(&mut self) {
@@ -470,5 +334,13 @@ impl Producers {
         let mut all: Vec<_> = ids.filter_map(|id| self.describe_one(*id)).collect();
         all.sort_unstable_by_key(|producer| producer.producer_id);
         all
+    }
+}
+
+fn range_of(id: i64, producer: &Producer) -> IdRange {
+    IdRange {
+        epoch: producer.last().map(|_| producer.epoch),
+        first: id,
+        last: id,
     }
 }

@@ -10,6 +10,7 @@ mod directory;
 mod faults;
 mod file_cache;
 mod flush;
+mod forgotten;
 mod journal;
 mod kafka;
 mod model;

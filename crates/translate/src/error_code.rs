@@ -59,6 +59,7 @@ pub fn produce(error: &ProduceError) -> ErrorCode {
         ProduceError::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
         ProduceError::TimedOut => ErrorCode::RequestTimedOut,
         ProduceError::OutOfOrderSequence => ErrorCode::OutOfOrderSequenceNumber,
+        ProduceError::ProducerForgotten => ErrorCode::UnknownProducerId,
         ProduceError::InvalidProducerEpoch => ErrorCode::InvalidProducerEpoch,
         ProduceError::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
         ProduceError::InvalidTxnState => ErrorCode::InvalidTxnState,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use ottla_mutants::{Mutant, active};
-use ottla_replication::{FrameAction, FrameHeader, lineage};
+use ottla_replication::{Effect, FrameAction, FrameHeader, lineage};
 use ottla_rpc::replication as rpc;
 use ottla_storage::{AppendError, Log, LogError};
 use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
@@ -127,32 +127,37 @@ impl Partition {
             FrameAction::Truncate { to } if self.would_lose_committed(to) => {
                 self.reject_truncation(env, now, input, to);
             }
-            // The log is already empty at that offset, so it only has to subscribe again.
-            FrameAction::RestartAt { offset } if self.adopt_producers(env, offset, input) => {
-                self.after_truncation(env, now, Ok(()));
-            }
+
             FrameAction::Truncate { .. } | FrameAction::RestartAt { .. }
                 if self.waits_for_disk(now) => {}
             FrameAction::Truncate { to } => self.truncate(env, now, to),
             FrameAction::RestartAt { offset } => {
-                self.restart_at(env, now, offset);
-                self.adopt_producers(env, offset, input);
+                if !self.needs_producers_at(offset) {
+                    self.restart_at(env, now, offset);
+                }
+                if self.needs_producers_at(offset) {
+                    self.adopt_producers(env, now, &input.producers);
+                }
             }
         }
         self.perform(env, now);
     }
 
-    /// Takes the leader's producer state if the log is empty at `offset` and lacks it (P-8). Returns
-    /// whether it did.
-    fn adopt_producers(&mut self, env: &Env, offset: Offset, input: &FrameInput) -> bool {
-        let log = self.log.as_mut();
-        let Some(log) = log.filter(|it| it.needs_producers() && it.log_end_offset() == offset)
-        else {
-            return false;
+    fn needs_producers_at(&self, offset: Offset) -> bool {
+        let log = self.log.as_ref();
+        log.is_some_and(|log| log.needs_producers() && log.log_end_offset() == offset)
+    }
+
+    /// Takes the leader's producer state, if it has sent any, and subscribes again (P-8).
+    fn adopt_producers(&mut self, env: &Env, now: Now, encoded: &[u8]) {
+        let outcome = match &mut self.log {
+            Some(log) if !encoded.is_empty() => log.adopt_producers(encoded),
+            _ => Ok(()),
         };
-        log.adopt_producers(&input.producers);
-        self.start_flush(env);
-        true
+        // One subscription suffices, also if the log was emptied for this frame.
+        self.effects
+            .retain(|effect| !matches!(effect, Effect::Subscribe { .. }));
+        self.after_truncation(env, now, outcome);
     }
 
     fn append_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {

@@ -98,15 +98,7 @@ impl Partition {
                 };
                 input.lane.push_control(frame);
             }
-            Position::OutOfRange => {
-                env.metrics.replica_subscriptions_refused.inc();
-                let frame = rpc::Frame {
-                    out_of_range: true,
-                    producers: self.producers_for_follower(),
-                    ..self.frame(input.subscription)
-                };
-                input.lane.push_control(frame);
-            }
+            Position::OutOfRange => self.restart_follower(env, input),
         }
         SubscribeOutcome::Handled
     }
@@ -131,10 +123,25 @@ impl Partition {
         lineage::compare(&self.epochs, start, end, input.last_epoch, follower_end)
     }
 
-    /// Returns the producer state for a follower that must restart at the local log start offset.
-    fn producers_for_follower(&self) -> Bytes {
-        let log = self.log.as_ref();
-        log.map_or_else(Bytes::new, |log| log.producers_below_start().into())
+    /// Tells a follower to restart at the local log start offset. One that has emptied its log gets the
+    /// producer state below that offset, as bulk data.
+    fn restart_follower(&self, env: &Env, input: &SubscribeInput) {
+        let mut lane = Arc::clone(&input.lane);
+        let mut frame = rpc::Frame {
+            out_of_range: true,
+            ..self.frame(input.subscription)
+        };
+        if input.needs_producers
+            && let Some(log) = &self.log
+        {
+            lane = env.peers.streams.catch_up_lane(&lane).unwrap_or(lane);
+            if !lane.has_credit() {
+                return self.reject(env, input, rpc::FrameError::NoCredit);
+            }
+            frame.producers = log.producers_below_start().into();
+        }
+        env.metrics.replica_subscriptions_refused.inc();
+        lane.push_control(frame);
     }
 
     fn accept(&mut self, env: &Env, now: Now, input: &SubscribeInput) {
@@ -434,7 +441,7 @@ impl Partition {
             if let Some(session) = self.sessions.remove(&follower) {
                 let frame = rpc::Frame {
                     out_of_range: true,
-                    producers: self.producers_for_follower(),
+
                     ..self.frame(session.subscription)
                 };
                 session.lane.push_control(frame);

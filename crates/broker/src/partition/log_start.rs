@@ -176,7 +176,7 @@ impl Partition {
 
     /// Returns when [`Partition::apply_limit`] must next look for idle producers, if there are any.
     pub(crate) fn next_producer_check(&self, env: &Env) -> Option<MonotonicMs> {
-        let log = self.log.as_ref().filter(|log| log.producer_count() > 0)?;
+        let log = self.log.as_ref().filter(|log| log.has_producers())?;
         let interval_ms = producer_check_interval_ms(env, log);
         Some(self.log_start.producers_checked_at.plus_ms(interval_ms))
     }
@@ -204,10 +204,10 @@ impl Partition {
         let is_over = limit.segments.is_some_and(|max| segments > max);
         log.hold_early_rolls(is_over);
         env.metrics.held_rolls.add_len(usize::from(is_over));
-        let evicted = limit.producers.map_or(0, |max| log.evict_producers(max));
+        let evicted = log.evict_producers(limit.producers.unwrap_or(usize::MAX));
         if evicted > 0 && env.metrics.evicted_producers.get() == 0 {
             tracing::warn!(topic = %self.handle.topic, evicted,
-                "producers are forgotten, and their retries may be stored twice: raise ottla.state.bytes.max");
+                "too many producers: evicting the least recently active, whose next batches will be refused");
         }
         env.metrics.evicted_producers.add_len(evicted);
         let count = log.producer_count();

@@ -224,7 +224,7 @@ impl Partition {
             return Ok(None);
         }
         if !header.attributes.is_control() {
-            return self.check_data_batch(now, header, input.condition);
+            return self.check_data_batch(env, now, header, input.condition);
         }
         match self.check_marker(input)? {
             MarkerVerdict::New(id) => {
@@ -265,6 +265,7 @@ impl Partition {
     /// Checks a data batch against the log's producer state. Returns like `check_batch`.
     fn check_data_batch(
         &mut self,
+        env: &Env,
         now: Now,
         header: &BatchHeader,
         condition: AppendCondition,
@@ -303,6 +304,19 @@ impl Partition {
                 Err(rejected.gap_error(now.at, batch))
             }
             (SequenceVerdict::OutOfOrder { .. }, None) => Err(ProduceError::OutOfOrderSequence),
+            (SequenceVerdict::Forgotten, batch) => {
+                // The missing batch may be the first of a new producer or epoch, and still come.
+                let gap = batch.map(|batch| rejected.gap_error(now.at, batch));
+                if let Some(error @ ProduceError::EarlierBatchRejected) = gap {
+                    return Err(error);
+                }
+                if env.metrics.forgotten_producer_batches.get() == 0 {
+                    tracing::warn!(topic = %self.handle.topic, partition = %self.id.partition,
+                        producer_id = header.producer_id, "refused a batch of a forgotten producer");
+                }
+                env.metrics.forgotten_producer_batches.inc();
+                Err(ProduceError::ProducerForgotten)
+            }
             (SequenceVerdict::FencedEpoch { .. }, _) => Err(ProduceError::InvalidProducerEpoch),
             (SequenceVerdict::TransactionOpen, _) => Err(ProduceError::InvalidTxnState),
         }

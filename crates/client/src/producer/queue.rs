@@ -235,6 +235,18 @@ impl Queue {
                 self.settle(order);
                 batch.succeed(base_offset, log_append_time, now);
             }
+            // The broker cannot tell whether it has stored an earlier attempt.
+            Outcome::OutOfOrder {
+                code: code @ ErrorCode::UnknownProducerId,
+            } if batch.may_have_happened => {
+                self.is_draining = true;
+                self.settle(order);
+                batch.fail(&DeliveryError::Rejected {
+                    code,
+                    message: None,
+                    may_have_happened: true,
+                });
+            }
             Outcome::OutOfOrder { code } => {
                 if self.is_gap_permanent(&batch) {
                     tracing::debug!(partition = %batch.partition, %code, "sequence has a gap, epoch is bumped");

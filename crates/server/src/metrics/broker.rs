@@ -118,6 +118,8 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
             "Truncations below the replica's own high watermark.";
         counter "ottla_broker_truncations_refused_total" = counters.truncations_refused,
             "Truncations rejected because the leader lacked committed records (R-23).";
+        counter "ottla_broker_forgotten_producer_batches_total" = counters.forgotten_producer_batches,
+            "Batches refused because the partition had dropped their producer's state (P-8).";
         counter "ottla_broker_stale_directories_total" = counters.stale_directories,
             "Log directories detected at startup as restored from an older copy (R-22).";
         counter "ottla_broker_replica_subscriptions_refused_total"

@@ -220,7 +220,7 @@ impl Log {
         self.publish_segments();
         self.publish_log_start_offset();
         // The new generation may have dropped the snapshot of adopted producers (P-8).
-        if self.producers.len() > 0 {
+        if self.has_producers() {
             self.queue_snapshot();
         }
         self.remove_segment(unused)?;
@@ -300,7 +300,7 @@ impl Log {
             }
             // Evict producers after each batch, as recovery does, so that both reach the same state
             //
-            self.producers.bound(self.config.producer_ids_max);
+            self.evictions += self.producers.bound(self.config.producer_ids_max);
             self.unsnapshotted_bytes += header.size_bytes() as u64;
             self.active
                 .index_batch(header, self.config.index_interval_bytes);

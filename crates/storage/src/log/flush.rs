@@ -249,14 +249,10 @@ impl Log {
         if done.generation != self.generation {
             return Ok(done.result?);
         }
-        if let Some((offset, is_written)) = done.snapshot {
-            // After a failure, a deletion that waits must go on, because it frees space (P-23).
-            let limit = if is_written {
-                offset
-            } else {
-                self.log_start_offset
-            };
-            self.durable_snapshot = self.durable_snapshot.max(offset.min(limit));
+        match done.snapshot {
+            Some((offset, true)) => self.on_snapshot_durable(offset)?,
+            Some((offset, false)) => self.failed_snapshot = offset.min(self.log_start_offset),
+            None => {}
         }
         done.result?;
         assert!(
@@ -282,6 +278,14 @@ impl Log {
         // Prune only after writing a snapshot, because the cost grows with the number of segments.
         if done.snapshot.is_some() {
             self.remove_obsolete_snapshots()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_snapshot_durable(&mut self, offset: Offset) -> Result<(), DiskError> {
+        self.durable_snapshot = self.durable_snapshot.max(offset);
+        if offset >= self.first_base_offset() {
+            self.unsaved.clear(&self.state, &self.dir)?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! only in the bucket (P-8).
 
 use super::Log;
-use crate::{producer_snapshot, txn_index::Manifest};
+use crate::{derived::PendingSnapshot, error::LogError, producer_snapshot, txn_index::Manifest};
 
 /// The most producers that are passed on, the most recently active first. About 15 MiB.
 const PRODUCERS_MAX: usize = 100_000;
@@ -21,15 +21,30 @@ impl Log {
     }
 
     /// Takes over the result of [`Log::producers_below_start`] in a log that is empty at that start.
-    /// The next flush stores it.
-    pub fn adopt_producers(&mut self, encoded: &[u8]) {
-        // Asking again would not help if the leader has nothing that this release can read.
-        self.lacks_producers_below = None;
+    /// It is durable on return, because the replica may join the ISR without another flush.
+    ///
+    /// # Errors
+    /// The snapshot cannot be written. The log then still needs the state.
+    pub fn adopt_producers(&mut self, encoded: &[u8]) -> Result<(), LogError> {
         if self.size_bytes() == 0
             && let Some((producers, _)) = producer_snapshot::decode(encoded)
         {
-            self.producers = producers;
-            self.queue_snapshot();
+            let offset = self.log_end_offset();
+            let snapshot = PendingSnapshot {
+                offset,
+                producers,
+                is_rewrite: false,
+            };
+            // Even a failure may leave a file, which a truncation must remove.
+            self.snapshots.insert(offset);
+            self.derived
+                .write_snapshot(&self.shared, self.generation, &snapshot)?;
+            self.state.sync_dir(&self.dir)?;
+            self.producers = snapshot.producers;
+            self.on_snapshot_durable(offset)?;
         }
+        // Asking again would not help if the leader has nothing that this release can read.
+        self.lacks_producers_below = None;
+        Ok(())
     }
 }

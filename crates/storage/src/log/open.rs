@@ -24,6 +24,7 @@ use super::damage::write_damage_marker;
 use super::journaling::Journaling;
 use super::recover::{Recovered, recover_segments};
 use super::truncate::decode_floor;
+use super::unsaved::UnsavedProducers;
 use crate::aborted::AbortedIndex;
 use crate::active::ActiveSegment;
 use crate::cleaner_marks::CleanerCheckpoint;
@@ -105,6 +106,7 @@ pub(super) struct Listing {
     snapshots: BTreeSet<Offset>,
     txn_indexes: BTreeSet<Offset>,
     log_start: Option<Offset>,
+    unsaved: UnsavedProducers,
     /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
     /// controller.
     pub(super) damaged: bool,
@@ -257,6 +259,7 @@ impl OpenLog {
         let (mut offsets, mut times) = (BTreeSet::new(), BTreeSet::new());
         for entry in &entries {
             listing.damaged |= entry.name.ends_with(names::DAMAGED);
+            listing.unsaved.on_file_found(&entry.name);
             let Some((base, suffix)) = names::parse_segment_file(&entry.name) else {
                 continue;
             };
@@ -344,6 +347,9 @@ impl OpenLog {
             unsnapshotted_bytes: 0,
             snapshots: listing.snapshots,
             durable_snapshot: Offset::ZERO,
+            failed_snapshot: Offset::ZERO,
+            unsaved: listing.unsaved,
+            evictions: 0,
             floor: None,
             detached: false,
             producers_stale: false,

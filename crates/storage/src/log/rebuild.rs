@@ -142,13 +142,12 @@ impl Log {
                     kafka_snapshot,
                 });
             }
-            if kafka_snapshot.is_none() {
+            if kafka_snapshot.is_none() && offset >= self.first_base_offset() {
                 kafka_snapshot =
                     read(names::SNAPSHOT)?.and_then(|b| producer_snapshot::decode_kafka(&b));
             }
         }
         Ok(ReplayStart {
-            offset: self.first_base_offset(),
             kafka_snapshot,
             ..ReplayStart::default()
         })
@@ -170,7 +169,7 @@ impl Log {
         let end = self.log_end_offset();
         let has_later = self.snapshots.last() > Some(&end);
         if has_later {
-            match self.keep_deleted_producers() {
+            match self.keep_deleted_producers(end) {
                 Err(error) if !error.is_transient() => return Err(error),
                 // The snapshots must go even on a full disk, because they list truncated batches.
                 Ok(()) | Err(_) => self.remove_snapshots_from(end.next())?,
@@ -182,16 +181,19 @@ impl Log {
     }
 
     /// Writes the producer state of the deleted segments as a snapshot, if only the snapshots beyond
-    /// the log end offset have it (P-8).
-    fn keep_deleted_producers(&mut self) -> Result<(), DiskError> {
+    /// `end` have it (P-8).
+    pub(super) fn keep_deleted_producers(&mut self, end: Offset) -> Result<(), DiskError> {
         let first = self.first_base_offset();
+        if first == Offset::ZERO || end < first {
+            return Ok(());
+        }
         for offset in self.snapshots.range(first..).copied().collect::<Vec<_>>() {
             let bytes = self.read_snapshot(offset, names::PRODUCERS)?;
             let Some((producers, _)) = bytes.and_then(|it| producer_snapshot::decode(&it)) else {
                 continue;
             };
-            let deleted = (offset > self.log_end_offset()).then(|| producers.below(first));
-            if let Some(deleted) = deleted.filter(|it| it.len() > 0) {
+            if offset > end {
+                let deleted = producers.below(first);
                 let path = self.dir.join(names::segment_file(first, names::PRODUCERS));
                 let bytes = producer_snapshot::encode(&deleted, &Manifest::default());
                 self.state.replace_file(&path, &bytes)?;
@@ -216,6 +218,12 @@ impl Log {
         let may_miss_markers = start.producers.unstable.first_open().is_some()
             && start.offset < self.first_base_offset().max(self.cleaner_marks().touched);
         self.producers = start.producers;
+        if start.offset < self.first_base_offset() {
+            if !self.needs_producers() {
+                tracing::warn!(dir = %self.dir.display(), "no snapshot has the producers of the deleted segments");
+            }
+            self.producers = self.unsaved.state_after_loss(&self.producers);
+        }
         self.durable_snapshot = start.offset;
         self.unsnapshotted_bytes = 0;
         let mut aborted = Vec::new();

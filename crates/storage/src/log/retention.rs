@@ -4,13 +4,14 @@
 //! * The log start offset never decreases and never exceeds the log end offset.
 //! * Segments are deleted oldest first, so a crash leaves no gap (S-9).
 //! * Retention never deletes a segment with records at or above the high watermark.
-//! * A segment is deleted only after a durable snapshot has the state of its producers (P-8), unless
-//!   that snapshot cannot be written (P-23).
+//! * A segment is deleted only after a durable snapshot has the state of its producers (P-8) or, if
+//!   that cannot be written, after their ids are recorded (P-23).
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::{Offset, TimeBounds};
 
 use super::Log;
@@ -245,18 +246,41 @@ impl Log {
         }
     }
 
+    /// Returns the offset up to which segments can be deleted without losing track of a producer.
+    /// Takes a snapshot if that is less than the log start offset.
+    fn prepare_deletion(&mut self) -> Result<Offset, DiskError> {
+        let start = self.log_start_offset;
+        if !self.has_producers() {
+            return Ok(start);
+        }
+        let saved = start.min(self.durable_snapshot);
+        let mut ends = self.sealed.iter().map(|segment| segment.end().offset);
+        let Some(held) = ends.find(|end| *end > saved).filter(|end| *end <= start) else {
+            return Ok(saved);
+        };
+        if self.pending_snapshots.is_empty() {
+            self.queue_snapshot();
+        }
+        // Stale state is never written as a snapshot.
+        let overdue = if self.producers_stale {
+            start
+        } else {
+            start.min(self.failed_snapshot)
+        };
+        if held > overdue {
+            return Ok(saved);
+        }
+        if !active(Mutant::UnsavedProducersNotRecorded) {
+            let spare = names::segment_file(self.first_base_offset(), names::TIME_INDEX);
+            self.unsaved
+                .record(&self.state, &self.dir, &self.producers, Some(&spare))?;
+        }
+        Ok(overdue)
+    }
+
     /// Deletes the sealed segments that lie entirely below the log start offset.
     fn delete_below_start(&mut self) -> Result<Vec<DeletedSegment>, LogError> {
-        let mut start = self.log_start_offset;
-        if self.producers.len() > 0 && !self.producers_stale {
-            let is_held = |segment: &Arc<Segment>| {
-                (self.durable_snapshot.next()..=start).contains(&segment.end().offset)
-            };
-            if self.pending_snapshots.is_empty() && self.sealed.iter().any(is_held) {
-                self.queue_snapshot();
-            }
-            start = start.min(self.durable_snapshot);
-        }
+        let start = self.prepare_deletion()?;
         let below = self
             .sealed
             .partition_point(|segment| segment.end().offset <= start);

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use ottla_format::RECOVERY_FLOOR;
+use ottla_mutants::{Mutant, active};
 use ottla_types::Offset;
 
 use super::Log;
@@ -18,6 +19,7 @@ use crate::active::{ActiveSegment, FoundSegment};
 use crate::error::{DiskError, LogError};
 use crate::index::StoredEntries;
 use crate::names;
+use crate::producers::Producers;
 use crate::scan::ScanError;
 use crate::segment::Segment;
 
@@ -141,6 +143,11 @@ impl Log {
     /// this call succeeds.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.state.ensure_online()?;
+        // An electable replica may become the leader before it has its leader's producer state (P-8).
+        if offset > Offset::ZERO && offset <= self.log_end_offset() {
+            self.unsaved
+                .record(&self.state, &self.dir, &self.producers, None)?;
+        }
         self.prepare_truncation(offset.min(self.log_start_offset))?;
         self.active_file.record(&self.state, &self.dir, None)?;
         self.detached = true;
@@ -162,7 +169,10 @@ impl Log {
         self.mark.set_log_start(offset);
         self.publish_segments();
         self.publish_log_start_offset();
-        self.producers = crate::producers::Producers::default();
+        self.producers = Producers::default();
+        if offset > Offset::ZERO && !active(Mutant::MissingProducersSnapshotted) {
+            self.producers = self.unsaved.state_after_loss(&self.producers);
+        }
         self.producers_stale = false;
         self.truncate_derived_state(Offset::ZERO)
     }
@@ -261,6 +271,8 @@ impl Log {
             // append roll back on a full disk.
             return Ok(());
         }
+        // Do this while a full disk can still stop the truncation.
+        self.keep_deleted_producers(offset)?;
         // Lower the flushed offset first, so that every later checkpoint sees it.
         self.mark.set(self.flushed_offset.min(offset));
         let path = self.dir.join(names::RECOVERY_FLOOR);

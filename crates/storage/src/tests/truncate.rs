@@ -396,7 +396,7 @@ fn p8_only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
     rig.files.set_faults(Faults::default());
     rig.log.truncate_fully_and_start_at(offset(3)).unwrap();
     assert!(rig.log.needs_producers());
-    rig.log.adopt_producers(&below);
+    rig.log.adopt_producers(&below).unwrap();
     assert!(!rig.log.needs_producers());
     // This batch begins below the log start offset.
     rig.log.append_as_follower(&batches, NOW).unwrap();
@@ -427,7 +427,9 @@ fn p8_adopted_state_does_not_expect_a_continuing_producer_to_start_at_zero() {
     }
     let mut rig = TestLog::new(config());
     rig.log.truncate_fully_and_start_at(offset(2)).unwrap();
-    rig.log.adopt_producers(&leader.log.producers_below_start());
+    rig.log
+        .adopt_producers(&leader.log.producers_below_start())
+        .unwrap();
     let retry = BatchHeader::parse(&idempotent(7, 0, 1, 1)).unwrap();
     assert_eq!(rig.log.check_sequence(&retry), SequenceVerdict::New);
 }

@@ -276,3 +276,20 @@ fn full_window_does_not_schedule_an_early_wakeup() {
         Some(now + Duration::from_secs(10))
     );
 }
+
+#[test]
+fn p8_a_forgotten_producer_resends_only_what_cannot_be_stored() {
+    let now = Instant::now();
+    let forgotten = || Outcome::OutOfOrder {
+        code: ErrorCode::UnknownProducerId,
+    };
+    let (mut queue, mut waiters) = after_first_ack(now, 2);
+    let first = queue.take(Some(IDENTITY)).unwrap();
+    queue.complete(first, retry(), now);
+    for sent in take_all(&mut queue, now) {
+        queue.complete(sent, forgotten(), now);
+    }
+    assert!(waiters[0].try_recv().unwrap().is_err());
+    let resent = take_all(&mut queue, now + Duration::from_secs(1));
+    assert_eq!(sequences(&resent), [(1, 0)]);
+}

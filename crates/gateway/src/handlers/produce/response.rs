@@ -51,7 +51,7 @@ impl Produce {
             state,
         } in self.entries
         {
-            let row = match state {
+            let mut row = match state {
                 State::Rejected(rejection, _) => rejected(index, rejection),
                 State::Queued(id) => {
                     match results.next().unwrap_or(Err(ProduceError::OutcomeUnknown)) {
@@ -64,6 +64,13 @@ impl Produce {
                     rejected(index, ErrorCode::UnknownServerError.into())
                 }
             };
+            // With a log start offset, Java's producer reacts to this error by aborting a transaction,
+            // but by resending an idempotent batch in a new epoch, which may store it twice (ADR 53).
+            if row.error_code == ErrorCode::UnknownProducerId.code()
+                && self.request.transactional_id.is_some()
+            {
+                row.log_start_offset = 0;
+            }
             if row.current_leader.leader_id.0 >= 0 {
                 leaders.push(row.current_leader.leader_id.0);
             }

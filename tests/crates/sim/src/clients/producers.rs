@@ -303,6 +303,7 @@ impl World {
                 self.refresh(id);
                 return;
             }
+            ProduceError::ProducerForgotten => return self.restart_producer(client),
             ProduceError::OutOfOrderSequence if at == 0 => {
                 // All earlier batches were acknowledged, so this one is next in sequence or a
                 // duplicate.

@@ -87,7 +87,8 @@ impl Handler {
             Some(Err(
                 ProduceError::InvalidProducerEpoch
                 | ProduceError::InvalidTxnState
-                | ProduceError::OutOfOrderSequence,
+                | ProduceError::OutOfOrderSequence
+                | ProduceError::ProducerForgotten,
             )) => {
                 self.sim
                     .reach("a partition rejected a late transactional write")

@@ -1,0 +1,112 @@
+//! Records producer ids in the name of a file, before a log drops batches that no snapshot covers. A
+//! name needs no data block, so this works on a disk that has no room for a snapshot (P-8, P-23).
+//!
+//! # Invariant
+//! The file has its name before any segment is removed, and stays until a durable snapshot covers the
+//! removed offsets. Changes to one directory become durable in order.
+
+use std::io;
+use std::path::Path;
+
+use crate::dir_state::DirState;
+use crate::error::DiskError;
+use crate::files::Access;
+use crate::producers::{Forgotten, IdRange, Producers};
+
+const PREFIX: &str = "unsaved-producers";
+/// The most ranges that always fit in a file name of 255 bytes.
+const RANGES_MAX: usize = 5;
+
+/// The file `unsaved-producers_<first id>-<last id>[-<epoch>]_...` of one partition directory.
+#[derive(Debug, Default)]
+pub(super) struct UnsavedProducers {
+    /// `None` if there is no such file.
+    name: Option<String>,
+}
+
+impl UnsavedProducers {
+    /// Takes note of a file in the partition directory, if it is this one.
+    pub(super) fn on_file_found(&mut self, name: &str) {
+        if name.starts_with(PREFIX) {
+            self.name = Some(name.to_owned());
+        }
+    }
+
+    /// Returns the producer state of a log whose first batches are gone without a snapshot. An
+    /// `outdated` state gives only its ids, because it would take a retry of those batches for new.
+    pub(super) fn state_after_loss(&self, outdated: &Producers) -> Producers {
+        let mut state = Producers::default();
+        state.forgotten = self.ids_with(outdated);
+        state.forgotten.extend([IdRange::UNKNOWN]);
+        state
+    }
+
+    /// Adds the ids of `producers`. If the disk is too full for a new file, it renames `spare`, a
+    /// file that the caller is about to delete.
+    ///
+    /// # Errors
+    /// The directory cannot be changed, so the batches must stay.
+    pub(super) fn record(
+        &mut self,
+        state: &DirState,
+        dir: &Path,
+        producers: &Producers,
+        spare: Option<&str>,
+    ) -> Result<(), DiskError> {
+        let mut ids = self.ids_with(producers);
+        ids.merge_to(RANGES_MAX);
+        let name = ids
+            .ranges()
+            .fold(PREFIX.to_owned(), |name, range| name + &format_range(range));
+        if ids.is_empty() || self.name.as_ref() == Some(&name) {
+            return Ok(());
+        }
+        let path = dir.join(&name);
+        let rename = |from: Option<&str>| match from
+            .map(|from| state.files.rename(&dir.join(from), &path))
+        {
+            None => Ok(false),
+            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Some(renamed) => state.check_write("rename", &path, renamed).map(|()| true),
+        };
+        if !rename(self.name.as_deref())?
+            && let Err(error) =
+                state.check_read("create", &path, state.files.open(&path, Access::Create))
+            && !(error.is_transient() && rename(spare)?)
+        {
+            return Err(error);
+        }
+        self.name = Some(name);
+        Ok(())
+    }
+
+    /// Removes the file.
+    pub(super) fn clear(&mut self, state: &DirState, dir: &Path) -> Result<(), DiskError> {
+        self.name
+            .take()
+            .map_or(Ok(()), |name| state.remove_file(&dir.join(name)))
+    }
+
+    fn ids_with(&self, producers: &Producers) -> Forgotten {
+        let recorded = self.name.iter().flat_map(|name| name.split('_'));
+        let mut ids = producers.all_ids();
+        ids.extend(recorded.filter_map(parse_range));
+        ids
+    }
+}
+
+fn format_range(IdRange { epoch, first, last }: IdRange) -> String {
+    match epoch {
+        Some(epoch) => format!("_{first}-{last}-{epoch}"),
+        None => format!("_{first}-{last}"),
+    }
+}
+
+fn parse_range(text: &str) -> Option<IdRange> {
+    let mut numbers = text.splitn(3, '-');
+    Some(IdRange {
+        first: numbers.next()?.parse().ok()?,
+        last: numbers.next()?.parse().ok()?,
+        epoch: numbers.next().and_then(|epoch| epoch.parse().ok()),
+    })
+}

@@ -1,0 +1,117 @@
+//! The ids of producers whose state a log has dropped before they expired (P-8, ADR 53).
+//!
+//! # Invariant
+//! Until it expires, the set only grows: merging ranges adds ids and never removes one. An id that is
+//! listed in error costs its producer a refused batch, and an omitted one would store a retry twice.
+
+use std::collections::BTreeMap;
+
+use ottla_records::BatchHeader;
+use ottla_types::MonotonicMs;
+
+/// Consecutive producer ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct IdRange {
+    /// The highest producer epoch whose first batch may be in the log. With `None`, a batch with
+    /// sequence 0 counts as new in every epoch.
+    pub(crate) epoch: Option<i16>,
+    pub(crate) first: i64,
+    /// Inclusive.
+    pub(crate) last: i64,
+}
+
+impl IdRange {
+    /// Stands for producers of which not even the ids are known.
+    pub(crate) const UNKNOWN: IdRange = IdRange {
+        epoch: None,
+        first: 0,
+        last: i64::MAX,
+    };
+
+    fn contains(self, id: i64) -> bool {
+        (self.first..=self.last).contains(&id)
+    }
+
+    /// Ranks a merge with the next range by how many ids it adds. Returns `None` if they must stay
+    /// apart, because [`IdRange::UNKNOWN`] with an epoch would refuse every new producer.
+    fn merge_cost(self, next: IdRange) -> Option<i64> {
+        if self.epoch == next.epoch {
+            Some((next.first - self.last - 1).max(0))
+        } else {
+            self.epoch.map(|_| i64::MAX)
+        }
+    }
+}
+
+/// A superset of the forgotten producers, in bounded memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Forgotten {
+    /// The time of the first expiration check since each range was added, extended or loaded.
+    ranges: BTreeMap<IdRange, Option<MonotonicMs>>,
+}
+
+impl Forgotten {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ranges.is_empty()
+    }
+
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = IdRange> {
+        self.ranges.keys().copied()
+    }
+
+    /// Adds ranges of ids that are not negative.
+    pub(crate) fn extend(&mut self, ranges: impl IntoIterator<Item = IdRange>) {
+        self.ranges
+            .extend(ranges.into_iter().map(|range| (range, None)));
+    }
+
+    pub(crate) fn contains(&self, id: i64) -> bool {
+        self.ranges().any(|range| range.contains(id))
+    }
+
+    /// Returns whether a batch of a producer without state may be a retry, or follow a lost batch.
+    pub(crate) fn casts_doubt_on(&self, header: &BatchHeader) -> bool {
+        let mut ranges = self
+            .ranges()
+            .filter(|range| range.contains(header.producer_id));
+        match header.base_sequence {
+            // The group coordinator writes transactional offsets without sequence numbers.
+            ..0 => false,
+            0 => ranges.any(|range| range.epoch >= Some(header.producer_epoch)),
+            1.. => ranges.next().is_some(),
+        }
+    }
+
+    /// Merges the closest ranges until at most `count_max` remain, which must be at least 2.
+    pub(crate) fn merge_to(&mut self, count_max: usize) {
+        let ranges = Vec::from_iter(std::mem::take(&mut self.ranges));
+        let cost_after = |at: usize| Some((ranges[at].0.merge_cost(ranges.get(at + 1)?.0)?, at));
+        let mut merges = Vec::from_iter((0..ranges.len()).filter_map(cost_after));
+        merges.sort_unstable();
+        let mut joins_next = vec![false; ranges.len()];
+        for (_, at) in merges.iter().take(ranges.len().saturating_sub(count_max)) {
+            joins_next[*at] = true;
+        }
+        let mut open: Option<IdRange> = None;
+        for ((mut range, mut since), joins_next) in ranges.into_iter().zip(joins_next) {
+            if let Some(earlier) = open.take() {
+                range.first = range.first.min(earlier.first);
+                range.last = range.last.max(earlier.last);
+                since = None;
+            }
+            if joins_next {
+                open = Some(range);
+            } else {
+                self.ranges.insert(range, since);
+            }
+        }
+    }
+
+    /// Drops the ranges whose producers would have expired by now. Returns whether there were any.
+    pub(crate) fn expire(&mut self, now: MonotonicMs, expiration_ms: u64) -> bool {
+        let before = self.ranges.len();
+        self.ranges
+            .retain(|_, since| now.ms_since(*since.get_or_insert(now)) <= expiration_ms);
+        self.ranges.len() < before
+    }
+}

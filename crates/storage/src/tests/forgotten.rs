@@ -1,0 +1,133 @@
+//! Tests that a log refuses a retry which it can no longer recognize (P-8).
+
+use ottla_records::BatchHeader;
+use ottla_types::MonotonicMs;
+use proptest::prelude::*;
+
+use super::support::{NOW, TestLog, config, epoch, idempotent, offset};
+use crate::LogConfig;
+use crate::SequenceVerdict::{self, Duplicate, Forgotten, New};
+use crate::testing::Faults;
+
+fn send(rig: &mut TestLog, id: i64, producer_epoch: i16, sequence: i32) {
+    let batch = idempotent(id, producer_epoch, sequence, 1);
+    rig.log.append_as_leader(batch, epoch(0), NOW).unwrap();
+}
+
+fn verdict(rig: &TestLog, id: i64, producer_epoch: i16, sequence: i32) -> SequenceVerdict {
+    let header = BatchHeader::parse(&idempotent(id, producer_epoch, sequence, 1));
+    rig.log.check_sequence(&header.unwrap())
+}
+
+fn with_limit(producer_ids_max: usize) -> TestLog {
+    TestLog::new(LogConfig {
+        producer_ids_max,
+        ..config()
+    })
+}
+
+#[test]
+fn p8_an_evicted_producer_is_refused_until_it_bumps_its_epoch_or_expires() {
+    let mut rig = with_limit(10);
+    (0..100).for_each(|id| send(&mut rig, id, 0, 0));
+    assert_eq!(rig.log.evict_producers(usize::MAX), 90);
+    for restart in [std::convert::identity, TestLog::kill, TestLog::restart] {
+        rig = restart(rig);
+        assert_eq!(verdict(&rig, 1, 0, 0), Forgotten, "a retry");
+        assert_eq!(verdict(&rig, 1, 0, 5), Forgotten, "a gap");
+        assert_eq!(verdict(&rig, 1, 1, 0), New, "a new epoch");
+        assert_eq!(verdict(&rig, 100, 0, 0), New, "a new producer");
+    }
+    let expiration_ms = rig.log.config().producer_id_expiration_ms;
+    for (ms, expected) in [
+        (0, Forgotten),
+        (expiration_ms, Forgotten),
+        (expiration_ms + 1, New),
+    ] {
+        rig.log.expire_producers(MonotonicMs(ms), NOW.into());
+        assert_eq!(verdict(&rig, 1, 0, 5), expected);
+    }
+}
+
+#[test]
+fn p8_short_lived_producers_do_not_displace_an_idle_one() {
+    let mut rig = with_limit(10);
+    (0..2).for_each(|sequence| send(&mut rig, 0, 0, sequence));
+    (1..100).for_each(|id| send(&mut rig, id, 0, 0));
+    assert_eq!(verdict(&rig, 0, 0, 2), New);
+}
+
+#[test]
+fn p8_a_replica_that_has_met_an_evicted_producer_again_refuses_its_older_batches() {
+    let mut rig = TestLog::new(config());
+    send(&mut rig, 1, 0, 0);
+    rig.log.evict_producers(0);
+    send(&mut rig, 1, 0, 1);
+    assert_eq!(verdict(&rig, 1, 0, 0), Forgotten);
+}
+
+#[test]
+fn p8_a_deletion_on_a_full_disk_leaves_the_producer_ids() {
+    let mut rig = TestLog::new(config());
+    // The snapshot on disk is outdated: it expects sequence 1 of producer 1.
+    send(&mut rig, 1, 0, 0);
+    let mut rig = rig.restart();
+    send(&mut rig, 1, 0, 1);
+    send(&mut rig, 2, 0, 0);
+    while rig.log.segment_count() == 1 {
+        rig.append("filler", 1);
+    }
+    rig.files.set_faults(Faults {
+        space_left: Some(0),
+        ..Faults::default()
+    });
+    for _ in 0..2 {
+        rig.log
+            .set_log_start_offset(rig.log.log_end_offset())
+            .unwrap();
+        rig.flush();
+    }
+    assert_eq!(rig.log.segment_count(), 1, "the space is freed (P-23)");
+    rig.files.set_faults(Faults::default());
+    let rig = rig.kill();
+    assert_eq!(verdict(&rig, 1, 0, 1), Forgotten);
+    assert_eq!(verdict(&rig, 2, 0, 0), Forgotten);
+    assert_eq!(verdict(&rig, 3, 0, 0), New);
+}
+
+#[test]
+fn p8_an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
+    let (mut leader, mut follower) = (TestLog::new(config()), TestLog::new(config()));
+    send(&mut leader, 1, 0, 0);
+    send(&mut follower, 1, 0, 0);
+    leader.log.set_log_start_offset(offset(1)).unwrap();
+    follower.log.truncate_fully_and_start_at(offset(1)).unwrap();
+    let mut follower = follower.restart();
+    assert!(follower.log.needs_producers());
+    assert_eq!(verdict(&follower, 1, 0, 0), Forgotten);
+
+    follower
+        .log
+        .adopt_producers(&leader.log.producers_below_start())
+        .unwrap();
+    let follower = follower.power_cut(1);
+    assert!(matches!(verdict(&follower, 1, 0, 0), Duplicate { .. }));
+    assert_eq!(verdict(&follower, 2, 0, 7), New);
+}
+
+proptest! {
+    #[test]
+    fn p8_no_stored_batch_counts_as_new(
+        producers in prop::collection::hash_map(
+            prop_oneof![0..300i64, 0..=i64::MAX], prop_oneof![0..2i16, 0..=i16::MAX], 1..100),
+    ) {
+        let mut rig = with_limit(4);
+        for (id, producer_epoch) in &producers {
+            send(&mut rig, *id, *producer_epoch, 0);
+        }
+        let rig = rig.restart();
+        for (id, producer_epoch) in producers {
+            prop_assert_ne!(verdict(&rig, id, producer_epoch, 0), New);
+        }
+    }
+}
