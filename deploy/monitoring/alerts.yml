@@ -65,6 +65,7 @@ groups:
         expr: >-
           max by (kafka_cluster) (increase(kafka_controller_controllerstats_uncleanleaderelections_total[1h])
           + increase(ottla_controller_possible_loss_elections_total[1h])) > 0
+          or max by (kafka_cluster) (ottla_broker_possible_loss_strays) > 0
         labels: {severity: critical}
         annotations:
           summary: "A leader was elected that may lack acknowledged records."

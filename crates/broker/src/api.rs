@@ -459,6 +459,10 @@ pub struct LogDirInfo {
     /// Whether it is too full for producers.
     pub full: bool,
     pub stalled: bool,
+    /// The number of strays of kind [`ottla_types::StrayKind::Truncated`].
+    pub truncated_logs: usize,
+    /// The number of strays of kind [`ottla_types::StrayKind::PossibleLoss`].
+    pub possible_losses: usize,
     pub total_bytes: Option<u64>,
     pub usable_bytes: Option<u64>,
 }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use ottla_storage::{DiskSpace, LogDir, LogReader, OpenedDir};
+use ottla_types::StrayKind;
 
 use crate::{mailbox::Router, metrics::MetricsSnapshot, worker_pool::WorkerPool};
 pub(crate) use {flushes::Flushes, log_starts::LogStarts, trash::Trash};
@@ -104,6 +105,7 @@ impl Disk {
         let (log_dir, journal) = (&self.log_dir, self.log_dir.journal_stats());
         sum.offline_log_directories += usize::from(log_dir.failed());
         sum.stray_partitions += log_dir.stray_count();
+        sum.possible_losses += log_dir.stray_count_of(StrayKind::PossibleLoss);
         sum.retained_bytes +=
             log_dir.with_retained(|logs| logs.values().map(|log| log.size_bytes).sum::<u64>());
         sum.journal.size_bytes += journal.size_bytes;

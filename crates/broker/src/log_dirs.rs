@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use ottla_types::{PartitionId, PartitionIndex, validate_topic_name};
+use ottla_types::{PartitionId, PartitionIndex, StrayKind, validate_topic_name};
 
 use crate::{
     api::LogDirInfo,
@@ -57,6 +57,8 @@ impl BrokerHandle {
                 cordoned: is_cordoned(config, &image, path),
                 full: disk.space.is_low.load(Ordering::Relaxed),
                 stalled: disk.space.stalled(),
+                truncated_logs: disk.log_dir.stray_count_of(StrayKind::Truncated),
+                possible_losses: disk.log_dir.stray_count_of(StrayKind::PossibleLoss),
                 total_bytes: space.map(|space| space.total_bytes),
                 usable_bytes: space.map(|space| space.usable_bytes),
             }

@@ -182,6 +182,8 @@ pub struct MetricsSnapshot {
     pub offline_log_directories: usize,
     /// Local partition directories that the metadata does not account for (S-20).
     pub stray_partitions: usize,
+    /// Strays with truncated records that may have been acknowledged.
+    pub possible_losses: usize,
     /// Size of the local logs of deleted topics that can be undeleted (P-39).
     pub retained_bytes: u64,
     pub journal: ottla_storage::JournalStats,

@@ -8,6 +8,7 @@
 mod cleaning;
 mod confirm;
 mod damage;
+mod divergence;
 mod download;
 mod effects;
 mod flush;
@@ -28,7 +29,6 @@ mod unwritten;
 mod written;
 
 mod session;
-mod stale_leader;
 
 pub(crate) use lead::SubscribeOutcome;
 
@@ -39,11 +39,11 @@ use bytes::Bytes;
 use ottla_metadata::{Bounds, Image, Promotion};
 use ottla_replication::{
     Assignment, BrokerMap, Effect, IsrProposal, IsrResponse, LogMarks, Registered, Replica,
-    Settings, lineage::EpochStart,
+    Settings, lineage::EpochStart, tail::Elections,
 };
 use ottla_storage::Log;
 use ottla_types::{
-    BrokerId, FlushMode, LeaderEpoch, MonotonicMs, Offset, PartitionId, WallClockMs,
+    BrokerId, FlushMode, LeaderEpoch, Level, MonotonicMs, Offset, PartitionId, WallClockMs,
 };
 
 use crate::{
@@ -125,8 +125,9 @@ struct Metadata {
     replication_factor: usize,
     /// Eligible leader replicas: outside the ISR, but electable without data loss (KIP-966).
     elr: Vec<BrokerId>,
-    /// The leader epoch of the most recent unclean election.
-    last_unclean_epoch: Option<LeaderEpoch>,
+    elections: Elections,
+    /// Whether the leader is alone in the ISR at level 1, at which the controllers record no outage.
+    may_follow_outage: bool,
     /// The last leader epoch of the imported records, if the partition was imported.
     imported_epoch: Option<LeaderEpoch>,
     /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
@@ -300,7 +301,8 @@ impl Partition {
         self.metadata.is_internal = image.internal_topics.contains_key(&*self.handle.topic);
         self.transactions.missed.clone_from(&record.missed_markers);
         self.metadata.elr.clone_from(&record.elr);
-        self.metadata.last_unclean_epoch = record.last_unclean_epoch;
+        self.metadata.elections = divergence::elections(record, local);
+        self.metadata.may_follow_outage = record.isr.len() == 1 && image.level() < Level::V2;
         self.metadata.is_electable = record.isr.contains(&env.config.broker_id)
             || record.elr.contains(&env.config.broker_id);
         self.metadata.may_serve = read_replica::may_serve(image, record, env.config.broker_id);
@@ -320,6 +322,7 @@ impl Partition {
         self.follow_source_start(env, now);
         self.append_missed_markers(env, now);
         self.report_log(env, image, record);
+        self.answer_challenge(env, record);
     }
 
     fn on_settings(&mut self, env: &Env, image: &Image, settings: Arc<TopicSettings>) {

@@ -353,6 +353,7 @@ impl Fetchers {
                 leader,
                 header,
                 cleaner_marks: decode::cleaner_marks(&frame),
+                leader_log: decode::leader_log(&frame),
                 records: frame.records,
                 confirm: frame.confirm,
                 producers: frame.producers,

@@ -6,6 +6,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 
 use ottla_client::StrayPartition;
+use ottla_types::StrayKind;
 
 use crate::{
     arguments::{Common, EXIT_CODES, Format},
@@ -165,6 +166,7 @@ fn show(strays: &[StrayPartition], format: Format) -> Outcome {
                 "broker": stray.broker,
                 "id": stray.id.to_string(),
                 "directory": &*stray.directory,
+                "kind": StrayKind::of(stray.id).name(),
                 "topic": &*stray.topic,
                 "topic_id": stray.topic_id.as_deref(),
                 "partition": stray.partition,
@@ -186,6 +188,7 @@ fn show(strays: &[StrayPartition], format: Format) -> Outcome {
         "EPOCH#",
         "SIZE#",
         "TOPIC-ID",
+        "KIND",
         "ERROR",
     ]);
     for stray in strays {
@@ -198,6 +201,7 @@ fn show(strays: &[StrayPartition], format: Format) -> Outcome {
             stray.last_epoch.to_string(),
             show_bytes(stray.size_bytes.cast_unsigned()),
             stray.topic_id.as_deref().unwrap_or("-").to_owned(),
+            StrayKind::of(stray.id).name().to_owned(),
             stray.error.as_deref().unwrap_or_default().to_owned(),
         ]);
     }

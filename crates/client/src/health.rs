@@ -29,6 +29,10 @@ pub struct Health {
     pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
     /// The first problem of each mirror that has one. The text may quote the source cluster.
     pub mirror_problems: Vec<String>,
+    /// The brokers with a stray of kind [`ottla_types::StrayKind::PossibleLoss`].
+    pub possible_losses: Vec<BrokerId>,
+    /// What an operator should know, and is no problem by itself, as lowercase clauses.
+    pub notices: Vec<String>,
     /// The controllers; empty if the quorum could not be described.
     pub controllers: BTreeMap<BrokerId, NodeStatus>,
     /// The partitions, including internal ones; empty if no broker has current metadata.
@@ -159,6 +163,8 @@ pub enum Problem {
     Bucket(Vec<BrokerId>),
     /// [`Health::mirror_problems`] is not empty.
     Mirror,
+    /// These brokers are in [`Health::possible_losses`].
+    PossibleLoss(Vec<BrokerId>),
     /// An entry of [`Health::unchecked`].
     Unchecked(String),
     /// Without the node, too few voters would be up to date.
@@ -198,6 +204,9 @@ impl Health {
             .filter(|it| it.status < PartitionStatus::Reassigning)
             .map(|it| (it.status, it.partition.clone()));
         problems.extend(group(partitions.collect(), Problem::Partitions));
+        if !self.possible_losses.is_empty() {
+            problems.push(Problem::PossibleLoss(self.possible_losses.clone()));
+        }
         if !self.bucket_problems.is_empty() {
             problems.push(Problem::Bucket(
                 self.bucket_problems.keys().copied().collect(),
@@ -278,6 +287,7 @@ impl Problem {
             | Problem::Controllers(..)
             | Problem::Bucket(_)
             | Problem::Mirror
+            | Problem::PossibleLoss(_)
             | Problem::Unchecked(_)
             | Problem::WouldLoseQuorum { .. } => &[],
         }
@@ -296,6 +306,11 @@ impl fmt::Display for Problem {
                 write!(f, "{count} partition{plural} {are} {}", status.label())
             }
             Problem::Bucket(ids) => write!(f, "{} cannot use the bucket", nodes("broker", ids)),
+            Problem::PossibleLoss(ids) => write!(
+                f,
+                "{} truncated records that may have been acknowledged (see `ottla stray list`)",
+                nodes("broker", ids)
+            ),
             Problem::Mirror => f.write_str("a mirror has a problem"),
             Problem::Unchecked(what) => write!(f, "could not check {what}"),
             Problem::WouldLoseQuorum { remaining, voters } => write!(

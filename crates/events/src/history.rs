@@ -67,7 +67,7 @@ impl Events {
     }
 
     /// Records an event that no client caused.
-    pub(crate) fn record(&self, event: Event) {
+    pub fn record(&self, event: Event) {
         self.record_for(&Tenant::named(event.kind.name()), event);
     }
 

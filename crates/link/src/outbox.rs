@@ -16,7 +16,7 @@ use std::{
 use tracing::{debug, info, warn};
 
 use ottla_metadata::{
-    AlterPartition, AlterPartitionError, Command, LogReport, Outcome, PartitionRecord,
+    AlterPartition, AlterPartitionError, Command, Comparison, LogReport, Outcome, PartitionRecord,
 };
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, PartitionId};
@@ -34,6 +34,8 @@ pub enum Report {
     /// The log end of a leaderless partition, so that the controller can elect the longest log
     /// . It is resent until the controller responds.
     Log(LogReport),
+    /// A challenge to a leader, or its answer. It is resent until the controller responds.
+    Comparison(Comparison),
     /// The local replica is damaged (P-28). Sent once; the partition repeats it until repaired.
     Damage(PartitionId),
     /// The leader of this epoch lacks committed records. Sent once; the follower repeats it.
@@ -46,13 +48,15 @@ pub enum Subject {
     StaleLeader,
     Damage,
     Log,
+    Comparison,
     Isr,
 }
 
-const SUBJECTS: [Subject; 4] = [
+const SUBJECTS: [Subject; 5] = [
     Subject::StaleLeader,
     Subject::Damage,
     Subject::Log,
+    Subject::Comparison,
     Subject::Isr,
 ];
 
@@ -83,6 +87,8 @@ pub(crate) struct Outbox {
     sent_proposals: Vec<(PartitionId, IsrProposal)>,
     logs: BTreeMap<PartitionId, LogReport>,
     sent_logs: BTreeMap<PartitionId, LogReport>,
+    comparisons: BTreeMap<PartitionId, Comparison>,
+    sent_comparisons: BTreeMap<PartitionId, Comparison>,
     damaged: BTreeSet<PartitionId>,
     stale_leaders: BTreeSet<(PartitionId, LeaderEpoch)>,
     in_flight: BTreeMap<Subject, InFlight>,
@@ -94,6 +100,7 @@ impl Outbox {
         match report {
             Report::Isr(id, proposal) => self.proposals.push((id, proposal)),
             Report::Log(log) => _ = self.logs.insert(log.id, log),
+            Report::Comparison(report) => _ = self.comparisons.insert(report.id, report),
             Report::Damage(id) => _ = self.damaged.insert(id),
             Report::StaleLeader(id, epoch) => _ = self.stale_leaders.insert((id, epoch)),
         }
@@ -134,6 +141,7 @@ impl Outbox {
         if registration.is_none() {
             // Partitions report their logs again on the first image of the next registration.
             self.logs.clear();
+            self.comparisons.clear();
             if !self.in_flight.contains_key(&Subject::Isr) {
                 self.sent_proposals = take(&mut self.proposals);
                 self.complete(Subject::Isr, None, &mut effects);
@@ -162,7 +170,7 @@ impl Outbox {
                 debug!(subject = ?id.subject, ?outcome, "reported to the controller");
                 request.response = Some((0, outcome));
             }
-            None if id.subject == Subject::Log => {
+            None if matches!(id.subject, Subject::Log | Subject::Comparison) => {
                 request.deadline = now.plus_ms(LOG_RETRY_BACKOFF_MS)
             }
             None => request.deadline = now,
@@ -199,6 +207,14 @@ impl Outbox {
                     broker_id,
                     broker_epoch,
                     logs: self.sent_logs.values().cloned().collect(),
+                }
+            }
+            Subject::Comparison if !self.comparisons.is_empty() => {
+                self.sent_comparisons = take(&mut self.comparisons);
+                Command::CompareLogs {
+                    broker_id,
+                    broker_epoch,
+                    reports: self.sent_comparisons.values().copied().collect(),
                 }
             }
             Subject::Isr if !self.proposals.is_empty() => {
@@ -240,6 +256,12 @@ impl Outbox {
                 }
                 self.sent_logs.clear();
             }
+            Subject::Comparison if outcome.is_none() => {
+                for (id, report) in take(&mut self.sent_comparisons) {
+                    self.comparisons.entry(id).or_insert(report);
+                }
+            }
+            Subject::Comparison => self.sent_comparisons.clear(),
             Subject::Damage | Subject::StaleLeader => {}
         }
     }

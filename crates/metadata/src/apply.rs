@@ -11,6 +11,7 @@ mod alter_partition;
 mod balance;
 mod brokers;
 mod cluster;
+mod comparisons;
 mod configs;
 mod counters;
 mod damage;
@@ -39,12 +40,14 @@ use std::{
     hash::{DefaultHasher, Hasher},
 };
 
-use ottla_types::{BrokerId, PartitionId};
+use ottla_mutants::{Mutant, active};
+use ottla_types::{BrokerId, Level, PartitionId};
 use serde::{Deserialize, Serialize};
 
 pub use counters::PRODUCER_ID_BLOCK;
 pub use partitions::PARTITIONS_PER_REQUEST_MAX;
 
+use crate::elections::comparison;
 use crate::{Command, CommandError, Image, Outcome, PartitionRecord, Record};
 
 /// The state that all controllers agree on at one index of the metadata log.
@@ -170,6 +173,11 @@ impl<'a> Draft<'a> {
                 broker_epoch,
                 no_space,
             } => self.report_space(*broker_id, *broker_epoch, *no_space, live),
+            Command::CompareLogs {
+                broker_id,
+                broker_epoch,
+                reports,
+            } => self.compare_logs(*broker_id, *broker_epoch, reports, live),
             Command::ReportLogs {
                 broker_id,
                 broker_epoch,
@@ -256,11 +264,21 @@ impl<'a> Draft<'a> {
         change(&mut Draft::new(&mut scratch))
     }
 
-    fn emit(&mut self, record: Record) {
+    fn emit(&mut self, mut record: Record) {
+        if let Record::Partition { id, state } = &mut record
+            && self.compares_logs()
+        {
+            comparison::track(self.image.partition(*id), state);
+        }
         let (since, level) = (record.since(), self.image.level());
         assert!(since <= level, "a record of level {since} at level {level}");
         self.image.apply(&record);
         self.records.push(record);
+    }
+
+    /// Returns whether logs are compared after an outage.
+    fn compares_logs(&self) -> bool {
+        self.image.level() >= Level::V2 && !active(Mutant::TailNotCompared)
     }
 
     fn emit_partitions(&mut self, changed: Vec<(PartitionId, PartitionRecord)>) {

@@ -109,6 +109,12 @@ pub enum Command {
         /// The log ends. Reports that no election needs are ignored.
         logs: Vec<LogReport>,
     },
+    /// Challenges leaders with longer logs, or answers such challenges.
+    CompareLogs {
+        broker_id: BrokerId,
+        broker_epoch: BrokerEpoch,
+        reports: Vec<crate::Comparison>,
+    },
     /// Reports replicas that a running broker found damaged. Leadership moves away, and the broker
     /// copies the data from the new leader (P-28).
     ReportDamage {

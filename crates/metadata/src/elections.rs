@@ -17,6 +17,7 @@ use ottla_mutants::{Mutant, active, in_order};
 use ottla_types::{BrokerId, FlushMode, PartitionId};
 
 pub(crate) mod absent;
+pub(crate) mod comparison;
 mod lengths;
 pub(crate) mod offline;
 
@@ -108,11 +109,15 @@ fn in_service(
 }
 
 impl PartitionRecord {
-    /// Returns whether the broker is in the ISR or ELR, or has reported its log end.
+    /// Returns whether the broker is in the ISR or ELR, or has reported its log.
     pub(crate) fn involves(&self, broker: BrokerId) -> bool {
         self.isr.contains(&broker)
             || self.elr.contains(&broker)
             || self.reported_logs.iter().any(|log| log.broker_id == broker)
+            || self
+                .challenge
+                .as_ref()
+                .is_some_and(|challenge| challenge.challenger == broker)
     }
 
     /// Returns whether the change to `after` must bump the partition epoch. Replication ignores
@@ -276,16 +281,22 @@ pub(crate) fn leave_damaged(
     }
 }
 
-/// Removes a replica that has no log, unless it is the only ISR or ELR member. The log may never
-/// have been created, and such a partition must come online without an operator (P-11).
+/// Removes a replica that has no log. If it was the only ISR or ELR member, the log may never have
+/// been created, and the partition must come online without an operator (P-11). So all replicas
+/// report their logs, as after a stale leader. Unless `compares_logs`, it stays a member.
 pub(crate) fn leave_missing(
     record: &mut PartitionRecord,
     broker: BrokerId,
     min_isr: usize,
+    compares_logs: bool,
     live: &BTreeSet<BrokerId>,
 ) {
     if record.isr.iter().chain(&record.elr).any(|id| *id != broker) {
         leave_blank(record, broker, min_isr, live);
+    } else if compares_logs && record.is_complete_on(broker) {
+        leave_blank(record, broker, min_isr, live);
+        record.last_known_elr.clear();
+        record.leader_was_stale = true;
     } else {
         leave(record, broker, min_isr, live);
     }
@@ -387,6 +398,9 @@ pub(crate) fn elect(
         return;
     }
     let electable = &*electable.for_partition(record);
+    if comparison::is_pending(record, |id| electable.brokers.contains(&id)) {
+        return;
+    }
     if active(Mutant::AnyReplicaElected)
         && let Some(leader) = electable.first_of(&record.replicas)
     {
@@ -441,7 +455,6 @@ pub(crate) fn lead(record: &mut PartitionRecord, leader: BrokerId) {
     record.leader_was_stale = false;
 }
 
-/// Elects a leader uncleanly. It becomes the only ISR member, and its log is authoritative.
 /// Elects the first replica that has downloaded a restored partition.
 pub(crate) fn lead_restored(record: &mut PartitionRecord, leader: BrokerId) {
     lead(record, leader);
@@ -449,6 +462,7 @@ pub(crate) fn lead_restored(record: &mut PartitionRecord, leader: BrokerId) {
     replace_isr(record, vec![leader], 1);
 }
 
+/// Elects a leader uncleanly. It becomes the only ISR member, and its log is authoritative.
 fn lead_uncleanly(record: &mut PartitionRecord, leader: BrokerId) {
     lead(record, leader);
     record.isr = vec![leader];

@@ -67,7 +67,7 @@ impl Command {
         match self {
             Command::Quorum(command) => command.since(),
             Command::Balance(..) | Command::Remote(..) | Command::Mirror(..) => Level::V2,
-            Command::ReportReplicas { .. } => Level::V2,
+            Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
             Command::AlterConfigs { alterations, .. }
                 if (alterations.iter()).any(|it| matches!(it.resource, ClientMetrics(_))) =>
             {
@@ -139,6 +139,11 @@ impl Record {
             | Record::Bucket(_) => Level::V2,
             Record::Partition { state, .. }
                 if state.restoring.is_some() || state.promotion.is_some() =>
+            {
+                Level::V2
+            }
+            Record::Partition { state, .. }
+                if !state.uncompared.is_empty() || state.challenge.is_some() =>
             {
                 Level::V2
             }

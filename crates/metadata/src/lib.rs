@@ -14,6 +14,7 @@
 mod apply;
 pub mod balancer;
 mod catch_up;
+mod challenge;
 mod changed;
 pub mod clock;
 pub mod codec;
@@ -44,6 +45,7 @@ mod tombstones;
 pub use apply::group_configs::GROUP_CONFIG_OWNER;
 pub use apply::{Applied, ClusterState, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK};
 pub use catch_up::{Backlog, CatchUp};
+pub use challenge::{Challenge, ComparedLog, Comparison};
 pub use changed::Changed;
 pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{

@@ -197,9 +197,16 @@ pub struct PartitionRecord {
     /// The leader epoch of the last election that was allowed to lose committed records (unclean
     /// or longest-log). Followers may truncate committed records of earlier epochs only.
     pub last_unclean_epoch: Option<LeaderEpoch>,
-    /// The last leader was removed because it lacked committed records. Until the next
+    /// The last leader lacked committed records, or its whole log (P-34). Until the next
     /// election, a newer leader epoch does not imply a more complete log.
     pub leader_was_stale: bool,
+    /// The replicas that have not been in the ISR since an outage, each with the leader epoch that
+    /// ended it. They may have acknowledged records that the leader's disk has lost.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub uncompared: BTreeMap<BrokerId, LeaderEpoch>,
+    /// Set while the partition has no leader because an uncompared replica claims to have more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub challenge: Option<Box<crate::Challenge>>,
 }
 
 /// The log end that a replica reported while its partition had no leader.

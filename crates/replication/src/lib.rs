@@ -15,6 +15,7 @@ mod isr;
 mod leader;
 pub mod lineage;
 mod replica;
+pub mod tail;
 
 pub use broker_map::BrokerMap;
 pub use effect::{Effect, IsrProposal};

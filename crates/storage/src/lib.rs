@@ -69,8 +69,8 @@ pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles, RemovedFil
 pub use journal::JournalStats;
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, OldPages, Recovery};
 pub use log_dir::{
-    DirOwner, Disposal, FinalState, LogCopy, LogDir, OpenedDir, PartitionMarks, RetainedLog, Stray,
-    Synced, check_formats,
+    DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, PartitionMarks,
+    RetainedLog, SetAsideError, Stray, Synced, check_formats,
 };
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};

@@ -35,6 +35,7 @@ mod removals;
 mod reservations;
 mod retained;
 mod strays;
+mod tails;
 mod unwritten;
 
 pub use checkpoints::PartitionMarks;
@@ -45,6 +46,7 @@ pub use owner::DirOwner;
 pub use removals::Disposal;
 pub use retained::{FinalState, RetainedLog};
 pub use strays::Stray;
+pub use tails::{LogTail, SetAsideError};
 
 use checkpoints::Checkpoints;
 use identity::{boot_changed, open_meta, record_boot, take_clean_shutdown};

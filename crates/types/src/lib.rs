@@ -13,6 +13,7 @@ mod level;
 mod offset;
 mod regex_cost;
 mod scram;
+mod stray;
 mod time;
 mod topic_name;
 
@@ -23,6 +24,7 @@ pub use level::{Level, Levels, UnsupportedLevel};
 pub use offset::Offset;
 pub use regex_cost::folded_classes;
 pub use scram::{ScramCredential, ScramMechanism, ScramUser, ScramUsers, SecretBytes};
+pub use stray::StrayKind;
 pub use time::{
     CLOCK_TOLERANCE_MS, ClockReading, ClusterTime, MonotonicMs, TimeBounds, WallClockMs,
     restart_grace_ms,

@@ -73,6 +73,8 @@ pub(crate) struct FrameInput {
     pub(crate) confirm: u64,
     /// See [`ottla_storage::Log::producers_below_start`]; empty in most frames.
     pub(crate) producers: Bytes,
+    /// Set if the frame reports a divergence.
+    pub(crate) leader_log: Option<ottla_replication::tail::LeaderLog>,
     /// Returns the frame's flow-control credit when the frame is dropped.
     #[allow(dead_code, reason = "held for its drop")]
     pub(crate) credit: CreditGuard,

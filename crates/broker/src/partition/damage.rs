@@ -40,7 +40,7 @@ pub(super) struct DamageState {
 }
 
 impl Partition {
-    fn found_damage(&self) -> Option<Damage> {
+    pub(super) fn found_damage(&self) -> Option<Damage> {
         self.log.as_deref().and_then(Log::damage)
     }
 

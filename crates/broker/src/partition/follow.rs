@@ -1,5 +1,7 @@
 //! The follower's side of replication: subscribing, appending, truncating and acknowledging.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tracing::{info, warn};
 
@@ -11,7 +13,7 @@ use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
 
 use crate::{disk::Writer, env::Env, mailbox::FrameInput};
 
-use super::{Health, Now, Partition, log_marks};
+use super::{Health, Now, Partition, divergence::TailCopy, log_marks};
 
 /// Delay before a follower resubscribes after a full disk or another transient storage error.
 const NO_SPACE_BACK_OFF_MS: u64 = 1_000;
@@ -32,6 +34,8 @@ pub(super) struct FollowerState {
     pub(super) stalled: bool,
     /// The leader epoch in which a truncation was last rejected, so that retries are not logged.
     pub(super) stale_leader_epoch: Option<LeaderEpoch>,
+    /// The copy that a truncation waits for.
+    pub(super) tail_copy: Option<Arc<TailCopy>>,
 }
 
 impl Partition {
@@ -124,13 +128,12 @@ impl Partition {
                 self.on_confirmation_round(input.confirm);
                 self.apply_leader_marks(env, now, &input.header);
             }
-            FrameAction::Truncate { to } if self.would_lose_committed(to) => {
-                self.reject_truncation(env, now, input, to);
+            FrameAction::Truncate { to } => {
+                if self.prepare_truncation(env, now, input, to) && !self.waits_for_disk(now) {
+                    self.truncate(env, now, to);
+                }
             }
-
-            FrameAction::Truncate { .. } | FrameAction::RestartAt { .. }
-                if self.waits_for_disk(now) => {}
-            FrameAction::Truncate { to } => self.truncate(env, now, to),
+            FrameAction::RestartAt { .. } if self.waits_for_disk(now) => {}
             FrameAction::RestartAt { offset } => {
                 if !self.needs_producers_at(offset) {
                     self.restart_at(env, now, offset);

@@ -94,6 +94,7 @@ impl Partition {
                     diverging: true,
                     diverging_epoch: epoch.get(),
                     diverging_end_offset: end.get(),
+                    leader_log: Some(self.describe_log(epoch)),
                     ..self.frame(input.subscription)
                 };
                 input.lane.push_control(frame);

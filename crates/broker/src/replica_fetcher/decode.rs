@@ -1,7 +1,7 @@
 //! Converts protobuf replication frames into inputs for the replication state machine.
 
 use ottla_records::batches;
-use ottla_replication::{FrameHeader, FrameKind};
+use ottla_replication::{FrameHeader, FrameKind, tail::LeaderLog};
 use ottla_rpc::replication::Frame;
 use ottla_storage::CleanerMarks;
 use ottla_types::{LeaderEpoch, Offset};
@@ -41,6 +41,16 @@ pub(super) fn cleaner_marks(frame: &Frame) -> CleanerMarks {
         clean: Offset::saturating(compacted.clean_offset),
         touched: Offset::saturating(compacted.touched_offset),
     }
+}
+
+/// Returns the description of the leader's log that comes with a divergence.
+pub(super) fn leader_log(frame: &Frame) -> Option<LeaderLog> {
+    let log = frame.leader_log.as_ref()?;
+    Some(LeaderLog {
+        last_epoch: log.last_epoch.and_then(LeaderEpoch::new),
+        log_end_offset: Offset::new(log.log_end_offset)?,
+        next_epoch: log.next_epoch.and_then(LeaderEpoch::new),
+    })
 }
 
 fn data_kind(frame: &Frame) -> Option<FrameKind> {

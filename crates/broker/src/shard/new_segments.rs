@@ -128,6 +128,7 @@ mod tests {
             records: Vec::from_iter(has_records.then(|| batch(id, (7, 0)).batch.freeze())),
             cleaner_marks: Default::default(),
             confirm: 0,
+            leader_log: None,
             producers: Default::default(),
             credit: CreditGuard {
                 bytes: 0,

@@ -96,6 +96,9 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
     for problem in &health.mirror_problems {
         text += &format!("  {}\n", one_line(problem));
     }
+    for notice in &health.notices {
+        text += &format!("  note: {notice}\n");
+    }
     if obstacles.is_empty() {
         text += &format!("  {} partitions checked\n", health.partitions.len());
     }
@@ -164,6 +167,7 @@ fn to_json(health: &Health, node: Option<BrokerId>) -> Value {
         "healthy": health.is_healthy(),
         "problems": list(&health.problems()),
         "mirror_problems": health.mirror_problems,
+        "notices": health.notices,
         "active_controller": health.active_controller.map(BrokerId::get),
         "nodes": Vec::from_iter(nodes),
     });

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use ottla_client::{NewTopic, StrayPartition};
+use ottla_types::StrayKind;
 
 use super::{Selection, show};
 use crate::{
@@ -85,12 +86,19 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
         .import_strays(&topic, existing == 0, &chosen)
         .await?;
     show(&chosen, session.format)?;
-    eprintln!("imported into {name}; purge the other copies once all replicas are in sync");
+    if chosen
+        .iter()
+        .all(|stray| StrayKind::of(stray.id) == StrayKind::WholeLog)
+    {
+        eprintln!("imported into {name}; purge the other copies once all replicas are in sync");
+    } else {
+        eprintln!("imported into {name}; any remaining strays may have other records");
+    }
     Ok(())
 }
 
-/// Selects the best copy of each stray partition: the latest leader epoch, then the highest log end
-/// offset.
+/// Selects the best copy of each stray partition: a whole log before a truncated end, then the latest
+/// leader epoch, then the highest log end offset.
 fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
     let ids: BTreeSet<_> = strays.iter().map(|stray| &stray.topic_id).collect();
     if ids.len() > 1 {
@@ -111,6 +119,7 @@ fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
         let turn =
             brokers.range(..stray.broker).count() + usize::try_from(stray.partition).unwrap_or(0);
         (
+            StrayKind::of(stray.id) == StrayKind::WholeLog,
             stray.last_epoch,
             stray.log_end_offset,
             stray.log_start_offset,

@@ -124,6 +124,22 @@ impl Admin {
         Ok(impaired_dirs(&admin.describe_health(Duration::ZERO).await?))
     }
 
+    /// Returns those of `brokers` that respond and belong in [`Health::possible_losses`].
+    pub fn possible_losses(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Vec<BrokerId>> {
+        Box::pin(async move {
+            let checks = brokers.into_iter().map(|id| async move {
+                let own = self
+                    .pinned_to(id)
+                    .timeout(self.timeout)
+                    .describe_health(Duration::ZERO)
+                    .await
+                    .ok()?;
+                (own.possible_losses > 0).then_some(id)
+            });
+            join_all(checks).await.into_iter().flatten().collect()
+        })
+    }
+
     /// Returns the reasons to distrust the metadata, by broker: every broker that it lists as live
     /// must respond, and confirm its metadata with the quorum. Unlike [`Admin::staleness`], this
     /// notices a failure that the cluster has not detected yet.
@@ -282,6 +298,9 @@ impl Admin {
                 }
             }
         }
+        health
+            .notices
+            .extend(capped_min_isr(&health.partitions, &min_isrs));
         for id in metadata.brokers.keys() {
             if !health.brokers.contains_key(id) {
                 health
@@ -342,6 +361,12 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
             .brokers
             .insert(*id, found.map_or(NodeStatus::Up, |it| it.1));
         health.impaired_dirs.insert(*id, impaired_dirs(&probe.own));
+        if probe.own.possible_losses > 0 {
+            health.possible_losses.push(*id);
+        }
+        if probe.own.truncated_logs > 0 {
+            health.notices.push(format!("broker {id} keeps records that it truncated after an outage (see `ottla stray list`)"));
+        }
         for problem in &probe.own.bucket_problems {
             let problems = health.bucket_problems.entry(*id).or_default();
             problems.push(problem.to_string());
@@ -379,6 +404,25 @@ fn flags(response: &DescribeHealthResponse) -> BTreeMap<BrokerId, Vec<String>> {
         names.push(flag.name.to_string());
     }
     flags
+}
+
+/// Describes the partitions that acknowledge with fewer copies than their topic's config shows (P-1).
+fn capped_min_isr(
+    partitions: &[PartitionHealth],
+    configured: &BTreeMap<String, usize>,
+) -> Option<String> {
+    let mut capped = partitions
+        .iter()
+        .filter(|state| state.min_isr.as_ref() < configured.get(&*state.partition.topic));
+    let (first, others) = (&capped.next()?.partition, capped.count());
+    let others = if others > 0 {
+        format!(" and {others} more")
+    } else {
+        String::new()
+    };
+    Some(format!(
+        "min.insync.replicas is capped by a lower replication factor in partition {first}{others}"
+    ))
 }
 
 fn impaired_dirs(response: &DescribeHealthResponse) -> BTreeMap<String, String> {

@@ -70,12 +70,22 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
             false => None,
         }
     };
+    let possible_losses = async {
+        let brokers = cx
+            .image()
+            .live_brokers()
+            .map(|broker| broker.broker_id)
+            .filter(|_| sees_cluster)
+            .collect();
+        sources::reader(&cx).possible_losses(brokers).await
+    };
     let stats = cx.stats()?;
-    let (quorum, throughput, dirs, mirror_problems) = tokio::join!(
+    let (quorum, throughput, dirs, mirror_problems, possible_losses) = tokio::join!(
         quorum,
         stats.throughput(),
         sources::log_dirs(&cx, &[]),
-        mirrors::problems(&cx)
+        mirrors::problems(&cx),
+        possible_losses
     );
     let image = cx.image();
     cx.set_unreachable(&throughput.unreachable);
@@ -112,6 +122,7 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
             lacks_quorum,
             controllers,
             bucket_problems,
+            possible_losses,
             mirror_problems: mirror_problems.unwrap_or_default(),
             ..Health::default()
         },

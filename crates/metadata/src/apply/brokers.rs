@@ -231,7 +231,7 @@ impl Draft<'_> {
                     let mode = self.image.flush_mode(&topic.name, broker_id, unset);
                     leave_failed(record, broker_id, min_isr, mode, live);
                 } else if is_missing {
-                    leave_missing(record, broker_id, min_isr, live);
+                    leave_missing(record, broker_id, min_isr, self.compares_logs(), live);
                 } else {
                     leave(record, broker_id, min_isr, live);
                 }

@@ -88,6 +88,8 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
             "Replicas on this broker that are offline after a log failure.";
         gauge "kafka_server_replicamanager_straypartitionscount" = stats.stray_partitions,
             "Partition directories neither assigned to this broker nor known to be deleted (S-20).";
+        gauge "ottla_broker_possible_loss_strays" = stats.possible_losses,
+            "Strays with records that a leader lacked and that may have been acknowledged (R-29).";
         gauge "ottla_broker_retained_bytes" = stats.retained_bytes,
             "Size of this broker's logs of deleted topics that can still be undeleted (P-39).";
         gauge "kafka_server_replicamanager_leadercount" = stats.leader_count,

@@ -457,7 +457,11 @@ impl LogDir {
         let entries =
             self.state
                 .check_read("list", self.path(), self.state.files.list(self.path()))?;
-        let deleted = |entry: &&Entry| entry.is_directory && names::is_deleted_dir(&entry.name);
+        let deleted = |entry: &&Entry| {
+            entry.is_directory
+                && names::is_deleted_dir(&entry.name)
+                && !self.strays.unfinished.lock().contains(&entry.name)
+        };
         let mut purged = 0;
         for entry in entries.iter().filter(deleted) {
             if purged == 0 {

@@ -9,10 +9,9 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_format::STRAY;
-use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, StrayKind, TopicId};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -26,7 +25,7 @@ use crate::{meta, names};
 
 /// File in a stray directory that stores the full topic name and the partition's checkpointed
 /// offsets.
-const MARKS: &str = "ottla-stray";
+pub(super) const MARKS: &str = "ottla-stray";
 
 /// A partition directory that is neither assigned to this broker nor known to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,24 +50,27 @@ pub struct Stray {
 
 #[derive(Debug, Default)]
 pub(super) struct Strays {
-    count: AtomicUsize,
+    /// The ids of the strays on disk, as of the last change or count.
+    ids: Mutex<Vec<Uuid>>,
     /// Held while strays are counted, created, imported or renamed for a purge.
     pub(super) changing: Mutex<()>,
     /// The partitions whose copies are being filled.
     moving_in: Mutex<BTreeSet<PartitionId>>,
+    /// The directories that are being filled to become strays. They are named like deleted ones.
+    pub(super) unfinished: Mutex<BTreeSet<String>>,
 }
 
 /// What a directory needs to become a partition again, after it has left the checkpoint files.
 pub(super) struct Marks {
-    topic: String,
-    log_start_offset: Offset,
-    recovery_point: Option<Offset>,
+    pub(super) topic: String,
+    pub(super) log_start_offset: Offset,
+    pub(super) recovery_point: Option<Offset>,
     /// For a retained log, its final state and the total size of its segments in bytes.
     pub(super) retained: Option<(FinalState, u64)>,
 }
 
 impl Marks {
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let point = self.recovery_point.map_or(-1, Offset::get);
         let retained = self.retained.map(|(state, size_bytes)| {
             format!(
@@ -106,7 +108,17 @@ impl Marks {
 impl LogDir {
     /// Returns the cached number of stray partitions, without disk access.
     pub fn stray_count(&self) -> usize {
-        self.strays.count.load(Ordering::Relaxed)
+        self.strays.ids.lock().len()
+    }
+
+    /// Like [`LogDir::stray_count`], for the strays of one kind.
+    pub fn stray_count_of(&self, kind: StrayKind) -> usize {
+        self.strays
+            .ids
+            .lock()
+            .iter()
+            .filter(|id| StrayKind::of(**id) == kind)
+            .count()
     }
 
     /// Sets the partitions whose copies are no strays, without disk access. Returns whether they
@@ -174,7 +186,7 @@ impl LogDir {
             if let Some(stray) = strays.iter().find(|stray| stray.id == stray_id)
                 && self.adopt_directory(&stray.directory, topic, id)?
             {
-                self.strays.count.fetch_sub(1, Ordering::Relaxed);
+                self.strays.ids.lock().retain(|id| *id != stray.id);
             }
             Ok(())
         })
@@ -335,11 +347,11 @@ impl LogDir {
         partition: PartitionIndex,
         reason: &str,
     ) -> Result<(), DiskError> {
-        let unique = self.state.files.new_id().simple().to_string();
-        let directory = names::stray_dir(topic, partition, &unique);
+        let id = self.state.files.new_id();
+        let directory = names::stray_dir(topic, partition, &id.simple().to_string());
         let renamed = self.state.files.rename(from, &self.path().join(&directory));
         self.state.check_write("rename", from, renamed)?;
-        self.strays.count.fetch_add(1, Ordering::Relaxed);
+        self.strays.ids.lock().push(id);
         tracing::warn!(%topic, %partition, %directory, reason, "partition marked stray, see `ottla stray list`");
         Ok(())
     }
@@ -348,7 +360,7 @@ impl LogDir {
         let from = self.path().join(&stray.directory);
         self.state
             .check_read("rename", &from, self.state.files.rename(&from, to))?;
-        self.strays.count.fetch_sub(1, Ordering::Relaxed);
+        self.strays.ids.lock().retain(|id| *id != stray.id);
         Ok(())
     }
 
@@ -380,7 +392,7 @@ impl LogDir {
                 })
             })
             .collect();
-        self.strays.count.store(strays.len(), Ordering::Relaxed);
+        *self.strays.ids.lock() = strays.iter().map(|stray| stray.id).collect();
         Ok(strays)
     }
 

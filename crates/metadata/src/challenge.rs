@@ -1,0 +1,34 @@
+//! What replicas and controllers exchange to compare logs after an outage (R-29, ADR 52).
+
+use serde::{Deserialize, Serialize};
+
+use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
+
+/// The bounds of a leader's log. While it leads, they change with every append and deletion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ComparedLog {
+    pub log_start_offset: Offset,
+    pub log_end_offset: Offset,
+}
+
+/// From a follower: its log contains `leader_log` and has more. From the leader that it has
+/// challenged: this is its final log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Comparison {
+    pub id: PartitionId,
+    /// The partition's leader epoch in the sender's metadata.
+    pub leader_epoch: LeaderEpoch,
+    pub leader_log: ComparedLog,
+}
+
+/// A follower's claim to the leadership, which waits for the last leader's [`Comparison`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Challenge {
+    pub challenger: BrokerId,
+    pub leader: BrokerId,
+    /// The leader's log as the challenger saw it.
+    pub leader_log: ComparedLog,
+}

@@ -1,0 +1,188 @@
+//! Decides what becomes of the records that a follower has and its leader lacks.
+//!
+//! # Invariant
+//! Records are discarded only on evidence that nobody acknowledged them with acks=all: the leader
+//! that passed them over took over within a live ISR. A high watermark below them is no such
+//! evidence, because a follower learns it late and saves it later still.
+
+use std::ops::Range;
+
+use ottla_types::{LeaderEpoch, Offset, StrayKind};
+
+use crate::lineage::{self, EpochStart};
+
+/// The leader's log, as it describes it to a follower that has diverged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaderLog {
+    /// The leader epoch of its last record; `None` for an empty log.
+    pub last_epoch: Option<LeaderEpoch>,
+    pub log_end_offset: Offset,
+    /// Its first epoch after that of the follower's last record. The leader of that epoch was the
+    /// first to do without the follower's records.
+    pub next_epoch: Option<LeaderEpoch>,
+}
+
+/// An outage since which a follower has not been in the ISR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Outage {
+    /// The first leader epoch after it.
+    pub ended_in: LeaderEpoch,
+    /// The number of replicas that have been in the ISR since.
+    pub witnesses: usize,
+}
+
+/// What the metadata says about the elections that led to the current leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Elections {
+    pub outage: Option<Outage>,
+    /// The leader epoch of the last election that was allowed to lose committed records.
+    pub last_unclean_epoch: Option<LeaderEpoch>,
+    /// Whether the leader was elected for having the longest log, and not on an operator's word.
+    pub is_longest_log: bool,
+}
+
+/// A follower's log, and the offset to which its leader's lineage would truncate it.
+#[derive(Clone, Debug)]
+pub struct Tail<'a> {
+    pub epochs: &'a [EpochStart],
+    /// From the log start offset to the log end offset.
+    pub log: Range<Offset>,
+    pub high_watermark: Offset,
+    pub from: Offset,
+}
+
+/// What a follower does with a [`Tail`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Truncate: the records were not committed.
+    Discard,
+    /// Keep the records, which are committed, and have the leader removed.
+    RemoveLeader,
+    /// Keep the records and ask for the leadership, because the log contains the leader's.
+    Challenge { leader_end: Offset },
+    /// Copy the records to a stray of this kind, then truncate.
+    SetAside(StrayKind),
+}
+
+impl Tail<'_> {
+    /// Returns the verdict. `leader` is `None` if the leader has not described its log.
+    #[must_use]
+    pub fn judge(&self, elections: Elections, leader: Option<LeaderLog>) -> Verdict {
+        let (committed, unclean) = (
+            self.log.start..self.high_watermark,
+            elections.last_unclean_epoch,
+        );
+        if lineage::loses_committed_records(self.epochs, committed, self.from, unclean) {
+            return Verdict::RemoveLeader;
+        }
+        let from = self.from.max(self.log.start);
+        let next_epoch = leader.and_then(|leader| leader.next_epoch);
+        let outage = elections
+            .outage
+            .filter(|outage| next_epoch.is_none_or(|next| next >= outage.ended_in));
+        if from >= self.log.end || (outage.is_none() && from >= self.high_watermark) {
+            return Verdict::Discard;
+        }
+        let last_epoch = lineage::last_record_epoch(self.epochs, self.log.start, self.log.end);
+        let is_given_up = last_epoch < unclean && !elections.is_longest_log;
+        let Some(outage) = outage.filter(|_| !is_given_up) else {
+            return Verdict::SetAside(StrayKind::Truncated);
+        };
+        if let Some(leader) = leader.filter(|leader| self.contains(leader)) {
+            Verdict::Challenge {
+                leader_end: leader.log_end_offset,
+            }
+        } else if outage.witnesses < 2 || elections.is_longest_log {
+            Verdict::SetAside(StrayKind::PossibleLoss)
+        } else {
+            Verdict::SetAside(StrayKind::Truncated)
+        }
+    }
+
+    fn contains(&self, leader: &LeaderLog) -> bool {
+        // A log whose records were all deleted does not show which lineage it had.
+        let is_comparable = leader.last_epoch.is_some() || leader.log_end_offset == Offset::ZERO;
+        let end = (leader.last_epoch, leader.log_end_offset);
+        is_comparable && lineage::contains(self.epochs, self.log.clone(), end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use StrayKind::{PossibleLoss, Truncated};
+
+    /// Judges offsets 5 to 9 of a log that was written in epoch 1.
+    fn judge(high_watermark: i64, elections: Elections, leader: LeaderLog) -> Verdict {
+        let tail = Tail {
+            epochs: &[(LeaderEpoch::saturating(1), Offset::ZERO)],
+            log: Offset::ZERO..Offset::saturating(10),
+            high_watermark: Offset::saturating(high_watermark),
+            from: Offset::saturating(5),
+        };
+        tail.judge(elections, Some(leader))
+    }
+
+    fn leader(last_epoch: i32, end: i64, next_epoch: i32) -> LeaderLog {
+        LeaderLog {
+            last_epoch: LeaderEpoch::new(last_epoch),
+            log_end_offset: Offset::saturating(end),
+            next_epoch: LeaderEpoch::new(next_epoch),
+        }
+    }
+
+    fn outage_until_epoch_4(witnesses: usize) -> Elections {
+        let ended_in = LeaderEpoch::saturating(4);
+        Elections {
+            outage: Some(Outage {
+                ended_in,
+                witnesses,
+            }),
+            ..Elections::default()
+        }
+    }
+
+    #[test]
+    fn r29_only_a_handover_within_the_isr_lets_a_follower_discard_records() {
+        assert_eq!(
+            judge(0, Elections::default(), leader(1, 5, 2)),
+            Verdict::Discard
+        );
+        assert_eq!(
+            judge(0, outage_until_epoch_4(1), leader(4, 20, 2)),
+            Verdict::Discard
+        );
+        assert_eq!(
+            judge(6, outage_until_epoch_4(1), leader(4, 20, 2)),
+            Verdict::RemoveLeader
+        );
+    }
+
+    #[test]
+    fn r29_after_an_outage_the_longer_log_wins_and_a_diverged_one_is_kept() {
+        let leader_end = Offset::saturating(5);
+        for (witnesses, leader, expected) in [
+            (2, leader(1, 5, 4), Verdict::Challenge { leader_end }),
+            (1, leader(-1, 5, 4), Verdict::SetAside(PossibleLoss)),
+            (1, leader(4, 6, 4), Verdict::SetAside(PossibleLoss)),
+            (2, leader(4, 6, 4), Verdict::SetAside(Truncated)),
+        ] {
+            assert_eq!(judge(0, outage_until_epoch_4(witnesses), leader), expected);
+        }
+    }
+
+    #[test]
+    fn r29_an_unclean_election_stands_and_what_it_gave_up_is_kept() {
+        let mut elections = outage_until_epoch_4(2);
+        elections.last_unclean_epoch = LeaderEpoch::new(4);
+        assert_eq!(
+            judge(10, elections, leader(1, 5, 4)),
+            Verdict::SetAside(Truncated)
+        );
+        elections.is_longest_log = true;
+        assert_eq!(
+            judge(0, elections, leader(4, 6, 4)),
+            Verdict::SetAside(PossibleLoss)
+        );
+    }
+}

@@ -1,0 +1,49 @@
+//! The kinds of stray partitions. The kind is part of a stray's id, so that a directory's name tells it.
+
+use uuid::Uuid;
+
+/// Why a broker keeps records that it does not serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StrayKind {
+    /// A log that is neither assigned to the broker nor known to be deleted (S-20).
+    WholeLog,
+    /// The end of a log that a follower truncated after an outage. An unclean election gave the
+    /// records up, or two other replicas lack them too, as they do with unacknowledged writes.
+    Truncated,
+    /// Like `Truncated`, with neither explanation.
+    PossibleLoss,
+}
+
+/// The first halves of the ids. They are of UUID version 8, which no random id has (RFC 9562).
+const TRUNCATED: u64 = 0x8000;
+const POSSIBLE_LOSS: u64 = 0x8001;
+
+impl StrayKind {
+    /// Returns the kind of the stray with this id.
+    pub const fn of(id: Uuid) -> StrayKind {
+        match id.as_u64_pair().0 {
+            TRUNCATED => StrayKind::Truncated,
+            POSSIBLE_LOSS => StrayKind::PossibleLoss,
+            _ => StrayKind::WholeLog,
+        }
+    }
+
+    /// Returns an id of this kind.
+    pub const fn id(self, unique: u64) -> Uuid {
+        let kind = match self {
+            StrayKind::WholeLog => 0,
+            StrayKind::Truncated => TRUNCATED,
+            StrayKind::PossibleLoss => POSSIBLE_LOSS,
+        };
+        Uuid::from_u64_pair(kind, unique)
+    }
+
+    /// Returns the name in the output of commands.
+    pub const fn name(self) -> &'static str {
+        match self {
+            StrayKind::WholeLog => "whole-log",
+            StrayKind::Truncated => "truncated",
+            StrayKind::PossibleLoss => "possible-loss",
+        }
+    }
+}
