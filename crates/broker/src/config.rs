@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
-use ottla_config::{BACKUP_RETENTION_MS, CleanerConfig, ServerConfig, Sources, TopicConfig};
+use ottla_config::{CleanerConfig, ServerConfig, Sources};
 use ottla_metadata::{Endpoint, InternalTopicSpec};
 use ottla_storage::{Files, JournalConfig, LogConfig, OsFiles};
 use ottla_types::BrokerId;
@@ -48,8 +48,8 @@ pub struct BrokerConfig {
     pub replication_address: String,
     /// The topics that hold the state of coordinators and of the schema registry (P-38).
     pub internal_topics: Vec<InternalTopicSpec>,
-    /// The static defaults that delete records, by broker key, for the other brokers to see (P-35).
-    pub(crate) deletion_defaults: BTreeMap<String, String>,
+    /// The static defaults that affect durability or deletion, for the other nodes to see (P-47).
+    pub declared_configs: BTreeMap<String, String>,
     pub journal: JournalConfig,
     /// Maximum bytes of produce batches queued per shard.
     pub(crate) admission_bytes_max: usize,
@@ -88,7 +88,7 @@ impl BrokerConfig {
             endpoints: Vec::new(),
             replication_address: String::new(),
             internal_topics: Vec::new(),
-            deletion_defaults: deletion_defaults(&server),
+            declared_configs: crate::cluster_configs::declared_configs(&server),
             journal: JournalConfig::with_size(server.storage.journal_bytes),
             admission_bytes_max,
             admission_entries_max: (admission_bytes_max / ENTRY_BYTES_MIN)
@@ -118,7 +118,7 @@ impl BrokerConfig {
         server.log_dirs = vec![log_dir.clone()];
         (server.node_id, server.log_dir) = (node_id, log_dir);
         BrokerConfig {
-            deletion_defaults: BTreeMap::new(),
+            declared_configs: BTreeMap::new(),
             ..BrokerConfig::new(server)
         }
     }
@@ -129,24 +129,6 @@ impl BrokerConfig {
             shards => shards,
         }
     }
-}
-
-fn deletion_defaults(server: &ServerConfig) -> BTreeMap<String, String> {
-    let config = TopicConfig::resolve(None, None, None, server);
-    let limit = |limit: Option<u64>| limit.map_or("-1".to_owned(), |limit| limit.to_string());
-    let policy = server.statics().value("log.cleanup.policy");
-    let defaults = [
-        ("log.cleanup.policy", policy.unwrap_or_default().to_owned()),
-        ("log.retention.bytes", limit(config.retention_bytes)),
-        ("log.retention.ms", limit(config.retention_ms)),
-    ];
-    let backup = server
-        .remote
-        .as_ref()
-        .filter(|it| it.backup_interval_ms.is_some());
-    let backup = backup.map(|it| (BACKUP_RETENTION_MS, it.backup_retention_ms.to_string()));
-    let all = defaults.into_iter().chain(backup);
-    all.map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// Returns the default number of shard threads, and of network threads: half the cores, from 1 to

@@ -18,6 +18,7 @@ mod assembly;
 mod cleaner;
 mod clock;
 mod clock_monitor;
+mod cluster_configs;
 mod completion;
 mod config;
 mod confirm;
@@ -72,6 +73,7 @@ pub use api::{
 pub use append_condition::{AppendCondition, VerificationGuard};
 pub use assembly::StartError;
 pub use clock::{Clock, Elapsed};
+pub use cluster_configs::ClusterConfigs;
 pub use completion::ProduceFuture;
 pub use config::{BrokerConfig, LogDirConfig, TuneLog, default_threads};
 pub use confirm::CONFIRMATION_WAIT;

@@ -14,7 +14,7 @@ use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
 use ottla_storage::{CompactionConfig, LogConfig};
 use ottla_types::{FlushMode, Level, WallClockMs};
 
-use crate::config::BrokerConfig;
+use crate::{cluster_configs::ClusterConfigs, config::BrokerConfig};
 
 type Configs = BTreeMap<String, String>;
 type Lazy = Arc<OnceLock<Arc<TopicSettings>>>;
@@ -23,7 +23,7 @@ type Lazy = Arc<OnceLock<Arc<TopicSettings>>>;
 #[derive(Clone, Debug)]
 pub struct TopicSettings {
     pub config: TopicConfig,
-    /// The part that storage needs. It deletes no record that another broker's defaults keep.
+    /// The part that storage needs.
     pub log: LogConfig,
     pub(crate) flush_mode: FlushMode,
     /// Whether leaders upload the records, for tiering or for the backup.
@@ -37,19 +37,9 @@ impl TopicSettings {
     pub fn resolve(broker: &BrokerConfig, image: &Image, topic: &str) -> TopicSettings {
         let (overrides, server) = (image.topic_configs(topic), &broker.server);
         let (own, cluster) = dynamic_defaults(broker, image);
-        let resolve = |defaults: Option<&Configs>| {
-            TopicConfig::resolve(overrides.as_deref(), own, defaults, server)
-        };
-        let config = resolve(cluster);
+        let config = ClusterConfigs::new(image, server).topic(overrides.as_deref());
         let mut log = log_config(&config, server.producer_id_expiration_ms(own, cluster));
-        // Followers delete what their leader deletes, so one broker's file must not decide (P-35).
-        for (id, theirs) in image.broker_files() {
-            if id != broker.broker_id && *theirs != broker.deletion_defaults {
-                let mut defaults = theirs.clone();
-                defaults.extend(cluster.cloned().unwrap_or_default());
-                keep_more(&mut log, &resolve(Some(&defaults)));
-            }
-        }
+
         if let Some(tune) = &broker.tune_log {
             tune(topic, overrides.as_deref(), &mut log);
         }
@@ -176,6 +166,7 @@ impl Settings {
                 topics,
             ),
             None => {
+                warn_of_conflicts(broker, &self.image, &image);
                 let topics = image.all_configs().filter_map(|(it, _)| match it {
                     ConfigResource::Topic(name) => Some(name),
                     _ => None,
@@ -224,6 +215,29 @@ fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
     Some(topics)
 }
 
+/// Logs each of this broker's configs that other nodes have begun to overrule (P-47).
+fn warn_of_conflicts(broker: &BrokerConfig, before: &Image, image: &Image) {
+    // The declaration may end a conflict.
+    let conflicts =
+        |image: &Image| match image.configs_of(&ConfigResource::BrokerFile(broker.broker_id)) {
+            Some(file) if *file == broker.declared_configs => {
+                ClusterConfigs::new(image, &broker.server).conflicts()
+            }
+            _ => Vec::new(),
+        };
+    let known = conflicts(before);
+    for conflict in conflicts(image)
+        .iter()
+        .filter(|conflict| !known.contains(conflict))
+    {
+        tracing::warn!(
+            key = conflict.key,
+            enforced = conflict.enforced,
+            "this broker's config is overruled by the cluster's value or by another node's safer one"
+        );
+    }
+}
+
 /// Logs each newly stored value that this binary cannot parse, such as one of a later release.
 fn warn_of_invalid_values(before: &Image, image: &Image) {
     for resource in image.changed_configs(before) {
@@ -256,15 +270,6 @@ fn dynamic_defaults<'a>(
 ) -> (Option<&'a Configs>, Option<&'a Configs>) {
     let own = image.configs_of(&ConfigResource::Broker(broker.broker_id));
     (own, image.configs_of(&ConfigResource::ClusterDefault))
-}
-
-/// Relaxes `log` until it deletes no record that `other` keeps.
-fn keep_more(log: &mut LogConfig, other: &TopicConfig) {
-    let larger = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
-    log.retention_bytes = larger(log.retention_bytes, other.retention_bytes);
-    log.retention_ms = larger(log.retention_ms, other.retention_ms);
-    log.cleanup_delete &= other.cleanup_policy.delete;
-    log.compaction = log.compaction.filter(|_| other.cleanup_policy.compact);
 }
 
 fn log_config(topic: &TopicConfig, producer_id_expiration_ms: u64) -> LogConfig {

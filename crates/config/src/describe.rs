@@ -7,7 +7,7 @@ use crate::{
     key::{ConfigKey, Importance, Kind},
     layers::{ConfigSource, ConfigSynonym, Layers, fallback_group},
     server::ServerConfig,
-    tables::{broker_key, broker_keys, dynamic_key, topic_key, topic_keys},
+    tables::{broker_key, broker_keys, dynamic_key, topic_keys},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ fn topic_entry(
     auto: &str,
 ) -> ConfigEntry {
     let mut synonyms = layers.synonyms(&key.synonyms, Some(auto));
-    let own = overrides.and_then(|overrides| Some(overrides.get(key.name)?.trim().to_owned()));
+    let own = overrides.and_then(|overrides| key.effective(overrides.get(key.name)?));
     if let Some(value) = &own {
         let source = ConfigSource::DynamicTopic;
         let synonym = ConfigSynonym {
@@ -195,19 +195,6 @@ pub fn describe_cluster_default(dynamic_default: &BTreeMap<String, String>) -> V
             }
         })
         .collect()
-}
-
-/// Returns the inherited value of a list-typed topic config, to which APPEND and SUBTRACT apply if
-/// the topic has no override.
-pub fn list_base<'a>(
-    name: &str,
-    dynamic_broker: impl Into<Option<&'a BTreeMap<String, String>>>,
-    dynamic_default: impl Into<Option<&'a BTreeMap<String, String>>>,
-    server: &'a ServerConfig,
-) -> Option<String> {
-    let layers = server.layers(dynamic_broker.into(), dynamic_default.into());
-    let key = topic_key(name).filter(|key| key.kind == Kind::List)?;
-    Some(layers.topic_default(key, None).unwrap_or_default())
 }
 
 fn broker_entry(key: &ConfigKey, layers: &Layers<'_>, facts: ClusterFacts) -> ConfigEntry {
@@ -439,15 +426,5 @@ mod tests {
         let entries = describe_cluster_default(&map("log.retention.ms", "5"));
         assert_eq!(entries.len(), 1);
         assert_eq!(entries[0].source, ConfigSource::DynamicDefaultBroker);
-    }
-
-    #[test]
-    fn a_list_starts_from_its_broker_value() {
-        let server = server_with("");
-        assert_eq!(
-            list_base("cleanup.policy", None, None, &server).as_deref(),
-            Some("delete")
-        );
-        assert_eq!(list_base("retention.ms", None, None, &server), None);
     }
 }

@@ -40,6 +40,7 @@ mod providers;
 mod quorum;
 mod remote;
 mod roles;
+mod safety;
 mod security;
 mod server;
 mod statics;
@@ -61,7 +62,7 @@ pub use alter::{
 };
 pub use cleaner::CleanerConfig;
 pub use describe::{
-    ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic, list_base,
+    ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic,
 };
 pub use docs::configuration_markdown;
 pub use dynamic::{CORDONED_LOG_DIRS, INHERITED_KEYS, Update, level_of_key};
@@ -81,6 +82,7 @@ pub use providers::client_properties;
 pub use quorum::QuorumConfig;
 pub use remote::{BACKUP_RETENTION_MS, RemoteConfig, RestoreConfig, parse_time};
 pub use roles::Roles;
+pub use safety::SafetyKey;
 pub use server::{
     ClusterConfig, ConnectionLimits, ConsoleConfig, GroupConfig, ListenerLimits, NetworkConfig,
     ReplicationConfig, ServerConfig, StorageConfig, ThreadConfig, TopicCreationConfig,

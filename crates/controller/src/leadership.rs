@@ -177,8 +177,11 @@ impl Leadership {
         if !self.initial_cluster_configs.is_empty() {
             let ops = self.initial_cluster_configs.iter();
             let ops = ops.map(|(key, value)| (key.clone(), AlterConfigOp::Set(value.clone())));
-            self.alter(ConfigResource::ClusterDefault, ops.collect())
-                .await?;
+            self.alter(vec![ConfigAlteration {
+                resource: ConfigResource::ClusterDefault,
+                ops: ops.collect(),
+            }])
+            .await?;
         }
         let begins = Command::Bootstrap {
             cluster_id,
@@ -225,26 +228,20 @@ impl Leadership {
     /// read.
     async fn declare_file_configs(&self) -> Result<(), ProposeError> {
         let resource = ConfigResource::ControllerFile;
-        let known = self
+        let alterations = self
             .cluster
-            .read(|image, _| image.configs_of(&resource).cloned());
-        let ops = changes(&known.unwrap_or_default(), &self.file_configs);
-        if ops.is_empty() {
+            .read(|image, _| image.declaration(&resource, &self.file_configs));
+        if alterations.is_empty() {
             return Ok(());
         }
         tracing::info!(
-            ?ops,
+            ?alterations,
             "the configuration file of the active controller differs"
         );
-        self.alter(resource, ops).await
+        self.alter(alterations).await
     }
 
-    async fn alter(
-        &self,
-        resource: ConfigResource,
-        ops: Vec<(String, AlterConfigOp)>,
-    ) -> Result<(), ProposeError> {
-        let alterations = vec![ConfigAlteration { resource, ops }];
+    async fn alter(&self, alterations: Vec<ConfigAlteration>) -> Result<(), ProposeError> {
         let command = Command::AlterConfigs {
             alterations,
             validate_only: false,
@@ -254,22 +251,6 @@ impl Leadership {
             .await
             .map(|_| ())
     }
-}
-
-/// Returns the config operations that turn `known` into `wanted`.
-fn changes(
-    known: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
-) -> Vec<(String, AlterConfigOp)> {
-    let set = wanted
-        .iter()
-        .filter(|(key, value)| known.get(*key) != Some(*value))
-        .map(|(key, value)| (key.clone(), AlterConfigOp::Set(value.clone())));
-    let gone = known
-        .keys()
-        .filter(|key| !wanted.contains_key(*key))
-        .map(|key| (key.clone(), AlterConfigOp::Delete));
-    set.chain(gone).collect()
 }
 
 async fn end(

@@ -11,7 +11,7 @@ pub enum ConfigResource {
     ClusterDefault,
     /// The active controller's static configuration, which every dynamic config overrides.
     ControllerFile,
-    /// The defaults in one broker's static configuration that delete records (P-35).
+    /// The defaults in one broker's static configuration that affect durability or deletion (P-47).
     BrokerFile(BrokerId),
     Group(String),
     /// A subscription to client metrics (KIP-714).

@@ -20,6 +20,7 @@ pub mod clock;
 pub mod codec;
 mod command;
 mod config_resource;
+mod declarations;
 mod disk_fault;
 mod elections;
 mod error;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::{BrokerId, FlushMode};
+use ottla_types::{BrokerId, FlushMode, Level};
 
 use crate::{ConfigResource, Image, PartitionRecord};
 
@@ -28,11 +28,12 @@ impl TopicRules {
     }
 
     pub(crate) fn min_isr(&self, replicas: usize) -> usize {
-        let unset = if replicas >= 3 { 2 } else { 1 };
+        self.uncapped_min_isr(replicas).min(replicas).max(1)
+    }
+
+    fn uncapped_min_isr(&self, replicas: usize) -> usize {
         self.min_insync_replicas
-            .unwrap_or(unset)
-            .min(replicas)
-            .max(1)
+            .unwrap_or(if replicas >= 3 { 2 } else { 1 })
     }
 }
 
@@ -44,6 +45,11 @@ impl Image {
     /// rely on that (P-5).
     pub fn min_insync_replicas(&self, topic: &str, replicas: usize) -> usize {
         self.topic_rules(topic).min_isr(replicas)
+    }
+
+    /// Returns `min.insync.replicas` of a topic that does not set it, before the cap at `replicas`.
+    pub fn default_min_insync_replicas(&self, replicas: usize) -> usize {
+        self.topic_rules("").uncapped_min_isr(replicas)
     }
 
     /// Returns the effective `unclean.leader.election.enable` of a topic.
@@ -59,12 +65,20 @@ impl Image {
         };
         TopicRules {
             min_insync_replicas: value(MIN_INSYNC_REPLICAS).and_then(parse_min_isr),
-            unclean_leader_election: self
-                .dynamic(&resource, UNCLEAN_LEADER_ELECTION_ENABLE)
-                .or_else(|| self.cluster_wide(UNCLEAN_LEADER_ELECTION_ENABLE))
-                .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+            unclean_leader_election: value(UNCLEAN_LEADER_ELECTION_ENABLE)
+                .map_or_else(|| self.files_allow_unclean_elections(), is_true)
                 && !self.is_protected(topic),
         }
+    }
+
+    /// Returns whether the active controller's file allows unclean elections, and no broker's file
+    /// forbids them.
+    fn files_allow_unclean_elections(&self) -> bool {
+        let key = UNCLEAN_LEADER_ELECTION_ENABLE;
+        let mut brokers = self.broker_files().filter_map(|(_, file)| file.get(key));
+        self.dynamic(&ConfigResource::ControllerFile, key)
+            .is_some_and(is_true)
+            && (self.level() < Level::V2 || brokers.all(|value| is_true(value)))
     }
 
     /// Returns a topic's flush mode on a broker, or `unset` if no dynamic config selects one.
@@ -117,6 +131,10 @@ impl Image {
     fn dynamic(&self, resource: &ConfigResource, key: &str) -> Option<&str> {
         self.configs.get(resource)?.get(key).map(String::as_str)
     }
+}
+
+fn is_true(value: &str) -> bool {
+    value.trim().eq_ignore_ascii_case("true")
 }
 
 /// Parses `min.insync.replicas`, which must be at least 1.

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_access::{Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, ResourceType};
+use ottla_broker::ClusterConfigs;
 use ottla_client::{AdminError, ConfigEntry, ConfigResource as Resource, ErrorCode, RequestError};
 use ottla_config::{
     DEAD_LETTER_CREATION, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings,
-    REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, describe_topic,
-    group_key,
+    REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, group_key,
 };
 use ottla_metadata::{ConfigResource, Image, Setting, SettingValue, Settings};
 
@@ -52,7 +52,9 @@ impl Target {
     pub(crate) fn of(cx: &Context) -> Target {
         let image = cx.broker.image();
         let cluster = image.configs_of(&ConfigResource::ClusterDefault);
-        let entries = describe_topic(None, None, cluster, &cx.server, 1).into_iter();
+        let entries = ClusterConfigs::new(&image, &cx.server)
+            .describe_topic(None, 1)
+            .into_iter();
         Target {
             defaults: entries
                 .filter_map(|it| Some((it.name, it.value?)))

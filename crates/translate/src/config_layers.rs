@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{ConfigEntry, GroupSettings, INHERITED_KEYS, ServerConfig, describe_topic};
+use ottla_config::{GroupSettings, INHERITED_KEYS, ServerConfig};
 use ottla_metadata::{ConfigResource, Image};
 use ottla_types::{BrokerId, Level};
 
@@ -37,24 +37,6 @@ pub fn default_topic_size(image: &Image, server: &ServerConfig) -> (i32, Option<
     (
         (partitions.and_then(|it| it.parse().ok())).unwrap_or(server.topics.num_partitions),
         (factor.and_then(|it| it.parse().ok())).or(server.topics.default_replication_factor),
-    )
-}
-
-/// Returns the DescribeConfigs entries of a topic that has the given overrides.
-pub fn describe(
-    image: &Image,
-    broker_id: BrokerId,
-    server: &ServerConfig,
-    overrides: Option<&BTreeMap<String, String>>,
-    replication_factor: usize,
-) -> Vec<ConfigEntry> {
-    let layers = DynamicLayers::new(image, broker_id);
-    describe_topic(
-        overrides,
-        layers.broker,
-        layers.cluster,
-        server,
-        replication_factor,
     )
 }
 

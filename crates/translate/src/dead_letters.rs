@@ -8,15 +8,15 @@
 use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource, Subject};
+use ottla_broker::ClusterConfigs;
 use ottla_config::{
     DEAD_LETTER_CREATION, DEAD_LETTER_PAIRS, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, ServerConfig,
-    TopicConfig,
 };
 use ottla_coordinator_runtime::share::DeadLetterTopic;
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, CreateTopic, Image};
 
 use crate::{
-    config_layers::{DynamicLayers, default_topic_size, group_settings},
+    config_layers::{default_topic_size, group_settings},
     lookup::fresh_topic_id,
 };
 
@@ -136,13 +136,7 @@ pub fn check_name(image: &Image, server: &ServerConfig, name: &str) -> Result<()
 }
 
 fn check_topic(image: &Image, server: &ServerConfig, name: &str) -> Result<(), String> {
-    let DynamicLayers { broker, cluster } = DynamicLayers::new(image, server.node_id);
-    let config = TopicConfig::resolve(
-        image.topic_configs(name).as_deref(),
-        broker,
-        cluster,
-        server,
-    );
+    let config = ClusterConfigs::new(image, server).topic(image.topic_configs(name).as_deref());
     if !config.accepts_dead_letters {
         Err(format!("topic {name} lacks {TOPIC_ENABLE}=true"))
     } else if config.cleanup_policy.compact || image.internal_topics.contains_key(name) {

@@ -2,17 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::{
-    ClusterFacts, ConfigEntry, ConfigSource, describe_broker, describe_cluster_default,
-    describe_subscription,
-};
+use ottla_broker::ClusterConfigs;
+use ottla_config::{ConfigEntry, ConfigSource, describe_cluster_default, describe_subscription};
 use ottla_gateway::RequestContext;
 use ottla_metadata::{ConfigResource, Image};
-use ottla_translate::{
-    Rejection,
-    config_layers::{self, DynamicLayers},
-    denial, lookup,
-};
+use ottla_translate::{Rejection, config_layers, denial, lookup};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -112,14 +106,10 @@ fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEnt
         .next()
         .map_or(1, |state| state.replication_factor());
     let overrides = image.topic_configs(name);
-    let broker_id = cx.node_id();
-    Ok(config_layers::describe(
-        image,
-        broker_id,
-        &cx.config().server,
-        overrides.as_deref(),
-        factor,
-    ))
+    Ok(
+        ClusterConfigs::new(image, &cx.config().server)
+            .describe_topic(overrides.as_deref(), factor),
+    )
 }
 
 fn loggers(cx: &RequestContext, name: &str) -> Result<Vec<ConfigEntry>, Rejection> {
@@ -140,13 +130,9 @@ fn loggers(cx: &RequestContext, name: &str) -> Result<Vec<ConfigEntry>, Rejectio
 
 /// Returns this broker's configs. A request for another broker's configs is rejected.
 fn broker(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Rejection> {
-    let own = check_local_broker(cx, name)?;
-    let layers = DynamicLayers::new(image, own);
-    let facts = ClusterFacts {
-        registered_brokers: image.brokers.len(),
-    };
+    check_local_broker(cx, name)?;
     let server = &cx.config().server;
-    let mut entries = describe_broker(layers.broker, layers.cluster, server, facts);
+    let mut entries = ClusterConfigs::new(image, server).describe_broker();
     for entry in &mut entries {
         if let Some(value) = config_layers::inherited(image, server, &entry.name) {
             (entry.value, entry.synonyms) = (Some(value.to_owned()), Vec::new());

@@ -1,12 +1,13 @@
 //! IncrementalAlterConfigs: changes individual dynamic configs (KIP-339).
 
+use ottla_broker::ClusterConfigs;
 use ottla_config::{
     BrokerScope, Kind, Update, broker_key, check_broker_config_removal, group_key,
-    is_subscription_list, level_of_key, list_base,
+    is_subscription_list, level_of_key, topic_key,
 };
 use ottla_gateway::RequestContext;
 use ottla_metadata::{AlterConfigOp, ConfigResource, Image};
-use ottla_translate::{Rejection, config_layers::DynamicLayers, error_code, reject};
+use ottla_translate::{Rejection, error_code, reject};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -104,8 +105,9 @@ fn list_base_of(
 ) -> Option<String> {
     match resource {
         ConfigResource::Topic(_) => {
-            let layers = DynamicLayers::new(image, cx.node_id());
-            list_base(name, layers.broker, layers.cluster, &cx.config().server)
+            topic_key(name).filter(|key| key.kind == Kind::List)?;
+            let inherited = ClusterConfigs::new(image, &cx.config().server).safety_default(name);
+            Some(inherited.unwrap_or_default())
         }
         ConfigResource::ClientMetrics(_) => is_subscription_list(name).then(String::new),
         ConfigResource::Group(_) => group_key(name)

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{REMOTE_STORAGE_ENABLE, ServerConfig, TopicConfig};
+use ottla_broker::ClusterConfigs;
+use ottla_config::{REMOTE_STORAGE_ENABLE, ServerConfig};
 use ottla_gateway::RequestContext;
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
-use ottla_translate::{Rejection, config_layers::DynamicLayers};
+use ottla_translate::Rejection;
 use ottla_types::Level;
 use ottla_wire::ErrorCode;
 
@@ -46,9 +47,10 @@ pub(crate) fn check(
         return Ok(());
     }
     let (image, server) = (cx.image(), &*cx.config().server);
-    let DynamicLayers { broker, cluster } = DynamicLayers::new(&image, cx.node_id());
-    let was_tiered = TopicConfig::resolve(before, broker, cluster, server).remote_storage_enable;
-    TopicConfig::resolve(after, broker, cluster, server)
+    let configs = ClusterConfigs::new(&image, server);
+    let was_tiered = configs.topic(before).remote_storage_enable;
+    configs
+        .topic(Some(after))
         .check_tiering(was_tiered, obstacle(&image, server, topic))
         .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))
 }

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource};
+use ottla_broker::ClusterConfigs;
 use ottla_config::{check_topic_configs, level_of_key};
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, CommandError, CreateTopic, CreatedTopic, Outcome};
 use ottla_translate::lookup::fresh_topic_id;
-use ottla_translate::{
-    Rejection, config_layers, denial, find_duplicates, first_by, reject, topic_names,
-};
+use ottla_translate::{Rejection, denial, find_duplicates, first_by, reject, topic_names};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
@@ -253,14 +252,8 @@ fn succeeded(
         return row.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code());
     }
     let factor = usize::try_from(created.replication_factor).unwrap_or(1);
-    let (broker_id, server) = (cx.broker().broker_id(), &cx.config().server);
-    let entries = config_layers::describe(
-        &cx.image(),
-        broker_id,
-        server,
-        Some(&new_topic.configs),
-        factor,
-    );
+    let entries = ClusterConfigs::new(&cx.image(), &cx.config().server)
+        .describe_topic(Some(&new_topic.configs), factor);
     let configs = entries.into_iter().map(|entry| {
         CreatableTopicConfigs::default()
             .with_name(entry.name.into())

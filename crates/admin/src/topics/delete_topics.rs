@@ -6,6 +6,7 @@ use std::{
 };
 
 use ottla_access::{Operation, Resource};
+use ottla_broker::ClusterConfigs;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, DeleteDelay, DeleteTopic, Image, Outcome, TopicImage, TopicRef};
 use ottla_translate::{Rejection, denial, find_duplicates, first_by, reject};
@@ -109,7 +110,7 @@ fn check(
     topic: &DeleteTopicState,
     duplicates: &BTreeSet<TopicId>,
 ) -> Result<TopicRef, Rejection> {
-    if !cx.config().server.topics.delete_topic_enable {
+    if !ClusterConfigs::new(&cx.image(), &cx.config().server).allows_topic_deletion() {
         return reject(
             ErrorCode::TopicDeletionDisabled,
             "delete.topic.enable is false",

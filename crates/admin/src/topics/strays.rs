@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource};
+use ottla_broker::ClusterConfigs;
 use ottla_gateway::RequestContext;
 use ottla_metadata::{Command, CreatePartitions, ImportTarget, Outcome, StraySource};
 use ottla_translate::{Rejection, denial, error_code, reject};
@@ -52,7 +53,7 @@ pub(crate) async fn purge(
     cx: &RequestContext,
     request: PurgeStraysRequest,
 ) -> Result<PurgeStraysResponse, Rejection> {
-    if !cx.config().server.topics.delete_topic_enable {
+    if !ClusterConfigs::new(&cx.image(), &cx.config().server).allows_topic_deletion() {
         return reject(
             ErrorCode::TopicDeletionDisabled,
             "delete.topic.enable is false",

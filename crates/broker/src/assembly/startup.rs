@@ -11,9 +11,7 @@ use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use ottla_events::{Kind, Severity};
-use ottla_metadata::{
-    AlterConfigOp, Command, ConfigAlteration, ConfigResource, DirectoryEpoch, Image, Registration,
-};
+use ottla_metadata::{Command, ConfigResource, DirectoryEpoch, Image, Registration};
 use ottla_storage::{LogDir, LogDirError};
 use ottla_types::PartitionId;
 
@@ -133,38 +131,49 @@ impl Parts {
     /// Puts the static settings that other nodes need into the metadata, before any client is served.
     /// Retries until it succeeds.
     async fn declare_settings(&self) {
-        let (shared, config) = (&self.shared, &self.shared.config);
-        let (image, broker_id) = (shared.image.load_full(), config.broker_id);
-        let (specs, defaults) = (&config.internal_topics, &config.deletion_defaults);
-        let mut commands = Vec::new();
+        let (link, config) = (&self.shared.link, &self.shared.config);
+        let (image, broker_id, specs) = (
+            self.shared.image.load_full(),
+            config.broker_id,
+            &config.internal_topics,
+        );
         if !specs.iter().all(|spec| image.is_declared(broker_id, spec)) {
-            commands.push(Command::DeclareInternalTopics(broker_id, specs.clone()));
+            self.declare(Command::DeclareInternalTopics(broker_id, specs.clone()))
+                .await;
         }
-        let resource = ConfigResource::BrokerFile(broker_id);
-        if !defaults.is_empty() && image.configs_of(&resource) != Some(defaults) {
-            let former = image.configs_of(&resource).into_iter().flatten();
-            let dropped = former.filter(|(key, _)| !defaults.contains_key(*key));
-            let ops = (defaults.clone().into_iter())
-                .map(|(key, value)| (key, AlterConfigOp::Set(value)))
-                .chain(dropped.map(|(key, _)| (key.clone(), AlterConfigOp::Delete)))
-                .collect();
-            commands.push(Command::AlterConfigs {
-                alterations: vec![ConfigAlteration { resource, ops }],
-                validate_only: false,
-            });
+        let (file, values) = (
+            ConfigResource::BrokerFile(broker_id),
+            &config.declared_configs,
+        );
+        let alterations = image.declaration(&file, values);
+        if alterations.is_empty() {
+            return;
         }
-        for (other, theirs) in image.broker_files() {
-            if other != broker_id && theirs != defaults {
-                warn!(%other, ?theirs, ours = ?defaults,
-                    "another broker has other retention defaults: those that keep more apply");
+        let alter = |alterations| Command::AlterConfigs {
+            alterations,
+            validate_only: false,
+        };
+        let raises_min_isr = alterations
+            .iter()
+            .any(|alteration| alteration.resource != file);
+        self.declare(alter(alterations)).await;
+        if raises_min_isr {
+            info!("made this broker's min.insync.replicas the cluster's default");
+            link.metadata()
+                .until(|image| image.configs_of(&file) == Some(values))
+                .await;
+            if let Some(raise) = link.metadata().load_full().raise_min_isr_to_files() {
+                self.declare(alter(vec![raise])).await;
             }
         }
+    }
+
+    async fn declare(&self, command: Command) {
+        let shared = &self.shared;
         let deadline = || shared.clock.instant() + Duration::from_secs(5);
-        for command in commands {
-            while let Err(error) = shared.link.execute(command.clone(), deadline()).await {
-                warn!(%error, "declare static settings, retrying");
-                shared.clock.sleep(Duration::from_millis(200)).await;
-            }
+        while let Err(error) = shared.link.execute(command.clone(), deadline()).await {
+            warn!(%error, "declare static settings, retrying");
+            shared.clock.sleep(Duration::from_millis(200)).await;
         }
     }
 

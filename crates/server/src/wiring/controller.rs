@@ -8,6 +8,8 @@ use ottla_controller::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 /// Static configs that become cluster-wide defaults when the quorum first forms. Eligible leader
 /// replicas (KIP-966) require all controllers to use the same `min.insync.replicas`.
 const FORMATION_KEYS: [&str; 1] = ["min.insync.replicas"];
+/// Static configs of a dedicated controller that apply to all brokers if they are safer (P-47).
+const SAFETY_KEYS: [&str; 2] = ["delete.topic.enable", "min.insync.replicas"];
 /// Static configs whose value on the active controller applies to the whole cluster.
 const FILE_KEYS: [&str; 8] = [
     "ottla.balancer.bytes.per.second",
@@ -48,6 +50,7 @@ pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
     // A combined node has these for its broker, and an election must not change them for the others.
     if !server.roles.broker {
         (config.file_configs).extend(explicit(server, &INHERITED_KEYS));
+        config.file_configs.extend(explicit(server, &SAFETY_KEYS));
     }
     config.quorum = quorum_timing(
         cluster.controller_heartbeat_interval_ms,

@@ -1,0 +1,279 @@
+//! The one source of a config's enforced and described value, where other nodes have a say (P-47).
+//!
+//! Followers delete what their leader deletes, any replica may lead, and the controllers hold the
+//! elections. So for the keys that affect durability or deletion, one broker's file cannot decide.
+
+use std::collections::BTreeMap;
+
+use ottla_config::{
+    BACKUP_RETENTION_MS, ClusterFacts, ConfigEntry, ConfigSource, ConfigSynonym, SafetyKey,
+    ServerConfig, TopicConfig,
+};
+use ottla_metadata::{ConfigResource, Image};
+use ottla_types::Level;
+
+type Configs = BTreeMap<String, String>;
+
+const MIN_ISR: &str = "min.insync.replicas";
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+const TOPIC_DELETION: &str = "delete.topic.enable";
+
+/// The configs in effect on one broker, as of one metadata image.
+#[derive(Clone, Copy)]
+pub struct ClusterConfigs<'a> {
+    image: &'a Image,
+    server: &'a ServerConfig,
+    dynamic_broker: Option<&'a Configs>,
+    cluster_default: Option<&'a Configs>,
+}
+
+/// A default that the cluster imposes, whatever this broker's own configs say.
+struct Imposed {
+    topic_key: &'static str,
+    broker_key: &'static str,
+    value: String,
+    source: ConfigSource,
+}
+
+/// A config of this broker that is not in effect.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Conflict {
+    pub(crate) key: &'static str,
+    pub(crate) enforced: String,
+}
+
+impl<'a> ClusterConfigs<'a> {
+    pub fn new(image: &'a Image, server: &'a ServerConfig) -> ClusterConfigs<'a> {
+        ClusterConfigs {
+            image,
+            server,
+            dynamic_broker: image.configs_of(&ConfigResource::Broker(server.node_id)),
+            cluster_default: image.configs_of(&ConfigResource::ClusterDefault),
+        }
+    }
+
+    /// Returns what the broker enforces for a topic with these configs of its own.
+    pub fn topic(&self, overrides: Option<&Configs>) -> TopicConfig {
+        let imposed = self
+            .safer_defaults()
+            .map(|default| (default.topic_key.to_owned(), default.value));
+        let mut configs = Configs::from_iter(imposed);
+        configs.extend(overrides.cloned().unwrap_or_default());
+        TopicConfig::resolve(
+            &configs,
+            self.dynamic_broker,
+            self.cluster_default,
+            self.server,
+        )
+    }
+
+    /// Returns the DescribeConfigs entries of such a topic.
+    pub fn describe_topic(
+        &self,
+        overrides: Option<&Configs>,
+        replication_factor: usize,
+    ) -> Vec<ConfigEntry> {
+        let mut entries = ottla_config::describe_topic(
+            overrides,
+            self.dynamic_broker,
+            self.cluster_default,
+            self.server,
+            replication_factor,
+        );
+        for default in self
+            .safer_defaults()
+            .chain(self.controller_defaults(replication_factor))
+        {
+            default.show_in(&mut entries, default.topic_key);
+        }
+        entries
+    }
+
+    /// Returns the DescribeConfigs entries of this broker.
+    pub fn describe_broker(&self) -> Vec<ConfigEntry> {
+        let registered_brokers = self.image.brokers.len();
+        let facts = ClusterFacts { registered_brokers };
+        let mut entries = ottla_config::describe_broker(
+            self.dynamic_broker,
+            self.cluster_default,
+            self.server,
+            facts,
+        );
+        for default in self
+            .safer_defaults()
+            .chain(self.controller_defaults(registered_brokers))
+        {
+            default.show_in(&mut entries, default.broker_key);
+        }
+        entries
+    }
+
+    /// Returns what a topic inherits for a [`SafetyKey`], and `None` for any other key.
+    pub fn safety_default(&self, topic_key: &str) -> Option<String> {
+        let key = SafetyKey::all().find(|key| key.topic_name() == topic_key)?;
+        let own = || key.own_value(self.dynamic_broker, self.cluster_default, self.server);
+        Some(
+            self.safer_default(key)
+                .map_or_else(own, |imposed| imposed.value),
+        )
+    }
+
+    /// Returns `delete.topic.enable`, which any broker or a dedicated controller can turn off.
+    pub fn allows_topic_deletion(&self) -> bool {
+        let others = self
+            .image
+            .broker_files()
+            .filter(|(id, _)| *id != self.server.node_id);
+        let files = others
+            .map(|(_, file)| file)
+            .chain(self.image.configs_of(&ConfigResource::ControllerFile));
+        let mut values = files.filter_map(|file| file.get(TOPIC_DELETION));
+        self.server.topics.delete_topic_enable && !values.any(|value| is_same(value, "false"))
+    }
+
+    /// Returns the configs of this broker that other nodes overrule.
+    pub(crate) fn conflicts(&self) -> Vec<Conflict> {
+        let is_overruled = |default: &Imposed| {
+            let own = self.server.statics().explicit(default.broker_key);
+            own.is_some_and(|own| !is_same(&own.value, &default.value))
+        };
+        let of_controllers = self
+            .controller_defaults(self.image.brokers.len())
+            .into_iter();
+        let overruled = self
+            .safer_defaults()
+            .chain(of_controllers.filter(is_overruled));
+        overruled
+            .map(|default| Conflict {
+                key: default.broker_key,
+                enforced: default.value,
+            })
+            .collect()
+    }
+
+    /// Returns the defaults for which another registered broker has a safer value than this one.
+    fn safer_defaults(&self) -> impl Iterator<Item = Imposed> {
+        // A follower of release 0.2.0 would not flush for a leader whose own configs do not say so.
+        let applies = |key: &SafetyKey| {
+            self.image.level() >= Level::V2 || key.topic_name() != "flush.messages"
+        };
+        SafetyKey::all()
+            .filter(applies)
+            .filter_map(|key| self.safer_default(key))
+    }
+
+    fn safer_default(&self, key: SafetyKey) -> Option<Imposed> {
+        let mut value = key.own_value(self.dynamic_broker, self.cluster_default, self.server);
+        let mut source = None;
+        for (id, file) in self
+            .image
+            .broker_files()
+            .filter(|(id, _)| *id != self.server.node_id)
+        {
+            let levels = [
+                (
+                    self.image.configs_of(&ConfigResource::Broker(id)),
+                    ConfigSource::DynamicBroker,
+                ),
+                (self.cluster_default, ConfigSource::DynamicDefaultBroker),
+                (Some(file), ConfigSource::StaticBroker),
+            ];
+            if let Some(theirs) = key.value_in(&levels)
+                && let Some(safer) = key.safer_than(&value, theirs.value.as_deref()?)
+            {
+                (value, source) = (safer, Some(theirs.source));
+            }
+        }
+        Some(Imposed {
+            topic_key: key.topic_name(),
+            broker_key: key.broker_name(),
+            value,
+            source: source?,
+        })
+    }
+
+    /// Returns the defaults of the keys that the controllers decide.
+    fn controller_defaults(&self, replication_factor: usize) -> [Imposed; 3] {
+        let min_isr = self.image.default_min_insync_replicas(replication_factor);
+        let is_unclean = self.image.unclean_leader_election_enabled("");
+        let imposed = |key, value, source| Imposed {
+            topic_key: key,
+            broker_key: key,
+            value,
+            source: match self.cluster_default.and_then(|configs| configs.get(key)) {
+                Some(_) => ConfigSource::DynamicDefaultBroker,
+                None => source,
+            },
+        };
+        [
+            imposed(MIN_ISR, min_isr.to_string(), ConfigSource::Default),
+            imposed(
+                UNCLEAN_ELECTION,
+                is_unclean.to_string(),
+                ConfigSource::StaticBroker,
+            ),
+            imposed(
+                TOPIC_DELETION,
+                self.allows_topic_deletion().to_string(),
+                ConfigSource::StaticBroker,
+            ),
+        ]
+    }
+}
+
+impl Imposed {
+    /// Gives the entry of this name the imposed value, unless it is a topic's own.
+    fn show_in(&self, entries: &mut [ConfigEntry], name: &str) {
+        let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) else {
+            return;
+        };
+        let is_shown = entry
+            .value
+            .as_ref()
+            .is_some_and(|shown| is_same(shown, &self.value));
+        if !is_shown && entry.source != ConfigSource::DynamicTopic {
+            (entry.value, entry.source) = (Some(self.value.clone()), self.source);
+            let synonym = ConfigSynonym {
+                name: self.broker_key.to_owned(),
+                value: entry.value.clone(),
+                source: self.source,
+            };
+            entry.synonyms.insert(0, synonym);
+        }
+    }
+}
+
+fn is_same(a: &str, b: &str) -> bool {
+    a.trim().eq_ignore_ascii_case(b.trim())
+}
+
+/// Returns the static configs that a broker declares to the other nodes, by broker key.
+pub(crate) fn declared_configs(server: &ServerConfig) -> Configs {
+    let own = |key: SafetyKey| {
+        (
+            key.broker_name().to_owned(),
+            key.own_value(None, None, server),
+        )
+    };
+    let mut configs = Configs::from_iter(SafetyKey::all().map(own));
+    if server.roles.controller {
+        // Otherwise the value would depend on which controller is active.
+        configs.insert(UNCLEAN_ELECTION.to_owned(), "false".to_owned());
+    }
+    for key in [MIN_ISR, UNCLEAN_ELECTION, TOPIC_DELETION] {
+        let setting = server
+            .statics()
+            .explicit(key)
+            .filter(|setting| !setting.value.is_empty());
+        configs.extend(setting.map(|setting| (key.to_owned(), setting.value.clone())));
+    }
+    if let Some(remote) = &server.remote
+        && remote.backup_interval_ms.is_some()
+    {
+        configs.insert(
+            BACKUP_RETENTION_MS.to_owned(),
+            remote.backup_retention_ms.to_string(),
+        );
+    }
+    configs
+}

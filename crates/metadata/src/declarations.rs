@@ -1,0 +1,70 @@
+//! Puts a node's static configs into the metadata, where all nodes read the same values (P-47).
+//!
+//! `min.insync.replicas` has one value for the cluster, which eligible leader replicas rely on
+//! (KIP-966). A new value in any node's file raises it, and only an operator's request lowers it.
+
+use ottla_mutants::{Mutant, active};
+
+use crate::internal::Configs;
+use crate::settings::{MIN_INSYNC_REPLICAS, parse_min_isr};
+use crate::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
+
+impl Image {
+    /// Returns the alterations, for one command, after which `file` has exactly `values`. There are
+    /// none if it already has.
+    pub fn declaration(&self, file: &ConfigResource, values: &Configs) -> Vec<ConfigAlteration> {
+        let known = self.configs_of(file).cloned().unwrap_or_default();
+        let changed = values
+            .iter()
+            .filter(|(key, value)| known.get(*key) != Some(value));
+        let dropped = known.keys().filter(|key| !values.contains_key(*key));
+        let ops: Vec<_> = changed
+            .map(|(key, value)| (key.clone(), AlterConfigOp::Set(value.clone())))
+            .chain(dropped.map(|key| (key.clone(), AlterConfigOp::Delete)))
+            .collect();
+        if ops.is_empty() {
+            return Vec::new();
+        }
+        let mut alterations = vec![ConfigAlteration {
+            resource: file.clone(),
+            ops,
+        }];
+        if let Some(wanted) = min_isr(values).filter(|wanted| Some(*wanted) > min_isr(&known)) {
+            // Without a value, topics with three replicas have 2. One broker's 1 must not end that.
+            let is_unanimous = *file == ConfigResource::ControllerFile
+                || self.broker_files().all(|(id, theirs)| {
+                    *file == ConfigResource::BrokerFile(id) || min_isr(theirs).is_some()
+                });
+            alterations.extend(
+                self.raise_min_isr(wanted)
+                    .filter(|_| wanted > 1 || is_unanimous),
+            );
+        }
+        alterations
+    }
+
+    /// Returns the alteration that raises the cluster's `min.insync.replicas` to the highest value
+    /// in a broker's file. Of two declarations at the same time, the lower one may have come last.
+    pub fn raise_min_isr_to_files(&self) -> Option<ConfigAlteration> {
+        self.raise_min_isr(
+            self.broker_files()
+                .filter_map(|(_, file)| min_isr(file))
+                .max()?,
+        )
+    }
+
+    fn raise_min_isr(&self, wanted: usize) -> Option<ConfigAlteration> {
+        let resource = ConfigResource::ClusterDefault;
+        let is_higher = Some(wanted) > self.configs_of(&resource).and_then(min_isr);
+        let ops = vec![(
+            MIN_INSYNC_REPLICAS.to_owned(),
+            AlterConfigOp::Set(wanted.to_string()),
+        )];
+        (is_higher && !active(Mutant::FileMinIsrIgnored))
+            .then_some(ConfigAlteration { resource, ops })
+    }
+}
+
+fn min_isr(configs: &Configs) -> Option<usize> {
+    parse_min_isr(configs.get(MIN_INSYNC_REPLICAS)?)
+}
