@@ -72,7 +72,7 @@ impl Log {
         }
         if offset < self.first_base_offset() {
             // If the first segment is missing, the offset may lie above the log start offset.
-            self.truncate_fully_and_start_at(offset.min(self.log_start_offset))?;
+            self.restart_at(offset.min(self.log_start_offset))?;
             return Ok(false);
         }
         let at = self
@@ -93,14 +93,14 @@ impl Log {
         if offset < self.log_start_offset {
             // No readable record remains. Keep the log start offset unless a lower one was
             // requested.
-            self.truncate_fully_and_start_at(requested.min(self.log_start_offset))?;
+            self.restart_at(requested.min(self.log_start_offset))?;
             return Ok(false);
         }
         let truncated = self.reopen_truncated(at, &segment, position)?;
         // Truncation also removes a compaction gap before the batch, which may contain the log
         // start offset.
         if truncated.end().offset < self.log_start_offset {
-            self.truncate_fully_and_start_at(self.log_start_offset)?;
+            self.restart_at(self.log_start_offset)?;
             return Ok(false);
         }
         self.prepare_truncation(offset.min(truncated.end().offset))?;
@@ -148,6 +148,12 @@ impl Log {
             self.unsaved
                 .record(&self.state, &self.dir, &self.producers, None)?;
         }
+        self.restart_at(offset)
+    }
+
+    /// Like [`Log::truncate_fully_and_start_at`], without the record of the producers, so that a failed
+    /// append can roll back on a full disk.
+    fn restart_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.prepare_truncation(offset.min(self.log_start_offset))?;
         self.active_file.record(&self.state, &self.dir, None)?;
         self.detached = true;

@@ -58,7 +58,8 @@ impl UnsavedProducers {
         let name = ids
             .ranges()
             .fold(PREFIX.to_owned(), |name, range| name + &format_range(range));
-        if ids.is_empty() || self.name.as_ref() == Some(&name) {
+        if ids.ranges().all(|range| range == IdRange::UNKNOWN) || self.name.as_ref() == Some(&name)
+        {
             return Ok(());
         }
         let path = dir.join(&name);
