@@ -1,0 +1,146 @@
+"""Every broker describes the value that is enforced, whichever node's file sets it, and whenever (P-47)."""
+
+from collections.abc import Callable, Iterable, Mapping
+
+import pytest
+
+from harness import configs, requests, topics
+from harness.batches import valid_batch
+from harness.codec import errors
+from harness.codes import Code
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+LIMIT_S = 30
+MIN_ISR, UNCLEAN = "min.insync.replicas", "unclean.leader.election.enable"
+#: The topic key, a risky and a safer value of each broker key.
+DEFAULTS = {
+    "log.cleanup.policy": ("cleanup.policy", "compact,delete", "delete"),
+    "log.cleaner.delete.retention.ms": ("delete.retention.ms", "1000", "2000"),
+    "log.cleaner.max.compaction.lag.ms": ("max.compaction.lag.ms", "10000", "20000"),
+    "log.cleaner.min.compaction.lag.ms": ("min.compaction.lag.ms", "1000", "2000"),
+    "log.flush.interval.messages": ("flush.messages", "1000", "1"),
+    "log.flush.interval.ms": ("flush.ms", "2000", "1000"),
+    "log.local.retention.bytes": ("local.retention.bytes", "1000", "-2"),
+    "log.local.retention.ms": ("local.retention.ms", "1000", "2000"),
+    "log.retention.bytes": ("retention.bytes", "1000", "-1"),
+    "log.retention.ms": ("retention.ms", "1000", "3600000"),
+    "log.segment.delete.delay.ms": ("file.delete.delay.ms", "1000", "2000"),
+}
+
+Start = Callable[..., OttlaProcesses]
+
+
+def connect(cluster: OttlaProcesses, node: int) -> configs.ConfigRequests:
+    return configs.ConfigRequests((cluster.nodes[node].host, cluster.nodes[node].kafka_port))
+
+
+def start_with_topic(start_cluster: Start, controllers: int, settings: Mapping[str, str]) -> OttlaProcesses:
+    """The topic `t` has replicas on brokers 1 and 2. The quorum survives the loss of either."""
+    cluster = start_cluster(dict(settings), controllers=controllers)
+    assignment = [dict(PartitionIndex=0, BrokerIds=[1, 2])]
+    with connect(cluster, 1) as client:
+        topic = dict(Name="t", NumPartitions=-1, ReplicationFactor=-1, Assignments=assignment)
+        client.succeed("CreateTopics", 4, Topics=[topic], timeoutMs=30_000)
+    return cluster
+
+
+def roll(cluster: OttlaProcesses, nodes: Iterable[int], changes: Mapping[str, str]) -> None:
+    for node in nodes:
+        cluster.stop(node)
+        cluster.reconfigure(node, changes)
+        cluster.restart(node)
+
+
+def await_described(cluster: OttlaProcesses, broker_key: str, topic_key: str, value: str) -> None:
+    for node in filter(cluster.is_running, cluster.broker_ids):
+        with connect(cluster, node) as client:
+            until(f"{topic_key}={value}", LIMIT_S, lambda: client.value((configs.TOPIC, "t"), topic_key)[0] == value)
+            assert client.value((configs.BROKER, str(node)), broker_key)[0] == value
+
+
+def await_state(cluster: OttlaProcesses, leader: int, isr: list[int]) -> None:
+    client = topics.admin(f"{cluster.nodes[3].host}:{cluster.nodes[3].kafka_port}")
+    until(f"leader {leader} and ISR {isr}", LIMIT_S, lambda: (found := topics.describe(client, "t"))
+          and (found[0].leader, sorted(found[0].isr)) == (leader, isr))
+
+
+def produce(cluster: OttlaProcesses) -> int:
+    with connect(cluster, 1) as client:
+        response = client.call("Produce", 7, **requests.produce_batches("t", {0: valid_batch().encode()}))
+    return max(errors(response), default=Code.NONE)
+
+
+@pytest.mark.parametrize(("controllers", "node", "initial"), [
+    pytest.param(0, 3, {}, id="combined", marks=pytest.mark.quick),
+    pytest.param(0, 3, {MIN_ISR: "1"}, id="raised"),
+    pytest.param(1, 3, {}, id="broker"),
+    pytest.param(1, 101, {}, id="controller"),
+])
+def test_min_isr_from_a_file_is_enforced_until_an_operator_lowers_it(
+    start_cluster: Start, controllers: int, node: int, initial: dict[str, str]
+) -> None:
+    cluster = start_with_topic(start_cluster, controllers, initial)
+    roll(cluster, [node], {MIN_ISR: "2"})
+    await_described(cluster, MIN_ISR, MIN_ISR, "2")
+    cluster.stop(2)
+    await_state(cluster, 1, [1])
+    assert produce(cluster) == Code.NOT_ENOUGH_REPLICAS
+
+    with connect(cluster, 1) as client:
+        assert client.alter_incrementally([((configs.BROKER, ""), [(MIN_ISR, configs.SET, "1")])]) == [Code.NONE]
+    until("an acknowledgement", LIMIT_S, lambda: produce(cluster) == Code.NONE)
+    cluster.restart(2)
+    roll(cluster, [node], {})
+    await_described(cluster, MIN_ISR, MIN_ISR, "1")
+
+
+@pytest.mark.parametrize(("controllers", "values", "enforced"), [
+    (0, {1: "true", 2: "true", 3: "true"}, "true"),
+    (0, {1: "true", 2: "true"}, "false"),
+    (1, {101: "true"}, "true"),
+    (1, {101: "true", 3: "false"}, "false"),
+    (1, {1: "true", 2: "true", 3: "true"}, "false"),
+])
+def test_unclean_elections_happen_as_described(
+    start_cluster: Start, controllers: int, values: dict[int, str], enforced: str
+) -> None:
+    cluster = start_with_topic(start_cluster, controllers, {})
+    for node, value in values.items():
+        roll(cluster, [node], {UNCLEAN: value})
+    await_described(cluster, UNCLEAN, UNCLEAN, enforced)
+    await_state(cluster, 1, [1, 2])
+    cluster.stop(2)
+    await_state(cluster, 1, [1])
+    cluster.kill(1)
+    cluster.restart(2)
+    await_state(cluster, *((2, [2]) if enforced == "true" else (-1, [1])))
+
+
+@pytest.mark.parametrize("controllers", [0, 1])
+@pytest.mark.parametrize("source", ["file", "dynamic"])
+def test_the_safest_default_of_any_broker_applies(start_cluster: Start, controllers: int, source: str) -> None:
+    cluster = start_with_topic(start_cluster, controllers, {key: risky for key, (_, risky, _) in DEFAULTS.items()})
+    until("a record without a key is refused", LIMIT_S, lambda: produce(cluster) == Code.INVALID_RECORD)
+    if source == "file":
+        roll(cluster, [3], {key: safer for key, (_, _, safer) in DEFAULTS.items()})
+    else:
+        changes = [(key, configs.SET, safer) for key, (_, _, safer) in DEFAULTS.items()]
+        with connect(cluster, 3) as client:
+            assert client.alter_incrementally([((configs.BROKER, "3"), changes)]) == [Code.NONE]
+    for key, (topic_key, _, safer) in DEFAULTS.items():
+        await_described(cluster, key, topic_key, safer)
+        until(f"a warning of {key}", LIMIT_S, lambda key=key: f'key="{key}"' in cluster.log_path(1).read_text())
+    assert produce(cluster) == Code.NONE
+
+
+@pytest.mark.parametrize(("controllers", "node"), [(0, 3), (1, 101)])
+def test_one_node_turns_topic_deletion_off(start_cluster: Start, controllers: int, node: int) -> None:
+    cluster, key = start_with_topic(start_cluster, controllers, {}), "delete.topic.enable"
+    roll(cluster, [node], {key: "false"})
+    with connect(cluster, 1) as client:
+        until(f"{key}=false", LIMIT_S, lambda: client.value((configs.BROKER, "1"), key)[0] == "false")
+        response = client.call("DeleteTopics", 4, TopicNames=["t"], TimeoutMs=30_000)
+    assert set(errors(response)) == {Code.TOPIC_DELETION_DISABLED}
