@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn producer_state_counts_towards_the_size_of_a_message() {
+    fn producer_state_counts_towards_the_size_of_a_message_and_the_window() {
         let lane = Lane::new(1, BrokerId(2), BrokerEpoch::saturating(1), 100);
         let frame = Frame {
             producers: vec![0; MESSAGE_BYTES_MAX].into(),
@@ -271,5 +271,8 @@ mod tests {
         lane.push_control(frame.clone());
         lane.push_control(frame);
         assert_eq!(lane.take(Instant::now()).unwrap().unwrap().frames.len(), 1);
+        assert!(!lane.has_credit());
+        lane.return_credit(2 * MESSAGE_BYTES_MAX as u64);
+        assert!(lane.has_credit());
     }
 }

@@ -212,6 +212,9 @@ pub(crate) fn bump_epochs(
         after.leader_epoch = before.leader_epoch.next();
     }
     let removed = before.replicas.iter().copied().filter(dropped);
+    // Without this evidence, a replica that may have more than its leader becomes a stray.
+    let removed = removed
+        .filter(|id| !before.uncompared.contains_key(id) || before.adding_replicas.contains(id));
     after
         .removals
         .extend(removed.map(|id| (id, after.leader_epoch)));

@@ -4,6 +4,7 @@ mod admin;
 mod balancer;
 mod brokers;
 mod clock;
+mod comparisons;
 mod configs;
 mod directories;
 mod disks;

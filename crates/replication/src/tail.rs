@@ -41,6 +41,15 @@ pub struct Elections {
     pub is_longest_log: bool,
 }
 
+impl Elections {
+    /// Returns whether an election since the follower was last in sync may have lost committed records.
+    pub fn may_have_lost_records(&self) -> bool {
+        self.outage.is_some_and(|outage| {
+            self.is_longest_log || self.last_unclean_epoch >= Some(outage.ended_in)
+        })
+    }
+}
+
 /// A follower's log, and the offset to which its leader's lineage would truncate it.
 #[derive(Clone, Debug)]
 pub struct Tail<'a> {

@@ -15,6 +15,8 @@ def begin(start_cluster: Callable[..., OttlaProcesses], binary: Path) -> Begin:
 
     def start(controllers: int = 1, min_isr: int = 2) -> Scenario:
         settings = {"replica.high.watermark.checkpoint.interval.ms": "100"}
-        return Scenario(start_cluster(settings, controllers=controllers), binary, min_isr)
+        run = Scenario(start_cluster(settings, controllers=controllers), binary, min_isr)
+        run.replicate(10)
+        return run
 
     return start

@@ -25,7 +25,6 @@ class Scenario:
         self.cluster, self._binary = cluster, binary
         self.acknowledged: list[bytes] = []
         topics.create(cluster.bootstrap, TOPIC, 1, {"min.insync.replicas": str(min_isr)})
-        self.replicate(10)
 
     @property
     def bootstrap(self) -> str:

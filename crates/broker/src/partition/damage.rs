@@ -120,9 +120,10 @@ impl Partition {
     }
 
     /// Clears the corruption marker once the replica is back in the ISR. If it returned as the
-    /// leader, no replica had more data and the quarantined records are lost.
+    /// leader or after an unclean election, the quarantined records may be nowhere else.
     pub(super) fn forget_damage(&mut self, env: &Env, record: &PartitionRecord) {
-        let refilled = record.leader != Some(env.config.broker_id);
+        let refilled = record.leader != Some(env.config.broker_id)
+            && !self.metadata.elections.may_have_lost_records();
         let Some(log) = self.log.as_mut() else { return };
         let cleared = log.forget_damage(refilled);
         // On failure the next metadata update retries, because a leftover marker would flag the
@@ -137,7 +138,7 @@ impl Partition {
             }
             Ok(lost) => {
                 error!(topic = %self.handle.topic, partition = %self.id.partition, files = ?lost,
-                "records were lost, keeping the corrupt segment files")
+                "records may be lost, keeping the corrupt segment files")
             }
             Err(error) => self.on_log_error(env, &error),
         }

@@ -78,6 +78,27 @@ impl Partition {
             }
             Verdict::SetAside(kind) => self.set_aside(env, offset, kind),
         };
+        self.proceed_or_wait(now, delay_ms)
+    }
+
+    /// Like [`Partition::prepare_truncation`], for a log that ends below the leader's local log. Its
+    /// records were deleted, unless the bucket has their offsets: those cannot be compared.
+    pub(super) fn prepare_restart(&mut self, env: &Env, now: Now) -> bool {
+        let marks = self.replica.marks();
+        let is_uncompared =
+            self.metadata.elections.outage.is_some() && self.metadata.mirror.is_none();
+        let tiered = self
+            .remote
+            .as_ref()
+            .filter(|remote| remote.log.is_tiered && is_uncompared);
+        let from = tiered.map(|remote| remote.log.start.max(marks.log_start_offset));
+        let delay_ms = from
+            .filter(|from| *from < marks.log_end_offset)
+            .and_then(|from| self.set_aside(env, from, StrayKind::Truncated));
+        self.proceed_or_wait(now, delay_ms)
+    }
+
+    fn proceed_or_wait(&mut self, now: Now, delay_ms: Option<u64>) -> bool {
         if let Some(delay_ms) = delay_ms {
             self.replica.back_off(now.at, delay_ms);
         }

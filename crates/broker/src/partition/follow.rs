@@ -135,7 +135,7 @@ impl Partition {
             }
             FrameAction::RestartAt { .. } if self.waits_for_disk(now) => {}
             FrameAction::RestartAt { offset } => {
-                if !self.needs_producers_at(offset) {
+                if !self.needs_producers_at(offset) && self.prepare_restart(env, now) {
                     self.restart_at(env, now, offset);
                 }
                 if self.needs_producers_at(offset) {

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_types::{BrokerId, PartitionId, TopicId};
+use ottla_types::{BrokerId, PartitionId, StrayKind, TopicId};
 use uuid::Uuid;
 
 use super::support::{
     NOW, TOPIC, TestLog, config, epoch, fill, id, idempotent, offset, read_all, root, segment_path,
 };
 use crate::testing::{Faults, MemFiles};
-use crate::{Disposal, FinalState, LogDir, SequenceVerdict, Stray};
+use crate::{Disposal, FinalState, LogDir, LogTail, SequenceVerdict, Stray};
 
 fn open(files: &MemFiles) -> LogDir {
     LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
@@ -249,4 +249,58 @@ fn the_copy_of_a_stopped_move_can_be_imported_or_purged() {
     assert_eq!(read_all(&log).unwrap(), rig.contents());
     assert_eq!(log.epochs().entries(), rig.log.epochs().entries());
     assert_eq!(target.recount_strays().unwrap(), 0);
+}
+
+#[test]
+fn r29_a_tail_is_set_aside_once_and_whole_after_a_power_cut_at_any_step() {
+    let set_aside = |rig: &TestLog| {
+        rig.dir.set_aside(
+            &LogTail::of(&rig.log, offset(10)),
+            StrayKind::PossibleLoss,
+            0,
+        )
+    };
+    for calls in 0.. {
+        let mut rig = TestLog::new(config());
+        let batches = fill(&mut rig, 30);
+        rig.flush();
+        rig.files.set_faults(Faults {
+            calls_left: Some(calls),
+            ..Faults::default()
+        });
+        let is_finished = set_aside(&rig).is_ok();
+        let rig = rig.power_cut(calls);
+        assert!(!is_finished || rig.dir.recount_strays().unwrap() == 1);
+        set_aside(&rig).unwrap();
+        assert_eq!(rig.dir.stray_count_of(StrayKind::PossibleLoss), 1);
+        let stray = rig.dir.list_strays().unwrap().remove(0);
+        rig.dir
+            .import_stray(stray.id, "recovered", new_id())
+            .unwrap();
+        let (log, _) = rig
+            .dir
+            .open_log("recovered", new_id(), config(), NOW)
+            .unwrap();
+        assert_eq!(read_all(&log).unwrap(), batches[5..]);
+        if is_finished {
+            break;
+        }
+    }
+}
+
+#[test]
+fn r29_a_tail_is_not_copied_into_the_reserve() {
+    let mut rig = TestLog::new(config());
+    fill(&mut rig, 30);
+    rig.files.set_faults(Faults {
+        space_left: Some(100_000),
+        ..Faults::default()
+    });
+    let tail = LogTail::of(&rig.log, offset(10));
+    assert!(
+        rig.dir
+            .set_aside(&tail, StrayKind::Truncated, 99_000)
+            .is_err()
+    );
+    assert_eq!(rig.dir.recount_strays().unwrap(), 0);
 }

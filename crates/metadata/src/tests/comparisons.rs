@@ -1,0 +1,118 @@
+//! Tests of the comparison of logs after an outage.
+
+use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
+
+use super::balancer::finalize;
+use super::world::{World, ids};
+use crate::{Command, ComparedLog, Comparison, Registration};
+
+/// Stops the brokers of a partition, broker 1 last.
+fn stopped(replicas: &[i32]) -> (World, PartitionId) {
+    let mut world = World::with_brokers(3);
+    finalize(&mut world);
+    let id = world.create_on(1, replicas);
+    replicas
+        .iter()
+        .rev()
+        .for_each(|broker| world.fence(*broker));
+    (world, id)
+}
+
+/// After an outage, broker 3 challenges leader 1, whose log ends at offset 5.
+fn challenged() -> (World, PartitionId, LeaderEpoch) {
+    let (mut world, id) = stopped(&[1, 2, 3]);
+    world.start(1);
+    world.start(3);
+    let led_in = world.record(id).leader_epoch;
+    compare(&mut world, 3, id, led_in, 5);
+    assert_eq!(world.record(id).leader, None);
+    (world, id, led_in)
+}
+
+fn compare(world: &mut World, broker: i32, id: PartitionId, leader_epoch: LeaderEpoch, end: i64) {
+    let leader_log = ComparedLog {
+        log_start_offset: Offset::ZERO,
+        log_end_offset: Offset::saturating(end),
+    };
+    world.apply(Command::CompareLogs {
+        broker_id: BrokerId(broker),
+        broker_epoch: world.epoch(broker),
+        reports: vec![Comparison {
+            id,
+            leader_epoch,
+            leader_log,
+        }],
+    });
+}
+
+#[test]
+fn r29_a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
+    let (mut world, id) = stopped(&[1, 2, 3]);
+    (1..=3).for_each(|broker| world.start(broker));
+    assert_eq!(world.record(id).witnesses(BrokerId(3)), 1);
+    world.set_isr(id, &[1, 2]).unwrap();
+    world.fence(1);
+    let record = world.record(id);
+    assert_eq!(record.witnesses(BrokerId(3)), 2);
+    assert_eq!(Vec::from_iter(record.uncompared.into_keys()), ids(&[3]));
+}
+
+#[test]
+fn r29_a_challenger_wins_unless_the_leaders_log_has_grown() {
+    for (final_end, leader) in [(5, 3), (6, 1)] {
+        let (mut world, id, led_in) = challenged();
+        world.start(2);
+        compare(&mut world, 1, id, led_in, 5);
+        compare(&mut world, 2, id, led_in.next(), 5);
+        assert_eq!(world.record(id).leader, None, "only the final log counts");
+        compare(&mut world, 1, id, led_in.next(), final_end);
+        let record = world.record(id);
+        assert_eq!(
+            (record.leader, record.isr),
+            (Some(BrokerId(leader)), ids(&[leader]))
+        );
+    }
+}
+
+#[test]
+fn r29_a_challenge_ends_when_either_broker_stops() {
+    let (mut world, id, _) = challenged();
+    world.fence(3);
+    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+
+    let (mut world, id, _) = challenged();
+    world.start(2);
+    world.fence(1);
+    assert_eq!(world.record(id).leader, Some(BrokerId(2)));
+}
+
+#[test]
+fn r29_a_reassignment_deletes_no_uncompared_log() {
+    let (mut world, id) = stopped(&[1, 2, 3]);
+    (1..=2).for_each(|broker| world.start(broker));
+    world.set_isr(id, &[1, 2]).unwrap();
+    world.reassign(id, Some(&[1])).unwrap();
+    assert_eq!(
+        Vec::from_iter(world.record(id).removals.into_keys()),
+        ids(&[2])
+    );
+}
+
+#[test]
+fn p34_all_logs_are_compared_if_the_only_in_sync_replica_has_no_directory() {
+    let (mut world, id) = stopped(&[1, 2]);
+    let registration = Registration {
+        missing: [id].into(),
+        ..world.registration(1)
+    };
+    world.register(registration);
+    world.unfence(1);
+    let record = world.record(id);
+    assert_eq!(record.leader, None);
+    assert!(
+        record
+            .replicas
+            .iter()
+            .all(|broker| world.folded.asks_for_log("t1", &record, *broker))
+    );
+}
