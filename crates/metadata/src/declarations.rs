@@ -29,16 +29,11 @@ impl Image {
             resource: file.clone(),
             ops,
         }];
-        if let Some(wanted) = min_isr(values).filter(|wanted| Some(*wanted) > min_isr(&known)) {
-            // Without a value, topics with three replicas have 2. One broker's 1 must not end that.
-            let is_unanimous = *file == ConfigResource::ControllerFile
-                || self.broker_files().all(|(id, theirs)| {
-                    *file == ConfigResource::BrokerFile(id) || min_isr(theirs).is_some()
-                });
-            alterations.extend(
-                self.raise_min_isr(wanted)
-                    .filter(|_| wanted > 1 || is_unanimous),
-            );
+        // Without a value, topics with three replicas have 2, so that 1 would lower it.
+        if let Some(wanted) =
+            min_isr(values).filter(|wanted| *wanted > min_isr(&known).unwrap_or(1))
+        {
+            alterations.extend(self.raise_min_isr(wanted));
         }
         alterations
     }
