@@ -459,8 +459,8 @@ pub struct LogDirInfo {
     /// Whether it is too full for producers.
     pub full: bool,
     pub stalled: bool,
-    /// The number of strays of kind [`ottla_types::StrayKind::Truncated`].
-    pub truncated_logs: usize,
+    /// The number of strays of all kinds.
+    pub strays: usize,
     /// The number of strays of kind [`ottla_types::StrayKind::PossibleLoss`].
     pub possible_losses: usize,
     pub total_bytes: Option<u64>,

@@ -57,7 +57,7 @@ impl BrokerHandle {
                 cordoned: is_cordoned(config, &image, path),
                 full: disk.space.is_low.load(Ordering::Relaxed),
                 stalled: disk.space.stalled(),
-                truncated_logs: disk.log_dir.stray_count_of(StrayKind::Truncated),
+                strays: disk.log_dir.stray_count(),
                 possible_losses: disk.log_dir.stray_count_of(StrayKind::PossibleLoss),
                 total_bytes: space.map(|space| space.total_bytes),
                 usable_bytes: space.map(|space| space.usable_bytes),

@@ -1,8 +1,20 @@
 //! What replicas and controllers exchange to compare logs after an outage (R-29, ADR 52).
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
+
+/// The first outage since which a replica has not been in the ISR.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MissedOutage {
+    /// The first leader epoch after it.
+    pub ended_in: LeaderEpoch,
+    /// The replicas that have been in the ISR since, with a log of their own from before it.
+    pub witnesses: BTreeSet<BrokerId>,
+}
 
 /// The bounds of a leader's log. While it leads, they change with every append and deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -46,7 +46,7 @@ mod tombstones;
 pub use apply::group_configs::GROUP_CONFIG_OWNER;
 pub use apply::{Applied, ClusterState, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK};
 pub use catch_up::{Backlog, CatchUp};
-pub use challenge::{Challenge, ComparedLog, Comparison};
+pub use challenge::{Challenge, ComparedLog, Comparison, MissedOutage};
 pub use changed::Changed;
 pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{

@@ -58,10 +58,24 @@ impl Image {
     }
 
     pub(crate) fn topic_rules(&self, topic: &str) -> TopicRules {
-        let resource = ConfigResource::Topic(topic.to_owned());
+        self.rules_with(
+            topic,
+            self.configs_of(&ConfigResource::Topic(topic.to_owned())),
+        )
+    }
+
+    /// Like [`Image::topic_rules`], for a topic with these configs.
+    pub(crate) fn rules_with(
+        &self,
+        topic: &str,
+        configs: Option<&BTreeMap<String, String>>,
+    ) -> TopicRules {
         let value = |key: &str| {
             let default = || self.dynamic(&ConfigResource::ClusterDefault, key);
-            self.dynamic(&resource, key).or_else(default)
+            configs
+                .and_then(|configs| configs.get(key))
+                .map(String::as_str)
+                .or_else(default)
         };
         TopicRules {
             min_insync_replicas: value(MIN_INSYNC_REPLICAS).and_then(parse_min_isr),

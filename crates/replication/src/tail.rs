@@ -27,7 +27,7 @@ pub struct LeaderLog {
 pub struct Outage {
     /// The first leader epoch after it.
     pub ended_in: LeaderEpoch,
-    /// The number of replicas that have been in the ISR since.
+    /// The number of replicas that have been in the ISR since, with a log from before it.
     pub witnesses: usize,
 }
 
@@ -39,15 +39,6 @@ pub struct Elections {
     pub last_unclean_epoch: Option<LeaderEpoch>,
     /// Whether the leader was elected for having the longest log, and not on an operator's word.
     pub is_longest_log: bool,
-}
-
-impl Elections {
-    /// Returns whether an election since the follower was last in sync may have lost committed records.
-    pub fn may_have_lost_records(&self) -> bool {
-        self.outage.is_some_and(|outage| {
-            self.is_longest_log || self.last_unclean_epoch >= Some(outage.ended_in)
-        })
-    }
 }
 
 /// A follower's log, and the offset to which its leader's lineage would truncate it.

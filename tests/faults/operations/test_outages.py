@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from confluent_kafka import TopicPartition
 
 from faults.operations.scenario import LIMIT_S, NO_LEADER, TOPIC, Scenario
 from harness import topics
@@ -77,3 +78,46 @@ def test_records_that_a_restored_leader_has_replaced_are_reported_and_can_be_imp
     assert [(record.offset, record.value) for record in LogReader(run.bootstrap, "recovered")] == [*enumerate(NEWER, 1)]
     ottla(run, "stray", "purge", TOPIC, "--execute").check_returncode()
     ottla(run, "cluster", "health", "--wait").check_returncode()
+
+
+@pytest.mark.full
+def test_records_at_offsets_that_a_restored_leader_has_used_and_deleted_are_kept(run: Scenario) -> None:
+    run.restore(1)
+    run.start(1)
+    run.produce([b"diverged"] * 150)
+    admin = topics.admin(run.bootstrap)
+    (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, 120)]).values()
+    deletion.result(LIMIT_S)
+    run.start(2, 3)
+    assert "ottla stray list" in ottla(run, "cluster", "health", "--wait").stdout
+    assert {stray["log_end_offset"] for stray in json.loads(ottla(run, "stray", "list", "-o", "json").stdout)} == {101}
+
+
+@pytest.mark.full
+def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None:
+    run.start(1)
+    ottla(run, "topic", "delete", TOPIC, "--yes").check_returncode()
+    run.stop(1)
+    # The snapshot gets the present registration, as if it had been taken since.
+    registration = run.cluster.data_dir(1) / "ottla-registration"
+    recorded = registration.read_bytes()
+    run.restore(1)
+    registration.write_bytes(recorded)
+    run.start(1)
+    ottla(run, "topic", "undelete", TOPIC).check_returncode()
+    run.start(2, 3)
+    run.assert_healed()
+
+
+@pytest.mark.full
+def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenario) -> None:
+    run.restore(1)
+    shutil.rmtree(run.cluster.data_dir(3) / f"{TOPIC}-0")
+    run.start(2)
+    run.stop(2)
+    (segment,) = (run.cluster.data_dir(2) / f"{TOPIC}-0").glob("*.log")
+    content = segment.read_bytes()
+    segment.write_bytes(content[:65] + b"\xff" + content[66:-1])
+    run.start(1, 2, 3)
+    until("a report", LIMIT_S, lambda: run.logged(2, "records may be lost"))
+    assert any(NEWER[0] in file.read_bytes() for file in segment.parent.glob("*.lost"))

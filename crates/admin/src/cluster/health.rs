@@ -60,7 +60,7 @@ pub(crate) async fn describe(
         i32::try_from(broker.log_dirs().iter().map(count).sum::<usize>()).unwrap_or(i32::MAX)
     };
     Ok(response
-        .with_truncated_logs(strays(|dir| dir.truncated_logs))
+        .with_strays(strays(|dir| dir.strays))
         .with_possible_losses(strays(|dir| dir.possible_losses))
         .with_bucket_problems(bucket_problems.into_iter().map(Into::into).collect())
         .with_mirror_problems(super::mirrors::problems(cx))

@@ -120,27 +120,27 @@ impl Partition {
     }
 
     /// Clears the corruption marker once the replica is back in the ISR. If it returned as the
-    /// leader or after an unclean election, the quarantined records may be nowhere else.
+    /// leader or after an outage, the quarantined records may be nowhere else.
     pub(super) fn forget_damage(&mut self, env: &Env, record: &PartitionRecord) {
-        let refilled = record.leader != Some(env.config.broker_id)
-            && !self.metadata.elections.may_have_lost_records();
+        let refilled = record.leader != Some(env.config.broker_id);
         let Some(log) = self.log.as_mut() else { return };
-        let cleared = log.forget_damage(refilled);
+        let cleared = log.forget_damage(refilled && self.metadata.elections.outage.is_none());
         // On failure the next metadata update retries, because a leftover marker would flag the
         // replica as corrupt at the next startup.
         if cleared.is_ok() {
             self.health = Health::Healthy;
         }
-        match cleared {
-            Ok(_) if refilled => {
-                env.metrics.damaged_replicas_healed.inc();
-                info!(topic = %self.handle.topic, partition = %self.id.partition, "corrupt replica repaired");
-            }
-            Ok(lost) => {
-                error!(topic = %self.handle.topic, partition = %self.id.partition, files = ?lost,
-                "records may be lost, keeping the corrupt segment files")
-            }
-            Err(error) => self.on_log_error(env, &error),
+        let kept = match cleared {
+            Ok(kept) => kept,
+            Err(error) => return self.on_log_error(env, &error),
+        };
+        let (topic, partition) = (&self.handle.topic, self.id.partition);
+        if refilled {
+            env.metrics.damaged_replicas_healed.inc();
+            info!(%topic, %partition, "corrupt replica repaired");
+        }
+        if !refilled || !kept.is_empty() {
+            error!(%topic, %partition, files = ?kept, "records may be lost, keeping the corrupt segment files");
         }
     }
 }

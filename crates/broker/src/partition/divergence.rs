@@ -16,7 +16,7 @@ use ottla_link::Report;
 use ottla_metadata::{ComparedLog, Comparison, PartitionRecord};
 use ottla_replication::{
     lineage,
-    tail::{Elections, Outage, Tail, Verdict},
+    tail::{Elections, LeaderLog, Outage, Tail, Verdict},
 };
 use ottla_rpc::replication as rpc;
 use ottla_storage::{LogTail, SetAsideError};
@@ -45,9 +45,9 @@ pub(super) struct TailCopy {
 
 /// Returns what a follower on `broker_id` must know about the partition's elections.
 pub(super) fn elections(record: &PartitionRecord, broker_id: BrokerId) -> Elections {
-    let outage = record.uncompared.get(&broker_id).map(|ended_in| Outage {
-        ended_in: *ended_in,
-        witnesses: record.witnesses(broker_id),
+    let outage = record.uncompared.get(&broker_id).map(|missed| Outage {
+        ended_in: missed.ended_in,
+        witnesses: missed.witnesses.len(),
     });
     Elections {
         outage,
@@ -82,16 +82,19 @@ impl Partition {
     }
 
     /// Like [`Partition::prepare_truncation`], for a log that ends below the leader's local log. Its
-    /// records were deleted, unless the bucket has their offsets: those cannot be compared.
+    /// records cannot be compared. They count as deleted, unless the bucket has their offsets, or a
+    /// leader without a witness may have used them again.
     pub(super) fn prepare_restart(&mut self, env: &Env, now: Now) -> bool {
         let marks = self.replica.marks();
-        let is_uncompared =
-            self.metadata.elections.outage.is_some() && self.metadata.mirror.is_none();
-        let tiered = self
-            .remote
-            .as_ref()
-            .filter(|remote| remote.log.is_tiered && is_uncompared);
-        let from = tiered.map(|remote| remote.log.start.max(marks.log_start_offset));
+        let Some(outage) = self.missed_outage() else {
+            return true;
+        };
+        let from = if outage.witnesses < 2 && self.metadata.elr.is_empty() {
+            Some(marks.log_start_offset)
+        } else {
+            let tiered = self.remote.as_ref().filter(|remote| remote.log.is_tiered);
+            tiered.map(|remote| remote.log.start.max(marks.log_start_offset))
+        };
         let delay_ms = from
             .filter(|from| *from < marks.log_end_offset)
             .and_then(|from| self.set_aside(env, from, StrayKind::Truncated));
@@ -105,6 +108,14 @@ impl Partition {
         delay_ms.is_none()
     }
 
+    fn missed_outage(&self) -> Option<Outage> {
+        // A mirror acknowledges nothing, and its log has the leader epochs of its source.
+        self.metadata
+            .elections
+            .outage
+            .filter(|_| self.metadata.mirror.is_none())
+    }
+
     fn judge_tail(&self, frame: &FrameInput, from: Offset) -> Verdict {
         let marks = self.replica.marks();
         let tail = Tail {
@@ -113,10 +124,20 @@ impl Partition {
             high_watermark: self.replica.high_watermark(),
             from,
         };
-        let mut elections = self.metadata.elections;
-        // A mirror acknowledges nothing, and its log has the leader epochs of its source.
-        elections.outage = elections.outage.filter(|_| self.metadata.mirror.is_none());
-        match tail.judge(elections, frame.leader_log) {
+        let elections = Elections {
+            outage: self.missed_outage(),
+            ..self.metadata.elections
+        };
+        // If the records that were just set aside were committed, so were those before them.
+        let last_copy = self.follower.tail_copy.as_ref();
+        let is_next_step = last_copy.is_some_and(|copy| {
+            copy.offsets.start == tail.log.end || copy.offsets.end == tail.log.end
+        });
+        let leader_log = frame.leader_log.map(|log| LeaderLog {
+            next_epoch: log.next_epoch.filter(|_| !is_next_step),
+            ..log
+        });
+        match tail.judge(elections, leader_log) {
             Verdict::Discard
                 if self.metadata.may_follow_outage && from.max(tail.log.start) < tail.log.end =>
             {
@@ -217,6 +238,7 @@ impl Partition {
         {
             Some((copy, Ok(directory))) => {
                 self.report_set_aside(env, copy, directory);
+                self.follower.tail_copy = finished;
                 None
             }
             Some((_, Err(error))) => {
@@ -234,7 +256,12 @@ impl Partition {
                 self.follower.tail_copy = Some(Arc::clone(&copy));
                 let log_dir = Arc::clone(&self.disk.log_dir);
                 // An internal topic must be able to follow on a nearly full disk (G-11).
-                let free_bytes_min = env.config.server.storage.replication_free_bytes_min / 4 * 3;
+                let reserve = env.config.server.storage.replication_free_bytes_min;
+                let free_bytes_min = if self.metadata.is_internal {
+                    reserve / 4 * 3
+                } else {
+                    reserve
+                };
                 self.disk.io_pool.submit(move || {
                     copy.result
                         .get_or_init(|| log_dir.set_aside(&tail, kind, free_bytes_min));

@@ -50,7 +50,11 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
     let name = (arguments.name.as_deref())
         .or(selection.topic.as_deref())
         .unwrap_or_default();
-    let chosen = choose(selection.require(session).await?)?;
+    let strays = selection.require(session).await?;
+    let are_copies = strays
+        .iter()
+        .all(|stray| StrayKind::of(stray.id) == StrayKind::WholeLog);
+    let chosen = choose(strays)?;
     let metadata = session.admin.describe_topics(Some(&[name])).await?;
     let last = metadata
         .topic(name)
@@ -86,10 +90,7 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
         .import_strays(&topic, existing == 0, &chosen)
         .await?;
     show(&chosen, session.format)?;
-    if chosen
-        .iter()
-        .all(|stray| StrayKind::of(stray.id) == StrayKind::WholeLog)
-    {
+    if are_copies {
         eprintln!("imported into {name}; purge the other copies once all replicas are in sync");
     } else {
         eprintln!("imported into {name}; any remaining strays may have other records");

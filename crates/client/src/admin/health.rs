@@ -364,8 +364,10 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
         if probe.own.possible_losses > 0 {
             health.possible_losses.push(*id);
         }
-        if probe.own.truncated_logs > 0 {
-            health.notices.push(format!("broker {id} keeps records that it truncated after an outage (see `ottla stray list`)"));
+        if probe.own.strays > probe.own.possible_losses {
+            health.notices.push(format!(
+                "broker {id} keeps records that the cluster does not serve (see `ottla stray list`)"
+            ));
         }
         for problem in &probe.own.bucket_problems {
             let problems = health.bucket_problems.entry(*id).or_default();

@@ -15,7 +15,7 @@ use std::{
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level, PartitionId, PartitionIndex, TopicId};
 
 use super::{Draft, topic_names::MetricNames};
-use crate::elections::{Electable, absent, electable, lead};
+use crate::elections::{Electable, absent, electable, lead, replace_isr};
 use crate::reassignment::forget_finished_move;
 use crate::{
     BrokerRecord, CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs, MissedMarker,
@@ -154,6 +154,14 @@ impl Draft<'_> {
                 return Err(no_complete_log(partition, before, &logs));
             }
             self.resume(&mut state, leader);
+            if let Some(leader) = leader.filter(|_| self.compares_logs()) {
+                // Any of the logs may be from a snapshot, so the others join after a comparison.
+                let min_isr = self
+                    .image
+                    .rules_with(&topic.name, Some(&topic.configs))
+                    .min_isr_of(&state);
+                replace_isr(&mut state, vec![leader], min_isr);
+            }
             let id = PartitionId {
                 topic_id,
                 partition,

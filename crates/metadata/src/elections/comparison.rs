@@ -11,19 +11,35 @@
 
 use ottla_types::BrokerId;
 
-use crate::{Challenge, ComparedLog, PartitionRecord};
+use crate::{Challenge, ComparedLog, MissedOutage, PartitionRecord};
 
-/// Updates the comparisons for a change of a partition. `before` is `None` for a new partition.
+/// Updates the comparisons for a change of a partition. `before` is `None` for a new or
+/// undeleted one.
 pub(crate) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecord) {
     if let Some(leader) = after.leader {
         after.challenge = None;
-        if before.is_some_and(|before| before.leader.is_none() || !before.isr.contains(&leader)) {
-            for replica in &after.replicas {
-                after
-                    .uncompared
-                    .entry(*replica)
-                    .or_insert(after.leader_epoch);
-            }
+        let ends_outage = before.map_or(after.undeleted, |before| {
+            before.leader.is_none() || !before.isr.contains(&leader)
+        });
+        for replica in after.replicas.iter().filter(|_| ends_outage) {
+            after
+                .uncompared
+                .entry(*replica)
+                .or_insert_with(|| MissedOutage {
+                    ended_in: after.leader_epoch,
+                    witnesses: after.isr.iter().copied().collect(),
+                });
+        }
+    }
+    if let Some(before) = before {
+        // A replica that has copied its log from the leader does not confirm that log.
+        let is_witness = |id: &&BrokerId| {
+            before.uncompared.contains_key(id)
+                && !before.refilling.contains(id)
+                && !before.adding_replicas.contains(id)
+        };
+        for outage in after.uncompared.values_mut() {
+            outage.witnesses.extend(after.isr.iter().filter(is_witness));
         }
     }
     after
@@ -58,21 +74,4 @@ pub(crate) fn is_pending(
             && is_electable(challenge.challenger)
     });
     record.challenge.is_some()
-}
-
-impl PartitionRecord {
-    /// Returns how many replicas have been in the ISR since the outage that `replica` has missed.
-    pub fn witnesses(&self, replica: BrokerId) -> usize {
-        let own = self.uncompared.get(&replica);
-        let was_in_sync = |id: &&BrokerId| {
-            self.uncompared
-                .get(id)
-                .is_none_or(|since| Some(since) > own)
-        };
-        let former = self
-            .replicas
-            .iter()
-            .filter(|id| !self.adding_replicas.contains(id));
-        former.filter(was_in_sync).count()
-    }
 }

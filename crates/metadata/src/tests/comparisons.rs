@@ -3,8 +3,9 @@
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use super::balancer::finalize;
+use super::missing_logs::restart_without;
 use super::world::{World, ids};
-use crate::{Command, ComparedLog, Comparison, Registration};
+use crate::{Command, ComparedLog, Comparison};
 
 /// Stops the brokers of a partition, broker 1 last.
 fn stopped(replicas: &[i32]) -> (World, PartitionId) {
@@ -49,12 +50,21 @@ fn compare(world: &mut World, broker: i32, id: PartitionId, leader_epoch: Leader
 fn r29_a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     (1..=3).for_each(|broker| world.start(broker));
-    assert_eq!(world.record(id).witnesses(BrokerId(3)), 1);
+    assert_eq!(world.record(id).uncompared[&BrokerId(3)].witnesses.len(), 1);
     world.set_isr(id, &[1, 2]).unwrap();
     world.fence(1);
     let record = world.record(id);
-    assert_eq!(record.witnesses(BrokerId(3)), 2);
+    assert_eq!(record.uncompared[&BrokerId(3)].witnesses.len(), 2);
     assert_eq!(Vec::from_iter(record.uncompared.into_keys()), ids(&[3]));
+}
+
+#[test]
+fn r29_a_refilled_replica_is_no_witness() {
+    let (mut world, id) = stopped(&[1, 2, 3]);
+    world.start(1);
+    restart_without(&mut world, 2, id);
+    world.set_isr(id, &[1, 2]).unwrap();
+    assert_eq!(world.record(id).uncompared[&BrokerId(3)].witnesses.len(), 1);
 }
 
 #[test]
@@ -101,12 +111,7 @@ fn r29_a_reassignment_deletes_no_uncompared_log() {
 #[test]
 fn p34_all_logs_are_compared_if_the_only_in_sync_replica_has_no_directory() {
     let (mut world, id) = stopped(&[1, 2]);
-    let registration = Registration {
-        missing: [id].into(),
-        ..world.registration(1)
-    };
-    world.register(registration);
-    world.unfence(1);
+    restart_without(&mut world, 1, id);
     let record = world.record(id);
     assert_eq!(record.leader, None);
     assert!(

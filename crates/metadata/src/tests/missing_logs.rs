@@ -15,7 +15,7 @@ fn stopped() -> (World, PartitionId) {
     (world, id)
 }
 
-fn restart_without(world: &mut World, broker: i32, id: PartitionId) {
+pub(super) fn restart_without(world: &mut World, broker: i32, id: PartitionId) {
     let registration = Registration {
         missing: [id].into(),
         ..world.registration(broker)
