@@ -212,10 +212,14 @@ impl Producers {
             return producer
                 .is_some_and(|producer| producer.last_marker() == Some(header.base_offset));
         }
-        let producer = self
-            .producers
-            .get(&header.producer_id)
-            .filter(|producer| producer.epoch == header.producer_epoch);
+        // A replica that copies the log from offset 0 learns of a forgotten producer only from these.
+        let tracked = self.producers.get(&header.producer_id);
+        if tracked.is_none_or(|producer| producer.batches().len() < BATCHES_KEPT)
+            && self.forgotten.covers_epoch_of(header)
+        {
+            return true;
+        }
+        let producer = tracked.filter(|producer| producer.epoch == header.producer_epoch);
         producer
             .and_then(|producer| producer.batches().first())
             .is_some_and(|oldest| {

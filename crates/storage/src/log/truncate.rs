@@ -19,7 +19,7 @@ use crate::active::{ActiveSegment, FoundSegment};
 use crate::error::{DiskError, LogError};
 use crate::index::StoredEntries;
 use crate::names;
-use crate::producers::Producers;
+
 use crate::scan::ScanError;
 use crate::segment::Segment;
 
@@ -175,9 +175,9 @@ impl Log {
         self.mark.set_log_start(offset);
         self.publish_segments();
         self.publish_log_start_offset();
-        self.producers = Producers::default();
+        let outdated = std::mem::take(&mut self.producers);
         if offset > Offset::ZERO && !active(Mutant::MissingProducersSnapshotted) {
-            self.producers = self.unsaved.state_after_loss(&self.producers);
+            self.producers = self.unsaved.state_after_loss(&outdated);
         }
         self.producers_stale = false;
         self.truncate_derived_state(Offset::ZERO)

@@ -46,7 +46,7 @@ impl IdRange {
 /// A superset of the forgotten producers, in bounded memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Forgotten {
-    /// The time of the first expiration check since each range was added, extended or loaded.
+    /// The time of the first expiration check since the newest part of each range was added or loaded.
     ranges: BTreeMap<IdRange, Option<MonotonicMs>>,
 }
 
@@ -71,36 +71,46 @@ impl Forgotten {
 
     /// Returns whether a batch of a producer without state may be a retry, or follow a lost batch.
     pub(crate) fn casts_doubt_on(&self, header: &BatchHeader) -> bool {
-        let mut ranges = self
-            .ranges()
-            .filter(|range| range.contains(header.producer_id));
         match header.base_sequence {
             // The group coordinator writes transactional offsets without sequence numbers.
             ..0 => false,
-            0 => ranges.any(|range| range.epoch >= Some(header.producer_epoch)),
-            1.. => ranges.next().is_some(),
+            0 => self.covers_epoch_of(header),
+            1.. => self.contains(header.producer_id),
         }
+    }
+
+    /// Returns whether the batch's producer may have been forgotten in the batch's epoch or a later one.
+    pub(crate) fn covers_epoch_of(&self, header: &BatchHeader) -> bool {
+        self.ranges().any(|range| {
+            range.contains(header.producer_id) && range.epoch >= Some(header.producer_epoch)
+        })
     }
 
     /// Merges the closest ranges until at most `count_max` remain, which must be at least 2.
     pub(crate) fn merge_to(&mut self, count_max: usize) {
         let ranges = Vec::from_iter(std::mem::take(&mut self.ranges));
-        let cost_after = |at: usize| Some((ranges[at].0.merge_cost(ranges.get(at + 1)?.0)?, at));
+        // Among equal merges the shortest goes first, so that old ranges stop growing and expire.
+        let cost_after = |at: usize| {
+            let (range, next) = (ranges[at].0, ranges.get(at + 1)?.0);
+            Some((range.merge_cost(next)?, next.last - range.first, at))
+        };
         let mut merges = Vec::from_iter((0..ranges.len()).filter_map(cost_after));
         merges.sort_unstable();
         let mut joins_next = vec![false; ranges.len()];
-        for (_, at) in merges.iter().take(ranges.len().saturating_sub(count_max)) {
+        for (_, _, at) in merges.iter().take(ranges.len().saturating_sub(count_max)) {
             joins_next[*at] = true;
         }
-        let mut open: Option<IdRange> = None;
+        let mut open: Option<(IdRange, Option<MonotonicMs>)> = None;
         for ((mut range, mut since), joins_next) in ranges.into_iter().zip(joins_next) {
-            if let Some(earlier) = open.take() {
+            if let Some((earlier, earlier_since)) = open.take() {
                 range.first = range.first.min(earlier.first);
                 range.last = range.last.max(earlier.last);
-                since = None;
+                since = since
+                    .zip(earlier_since)
+                    .map(|(later, earlier)| later.max(earlier));
             }
             if joins_next {
-                open = Some(range);
+                open = Some((range, since));
             } else {
                 self.ranges.insert(range, since);
             }

@@ -115,6 +115,24 @@ fn p8_an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
     assert_eq!(verdict(&follower, 2, 0, 7), New);
 }
 
+#[test]
+fn p8_compaction_keeps_the_headers_of_evicted_producers_until_they_expire() {
+    let header = |id| BatchHeader::parse(&idempotent(id, 0, 0, 1)).unwrap();
+    let mut producers = crate::producers::Producers::default();
+    for id in 0..1_000 {
+        producers.apply(&header(id), None);
+        producers.bound(10);
+        producers
+            .forgotten
+            .expire(MonotonicMs(id.unsigned_abs()), 300);
+    }
+    assert!(producers.depends_on(&header(800)));
+    assert!(
+        !producers.depends_on(&header(0)),
+        "evictions must not renew the oldest range"
+    );
+}
+
 proptest! {
     #[test]
     fn p8_no_stored_batch_counts_as_new(
