@@ -34,7 +34,7 @@ fn rejected(lines: &str) -> ConfigError {
 #[test]
 fn ottla_defaults_replace_kafka_defaults() {
     let config = server_with("");
-    assert_eq!(config.cluster.broker_session_timeout_ms, 2000);
+    assert_eq!(config.cluster.broker_session_timeout_ms, 2500);
     assert_eq!(config.cluster.broker_heartbeat_interval_ms, 200);
     assert_eq!(config.replication.replica_lag_time_max_ms, 10_000);
     assert_eq!(config.groups.group_initial_rebalance_delay_ms, 3000);

@@ -41,8 +41,6 @@ pub struct ControllerConfig {
     pub cluster_id: Option<String>,
     /// The time without a heartbeat after which a broker is fenced (`broker.session.timeout.ms`).
     pub session_timeout: Duration,
-    /// Whether brokers with punctual heartbeats are fenced before `session_timeout` (ADR 44).
-    pub is_session_adaptive: bool,
     /// The time that a broker has to reopen a broken heartbeat stream.
     pub session_grace: Duration,
     /// The value of `auto.leader.rebalance.enable`.
@@ -122,8 +120,7 @@ impl ControllerConfig {
             data_dir,
             connector: Connector::default(),
             cluster_id: None,
-            session_timeout: Duration::from_millis(2_000),
-            is_session_adaptive: false,
+            session_timeout: Duration::from_millis(2_500),
             session_grace: Duration::from_millis(250),
             auto_leader_rebalance: true,
             leader_imbalance_check_interval: Duration::from_secs(5),

@@ -309,10 +309,7 @@ fn wire(
     });
     tasks.spawn(formation.clone().form());
 
-    let limits = Limits {
-        is_adaptive: config.is_session_adaptive,
-        ..Limits::new(config.session_timeout, config.session_grace)
-    };
+    let limits = Limits::new(config.session_timeout, config.session_grace);
     let sessions = Arc::new(SessionHub::new(
         quorum.clone(),
         cluster.clone(),

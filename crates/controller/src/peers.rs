@@ -33,7 +33,9 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The HTTP/2 keep-alive settings. A dead peer is detected after the interval plus the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// With the interval, as long as the default broker session. A broken connection counts as evidence
+/// against the node's broker (C-9), so a short pause of its machine must not break it.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(2_000);
 
 /// The DNS lookups in progress, so that an unresponsive DNS server blocks only one thread per name.
 #[derive(Clone, Default)]

@@ -25,13 +25,7 @@ use ottla_rpc::controller::FenceCause;
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
-use crate::{
-    clock::Clocks,
-    cluster::Cluster,
-    leadership::Active,
-    peers::Peers,
-    raft::{Quorum, ReplicaKey},
-};
+use crate::{clock::Clocks, cluster::Cluster, leadership::Active, peers::Peers, raft::Quorum};
 
 /// Pause between connection attempts to one broker.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
@@ -105,24 +99,8 @@ impl SessionHub {
         *self.sessions.lock() = Some(Sessions::new(self.limits, active.since.into_std()));
         self.fenced.lock().clear();
         self.sync();
-        for voter in self.quorum.state().all_voters() {
-            if voter != self.quorum.me() {
-                self.with(|sessions| sessions.set_node_silent(voter.node_id, true));
-                let ping = self.clone().ping(voter);
-                let ping = tokio::time::timeout(self.limits.session, ping);
-                tasks.spawn(active.ended.clone().run_until_cancelled_owned(ping));
-            }
-        }
         tasks.spawn(self.clone().drive(active.clone(), tasks.clone()));
         tasks.spawn(self.clone().probe(active.clone()));
-    }
-
-    /// Waits for a sign of life from a voter. Its broker then gets the full timeout (C-9).
-    async fn ping(self: Arc<Self>, voter: ReplicaKey) {
-        while self.peers.ping(voter).await.is_none() {
-            tokio::time::sleep(PROBE_INTERVAL).await;
-        }
-        self.with(|sessions| sessions.set_node_silent(voter.node_id, false));
     }
 
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {
@@ -205,7 +183,7 @@ impl SessionHub {
                 FenceReason::Vanished => "its host is unreachable",
                 FenceReason::SessionExpired => "its heartbeats timed out",
             }),
-            is_silent: *reason == FenceReason::SessionExpired,
+            is_silent: matches!(reason, FenceReason::SessionExpired | FenceReason::Vanished),
         };
         self.fenced.lock().iter().map(describe).collect()
     }

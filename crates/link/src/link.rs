@@ -262,7 +262,6 @@ impl Link {
             want_shutdown: status.want_shutdown,
             offline_directories: status.offline_directories,
             no_space: status.no_space,
-            interval: Some(self.heartbeat_interval()),
         }
     }
 

@@ -74,8 +74,6 @@ pub struct Beat {
     pub offline_directories: Vec<Uuid>,
     /// Whether the broker's disk is full or stalled.
     pub no_space: bool,
-    /// The broker's heartbeat interval. Release 0.2.0 does not report it.
-    pub interval: Option<Duration>,
 }
 
 /// The result of a TCP connection attempt that tests whether a process is alive.
@@ -103,8 +101,6 @@ pub struct Probe {
 pub struct Limits {
     /// The maximum time without a heartbeat.
     pub session: Duration,
-    /// Whether a broker gets less than `session` if its heartbeats have been punctual (ADR 44).
-    pub is_adaptive: bool,
     /// The time that a broker has to reopen a broken heartbeat stream.
     pub grace: Duration,
     /// How long a broker with a broken stream must refuse connections to be considered dead before
@@ -120,7 +116,6 @@ impl Limits {
     pub fn new(session: Duration, grace: Duration) -> Limits {
         Limits {
             session,
-            is_adaptive: false,
             grace,
             dead: grace / 6,
             refused: grace * 2 / 5,
@@ -202,9 +197,7 @@ impl Sessions {
     }
 
     pub fn beat(&mut self, id: BrokerId, epoch: BrokerEpoch, beat: Beat, now: Instant) {
-        let limits = self.limits;
         if let Some(session) = self.current(id, epoch) {
-            session.record_gap(&limits, now);
             session.heard(now);
             session.beat = Some(beat);
         }
@@ -214,13 +207,6 @@ impl Sessions {
     pub fn paused(&mut self, time: Duration) {
         for session in self.brokers.values_mut() {
             session.excused += time;
-        }
-    }
-
-    /// Records whether the controller in the broker's process has yet to respond to this one.
-    pub fn set_node_silent(&mut self, id: BrokerId, is_silent: bool) {
-        if let Some(session) = self.brokers.get_mut(&id) {
-            session.is_node_silent = is_silent;
         }
     }
 
@@ -285,12 +271,12 @@ impl Sessions {
     }
 
     /// Returns whether the broker has recent heartbeats, but only from before `since`. Its process
-    /// may have died, for example with its machine (C-8). An adaptive timeout does not shorten this
-    /// state, which protects a running broker from being replaced.
+    /// may have died, for example with its machine (C-8). This state protects a running broker
+    /// from being replaced.
     pub fn is_in_doubt(&self, id: BrokerId, since: Instant, now: Instant) -> bool {
         self.brokers.get(&id).is_some_and(|session| {
             session.streams > 0
-                && session.has_recent_heartbeat(self.limits.session, now)
+                && !session.is_quiet(&self.limits, now)
                 && session.last_heartbeat <= since
         })
     }

@@ -16,8 +16,8 @@ from harness.waiting import until
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "undecided", 12, 600.0
-#: Three times the broker session timeout of 2 s.
-_SESSIONS_S = 6.0
+#: Three times the broker session timeout of 2.5 s.
+_SESSIONS_S = 7.5
 #: Well below the minute that a read would take if it blocked on the controllers.
 _READ_LIMIT_S = 20.0
 

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 TOPIC, PARTITIONS, RATE = "pause", 12, 600.0
 _PAUSE_S = 5.0
 #: Failover target for an unresponsive node, which is detected only by its missing heartbeats (F-1).
-_SILENCE_TARGET_S = 2.0
+_SILENCE_TARGET_S = 3.5
 _GROUP = "paused-group"
 #: Connections to a paused process stay open, so the client needs short timeouts to fail over.
 _SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
@@ -161,7 +161,7 @@ def _fails_over(world: World, load: SteadyLoad, began: float) -> None:
         world.check(False, "F-1", f"no acknowledgement on every partition in {FAILOVER_LIMIT_S:.0f} s")
         return
     stall = slowest(load, began)
-    world.measure("longest stall", f"{stall * 1000:,.0f} ms (target {_SILENCE_TARGET_S:.0f} s)")
+    world.measure("longest stall", f"{stall * 1000:,.0f} ms (target {_SILENCE_TARGET_S:.1f} s)")
     world.check(stall <= FAILOVER_LIMIT_S, "F-1", f"a partition stalled for {stall:.1f} s")
 
 

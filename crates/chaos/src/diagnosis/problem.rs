@@ -128,7 +128,7 @@ impl Problem {
             Problem::StalledOnLeader => {
                 return format!(
                     "The client waited {example} for a node that did not answer, and then went on with another leader. \
-                 With a quorum, the cluster replaces a silent leader within broker.session.timeout.ms (2 s by default)."
+                 With a quorum, the cluster replaces a silent leader within broker.session.timeout.ms (2.5 s by default)."
                 );
             }
             Problem::StalledOnGroup => {

@@ -21,7 +21,6 @@ use super::harness::{LIMIT, TestQuorum, create_topic};
 
 mod changes;
 mod other_cluster;
-mod silent_node;
 
 /// A fake broker that only talks to the controller.
 struct Broker {

@@ -5,7 +5,7 @@
 //! Every stream that was recorded as open is recorded as closed, however it ends. Fast fencing of a
 //! crashed broker depends on that.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -208,8 +208,6 @@ fn beat(heartbeat: &Heartbeat) -> Result<Beat, Status> {
         offline_directories: offline
             .map_err(|error| Status::invalid_argument(error.to_string()))?,
         no_space: heartbeat.no_space,
-        interval: (heartbeat.interval_ms > 0)
-            .then(|| Duration::from_millis(heartbeat.interval_ms.into())),
     })
 }
 

@@ -263,10 +263,6 @@ fn heartbeat(link: &Link, epoch: BrokerEpoch, incarnation: Uuid) -> Heartbeat {
         want_shutdown: status.want_shutdown,
         offline_directories: offline.map(convert::uuid_bytes).collect(),
         no_space: status.no_space,
-        interval_ms: status
-            .interval
-            .and_then(|interval| u32::try_from(interval.as_millis()).ok())
-            .unwrap_or(0),
         clock: Some(link.clock_reading().into()),
     }
 }

@@ -11,13 +11,6 @@ use uuid::Uuid;
 use super::{Action, Beat, FenceReason, Limits, SETTLE_LIMIT};
 use crate::BrokerRecord;
 
-/// The shortest adaptive timeout. It outlasts two consecutive TCP retransmissions.
-const TIMEOUT_MIN: Duration = Duration::from_millis(800);
-/// The adaptive timeout, as a multiple of the longest recent gap between heartbeats.
-const GAPS_PER_TIMEOUT: u32 = 4;
-/// A gap between heartbeats is forgotten after this multiple of its length.
-const GAP_MEMORY: u32 = 64;
-
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) epoch: BrokerEpoch,
@@ -28,12 +21,8 @@ pub(super) struct Session {
     /// The metadata index at which the broker registered or was last fenced.
     pub(super) fenced_at: u64,
     pub(super) last_heartbeat: Instant,
-    /// The longest recent gap between heartbeats, which decays with time.
-    longest_gap: Duration,
     /// For how long the controller itself has been paused since the last heartbeat.
     pub(super) excused: Duration,
-    /// Whether the broker's process has a controller, which has not responded to this one.
-    pub(super) is_node_silent: bool,
     pub(super) streams: u32,
     pub(super) broke: Option<Instant>,
     pub(super) refused: Option<Instant>,
@@ -62,9 +51,7 @@ impl Session {
             stopping: record.in_controlled_shutdown,
             fenced_at: u64::try_from(record.epoch.get()).unwrap_or(0),
             last_heartbeat: now,
-            longest_gap: Duration::ZERO,
             excused: Duration::ZERO,
-            is_node_silent: false,
             streams: 0,
             broke: None,
             refused: None,
@@ -98,29 +85,8 @@ impl Session {
         self.excused = Duration::ZERO;
     }
 
-    /// Records the gap before a heartbeat. One that no timeout would cover was an outage, and says
-    /// nothing about the usual delay.
-    pub(super) fn record_gap(&mut self, limits: &Limits, now: Instant) {
-        let gap = now.saturating_duration_since(self.last_heartbeat);
-        if gap < limits.session {
-            self.longest_gap = gap.max(self.longest_gap.saturating_sub(gap / GAP_MEMORY));
-        }
-    }
-
-    /// Returns the time without a heartbeat after which the broker is fenced.
-    fn timeout(&self, limits: &Limits) -> Duration {
-        let adaptive = match &self.beat {
-            Some(beat) => beat.interval.map(|interval| {
-                (interval.max(self.longest_gap) * GAPS_PER_TIMEOUT).max(TIMEOUT_MIN)
-            }),
-            None => self.is_node_silent.then_some(SETTLE_LIMIT),
-        };
-        let adaptive = adaptive.filter(|_| limits.is_adaptive);
-        adaptive.map_or(limits.session, |timeout| timeout.min(limits.session))
-    }
-
     fn expires_at(&self, limits: &Limits, started: Instant) -> Instant {
-        self.last_heartbeat.max(started) + self.timeout(limits) + self.excused
+        self.last_heartbeat.max(started) + limits.session + self.excused
     }
 
     pub(super) fn wants_shutdown(&self) -> bool {
@@ -180,11 +146,7 @@ impl Session {
 
     /// Returns whether the broker has missed several heartbeats, which excludes it from elections.
     pub(super) fn is_quiet(&self, limits: &Limits, now: Instant) -> bool {
-        !self.has_recent_heartbeat(self.timeout(limits), now)
-    }
-
-    pub(super) fn has_recent_heartbeat(&self, timeout: Duration, now: Instant) -> bool {
-        now < self.last_heartbeat + timeout * 5 / 8
+        now >= self.last_heartbeat + limits.session * 5 / 8
     }
 
     pub(super) fn gone(

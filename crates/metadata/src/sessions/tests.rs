@@ -9,7 +9,6 @@ use crate::BrokerRecord;
 
 const LIMITS: Limits = Limits {
     session: Duration::from_millis(2_000),
-    is_adaptive: true,
     grace: Duration::from_millis(250),
     dead: Duration::from_millis(40),
     refused: Duration::from_millis(250),
@@ -90,7 +89,6 @@ fn beat(metadata_index: u64, ready: bool, want_shutdown: bool) -> Beat {
         want_shutdown,
         offline_directories: Vec::new(),
         no_space: false,
-        interval: None,
     }
 }
 

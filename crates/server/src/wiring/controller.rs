@@ -37,10 +37,6 @@ pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
     config.cluster_id.clone_from(&server.cluster_id);
     config.supported_levels = cluster.supported_levels;
     config.session_timeout = Duration::from_millis(cluster.broker_session_timeout_ms);
-    config.is_session_adaptive = server
-        .statics()
-        .explicit("broker.session.timeout.ms")
-        .is_none();
     config.session_grace = Duration::from_millis(cluster.broker_fencing_grace_ms);
     config.auto_leader_rebalance = cluster.auto_leader_rebalance_enable;
     config.leader_imbalance_check_interval =

@@ -23,7 +23,7 @@ use crate::{
     world::World,
 };
 
-/// Broker session timeout. This and `GRACE` match the defaults of `ControllerConfig`.
+/// Broker session timeout. This and `GRACE` are near the defaults of `ControllerConfig`.
 const SESSION: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(250);
 
