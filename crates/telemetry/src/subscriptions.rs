@@ -75,9 +75,15 @@ impl Subscriptions {
         let intervals = matching.iter().map(|it| it.interval_ms);
         let interval_ms = intervals.fold(DEFAULT_INTERVAL_MS, i32::min);
         let content = format!("{id} {metrics:?} {interval_ms}");
+        // With any other id, librdkafka prints its instance id, although nothing was asked of it.
+        let subscription_id = if matching.is_empty() {
+            0
+        } else {
+            crc32c::crc32c(content.as_bytes()).cast_signed()
+        };
         Offer {
             instance_id,
-            subscription_id: crc32c::crc32c(content.as_bytes()).cast_signed(),
+            subscription_id,
             metrics,
             interval_ms,
         }

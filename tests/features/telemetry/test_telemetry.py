@@ -62,6 +62,12 @@ class Instance:
         return found[-1]
 
 
+def test_a_client_without_a_subscription_gets_no_subscription_id(shared_cluster: OttlaProcesses) -> None:
+    assert Instance(shared_cluster, "late").offer["SubscriptionId"] == 0
+    subscribe(shared_cluster, "late")
+    assert Instance(shared_cluster, "late").offer["SubscriptionId"] != 0
+
+
 def test_deltas_add_up_and_end_with_the_connection(shared_cluster: OttlaProcesses) -> None:
     subscribe(shared_cluster, "sums", metrics="wanted.")
     instance = Instance(shared_cluster, "sums")
