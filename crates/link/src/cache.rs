@@ -1,20 +1,23 @@
 //! The broker's current metadata image, and the one way to wait for it to change.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use arc_swap::{ArcSwap, Guard};
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{Instant, timeout_at},
 };
 
 use ottla_metadata::Image;
+use ottla_types::BrokerId;
 
 /// A shared handle on the current metadata image. Loading the image takes no lock.
 #[derive(Clone, Default)]
 pub struct MetadataCache {
     image: Arc<ArcSwap<Image>>,
     index: watch::Sender<u64>,
+    fenced_at: Arc<Mutex<BTreeMap<BrokerId, Instant>>>,
 }
 
 impl MetadataCache {
@@ -57,6 +60,7 @@ impl MetadataCache {
         MetadataCache {
             index: watch::Sender::new(image.index),
             image: Arc::new(ArcSwap::from_pointee(image)),
+            fenced_at: Arc::default(),
         }
     }
 
@@ -68,10 +72,26 @@ impl MetadataCache {
         self.index.send_modify(|index| {
             if let Some(image) = image {
                 *index = image.index;
+                self.note_fencings(&image);
                 self.image.store(Arc::new(image));
             }
             deliver(self.load_full());
         });
+    }
+
+    /// Returns when this node last saw the broker go from live to fenced.
+    pub fn fenced_at(&self, broker_id: BrokerId) -> Option<Instant> {
+        self.fenced_at.lock().get(&broker_id).copied()
+    }
+
+    fn note_fencings(&self, next: &Image) {
+        for broker in self.load().live_brokers() {
+            if next.broker(broker.broker_id).is_some_and(|new| new.fenced) {
+                self.fenced_at
+                    .lock()
+                    .insert(broker.broker_id, Instant::now());
+            }
+        }
     }
 
     /// Returns the current image, after any `publish` call in progress has delivered it.

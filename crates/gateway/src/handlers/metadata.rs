@@ -13,7 +13,7 @@ use ottla_translate::{
 };
 use ottla_types::{BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
-    ErrorCode, TopicKey,
+    CLIENT_SOFTWARE_NAME, ErrorCode, TopicKey,
     messages::{
         self, MetadataRequest, MetadataResponse, TopicName,
         metadata_request::MetadataRequestTopic,
@@ -37,6 +37,9 @@ const SUSPICION_POLL: Duration = Duration::from_millis(20);
 /// Maximum time to hold a Metadata response until any broker is unfenced after a cluster restart.
 const FIRST_BROKER_WAIT: Duration = Duration::from_secs(5);
 
+/// For how long producers and consumers still see a fenced broker: Kafka's default broker session.
+const FENCED_BROKER_LISTED_FOR: Duration = Duration::from_secs(9);
+
 pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> MetadataResponse {
     wait_for_live_broker(cx).await;
     if leaders(&cx.image(), &request, cx.version(), |name| {
@@ -50,7 +53,7 @@ pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> Met
     }
     let (image, version) = (cx.image(), cx.version());
     let listener = cx.peer.listener.as_str();
-    let brokers = advertised_brokers(&image, cx.broker().broker_id(), listener);
+    let brokers = advertised_brokers(&image, cx.broker().broker_id(), listener, |broker| is_still_listed(cx, &request, broker));
     let brokers = brokers.into_iter().filter_map(|broker| {
         let endpoint = endpoint(broker, listener)?;
         let row = MetadataResponseBroker::default()
@@ -89,21 +92,39 @@ async fn wait_for_live_broker(cx: &RequestContext) {
     cx.broker().image_until(has_broker, deadline).await;
 }
 
-/// Returns the live brokers on `listener`, or this broker if there are none, so the client can
-/// retry.
+/// Returns whether the response lists a fenced broker. Clients take a missing broker for removed,
+/// and must not do so sooner after a failure than with Kafka (ADR 4).
+///
+/// Admin clients, which name no topic, and Ottla's own client send requests to every listed broker,
+/// so they get only live ones.
+fn is_still_listed(cx: &RequestContext, request: &MetadataRequest, broker: BrokerId) -> bool {
+    let [software, _] = cx.peer.client.software();
+    let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let fenced_at = cx.shared.metadata.fenced_at(broker);
+    names_topics
+        && software != CLIENT_SOFTWARE_NAME
+        && fenced_at.is_some_and(|at| at.elapsed() < FENCED_BROKER_LISTED_FOR)
+}
+
+/// Returns the brokers on `listener` that are live or still listed. If none is live, this broker is
+/// among them, so the client can retry.
 fn advertised_brokers<'a>(
     image: &'a Image,
     own: BrokerId,
     listener: &str,
+    is_still_listed: impl Fn(BrokerId) -> bool,
 ) -> Vec<&'a BrokerRecord> {
-    let live = image.live_brokers().map(|broker| &**broker);
-    let live: Vec<_> = live
+    let registered = image.brokers.values().map(|broker| &**broker);
+    let mut brokers: Vec<_> = registered
         .filter(|broker| endpoint(broker, listener).is_some())
         .collect();
-    if live.is_empty() {
-        return image.broker(own).into_iter().collect();
-    }
-    live
+    let are_all_fenced = brokers.iter().all(|broker| broker.fenced);
+    brokers.retain(|broker| {
+        !broker.fenced
+            || is_still_listed(broker.broker_id)
+            || (are_all_fenced && broker.broker_id == own)
+    });
+    brokers
 }
 
 /// Waits until no requested topic has a leader that is suspected to be dead.
@@ -354,7 +375,7 @@ mod tests {
     fn the_local_broker_is_listed_when_all_are_fenced() {
         use ottla_translate::testing::image_of_brokers;
         let ids = |image: &Image| -> Vec<i32> {
-            let shown = advertised_brokers(image, BrokerId(2), "CLIENTS");
+            let shown = advertised_brokers(image, BrokerId(2), "CLIENTS", |_| false);
             shown.iter().map(|broker| broker.broker_id.get()).collect()
         };
         assert_eq!(ids(&image_of_brokers(3, &[2])), [1, 3]);
