@@ -11,7 +11,8 @@ use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
     api::{Acks, NotServed, ProduceEntry, ProduceError},
-    completion::{Completion, Ticket},
+    append_condition::AppendCondition,
+    completion::{Completion, Resend, Ticket},
     mailbox::{ProduceInput, Router},
     metrics::BrokerMetrics,
     view::PartitionRegistry,
@@ -44,12 +45,17 @@ impl Admission<'_> {
                 completion.complete(slot, Err(error));
                 continue;
             }
+            let resend = match entry.condition {
+                AppendCondition::None if entry.header.producer_id < 0 => Resend::Duplicates,
+                _ => Resend::Harmless,
+            };
             by_shard[self.router.shard_of(entry.id)].push(ProduceInput {
                 id: entry.id,
                 batch: entry.batch,
                 header: entry.header,
                 condition: entry.condition,
                 ticket: Ticket {
+                    resend,
                     acks,
                     completion: Arc::clone(&completion),
                     slot,

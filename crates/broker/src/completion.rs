@@ -90,9 +90,18 @@ impl Completion {
     }
 }
 
+/// What happens if the writer of a stored batch gets an error and sends the batch again.
+#[derive(Clone, Copy)]
+pub(crate) enum Resend {
+    /// Its sequence number or its append condition protects the log.
+    Harmless,
+    Duplicates,
+}
+
 /// The response slot of one batch within its produce request.
 pub(crate) struct Ticket {
     pub(crate) acks: Acks,
+    pub(crate) resend: Resend,
     pub(crate) completion: Arc<Completion>,
     pub(crate) slot: usize,
 }

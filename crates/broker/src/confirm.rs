@@ -65,6 +65,17 @@ impl BrokerHandle {
         }
     }
 
+    /// Returns whether the partition turns out to have another leader before `deadline`.
+    pub async fn is_deposed(&self, id: PartitionId, deadline: Instant) -> bool {
+        let Ok(view) = self.leader_view(id, None) else {
+            return true;
+        };
+        !self
+            .confirm_leadership(id, view.leader_epoch, deadline)
+            .await
+            && self.shared.clock.instant() < deadline
+    }
+
     /// Confirms the leadership against an image that includes all metadata committed before this
     /// call.
     async fn confirm_with_controller(

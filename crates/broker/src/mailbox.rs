@@ -299,6 +299,7 @@ mod tests {
             header: crate::testing::any_header(),
             condition: Default::default(),
             ticket: Ticket {
+                resend: crate::completion::Resend::Harmless,
                 acks: Acks::All,
                 completion: Completion::new(1),
                 slot: 0,

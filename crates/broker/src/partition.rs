@@ -22,9 +22,11 @@ mod produce;
 mod publish;
 mod read_replica;
 mod remote;
+mod resign;
 mod teardown;
 mod throttling;
 mod transactions;
+mod undecided;
 mod unwritten;
 mod written;
 
@@ -367,6 +369,7 @@ impl Partition {
 
     pub(crate) fn on_tick(&mut self, env: &Env, now: Now) {
         self.produces.drop_abandoned();
+        self.decide_undecided(now);
         self.log_start.on_tick();
         self.flush.failed = false;
         self.check_damage(env, now);
@@ -424,6 +427,7 @@ impl Partition {
             self.publish();
         }
         self.complete_committed();
+        self.decide_undecided(now);
         self.advance_confirmations(env);
         self.advance_log_start();
         if std::mem::take(&mut self.changes.readable) {

@@ -7,7 +7,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_replication::Effect;
 
 use super::{Now, Partition};
-use crate::{api::ProduceError, env::Env};
+use crate::env::Env;
 
 impl Partition {
     pub(super) fn perform(&mut self, env: &Env, now: Now) {
@@ -41,9 +41,7 @@ impl Partition {
                 info!(topic = %self.handle.topic, partition = %self.id.partition, %leader_epoch, %start,
                     "continuing as leader in a new epoch");
             }
-            Effect::LeadershipEnded => {
-                self.abort_requests(&ProduceError::OutcomeUnknown);
-            }
+            Effect::LeadershipEnded => self.on_leadership_ended(now),
             Effect::BecameFollower {
                 leader,
                 leader_epoch,

@@ -343,6 +343,7 @@ impl Partition {
         }
         self.flush.unflushed_since = None;
         self.refresh_epochs();
+        self.decide_undecided(now);
         if let Some(log) = self.log.as_ref() {
             self.replica.on_truncated(log_marks(log), &mut self.effects);
         }

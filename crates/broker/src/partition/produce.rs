@@ -22,6 +22,7 @@ use crate::{
 use super::{
     Now, Partition,
     transactions::{MarkerId, MarkerVerdict},
+    undecided::{UndecidedBatches, WaitingProduce},
 };
 
 /// Size at which the batches collected in a round are written with one vectored write.
@@ -34,20 +35,14 @@ pub(super) struct Produces {
     /// Appended batches that are acknowledged as soon as the new partition view is published.
     ready: Vec<(Ticket, Produced)>,
     /// Appended acks=all batches that wait for the high watermark, in offset order.
-    waiting: VecDeque<WaitingProduce>,
+    pub(super) waiting: VecDeque<WaitingProduce>,
+    pub(super) undecided: UndecidedBatches,
     pub(super) rejected: RejectedBatches,
-}
-
-struct WaitingProduce {
-    /// The high watermark at which the batch is committed.
-    end_offset: Offset,
-    produced: Produced,
-    ticket: Ticket,
 }
 
 impl Produces {
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty()
+        self.waiting.is_empty() && self.undecided.is_empty()
     }
 
     /// Drops the waiting batches whose request has timed out or was cancelled.
@@ -59,6 +54,7 @@ impl Produces {
     /// Acknowledges the batches that need no further replication and fails all others with `error`.
     pub(super) fn abort(&mut self, error: &ProduceError) {
         self.complete_ready();
+        self.undecided.abort(error);
         let queued = self.queued.drain(..).map(|queued| queued.ticket);
         for ticket in queued.chain(self.waiting.drain(..).map(|waiting| waiting.ticket)) {
             ticket.complete(Err(error.clone()));

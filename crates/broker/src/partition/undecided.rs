@@ -1,0 +1,84 @@
+//! Batches that were waiting for replication when this replica's leadership ended.
+//!
+//! The new leader often has them, so an error would make a producer without idempotence store them
+//! twice. This replica learns their outcome as a follower instead (ADR 54).
+//!
+//! # Invariants
+//! * A batch succeeds only if the high watermark passes it before any truncation has reached it (P-1).
+
+use ottla_types::{LeaderEpoch, MonotonicMs, Offset};
+
+use crate::{
+    api::{ProduceError, Produced},
+    completion::Ticket,
+};
+
+/// The longest wait for an outcome. The producer's later requests wait behind this one.
+const WAIT_MS: u64 = 1_000;
+
+/// An appended acks=all batch that waits for the high watermark.
+pub(super) struct WaitingProduce {
+    /// The high watermark at which the batch is committed.
+    pub(super) end_offset: Offset,
+    pub(super) produced: Produced,
+    pub(super) ticket: Ticket,
+}
+
+#[derive(Default)]
+pub(super) struct UndecidedBatches(Vec<Undecided>);
+
+struct Undecided {
+    batch: WaitingProduce,
+    /// The epoch in which the batch was appended.
+    leader_epoch: LeaderEpoch,
+    since: MonotonicMs,
+}
+
+impl UndecidedBatches {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn push(
+        &mut self,
+        batch: WaitingProduce,
+        leader_epoch: LeaderEpoch,
+        since: MonotonicMs,
+    ) {
+        self.0.push(Undecided {
+            batch,
+            leader_epoch,
+            since,
+        });
+    }
+
+    /// Answers the batches that are committed, replaced or overdue. `epoch_at` returns the leader
+    /// epoch of the log's record at an offset, if it has one. Call this after every truncation too.
+    pub(super) fn decide(
+        &mut self,
+        now: MonotonicMs,
+        high_watermark: Offset,
+        epoch_at: impl Fn(Offset) -> Option<LeaderEpoch>,
+    ) {
+        for undecided in std::mem::take(&mut self.0) {
+            let produced = undecided.batch.produced;
+            let is_in_log = epoch_at(produced.base_offset) == Some(undecided.leader_epoch);
+            if is_in_log && undecided.batch.end_offset <= high_watermark {
+                undecided.batch.ticket.complete(Ok(produced));
+            } else if is_in_log && now.ms_since(undecided.since) < WAIT_MS {
+                self.0.push(undecided);
+            } else {
+                undecided
+                    .batch
+                    .ticket
+                    .complete(Err(ProduceError::OutcomeUnknown));
+            }
+        }
+    }
+
+    pub(super) fn abort(&mut self, error: &ProduceError) {
+        for undecided in self.0.drain(..) {
+            undecided.batch.ticket.complete(Err(error.clone()));
+        }
+    }
+}
