@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use ottla_access::{Operation, ResourceType};
-use ottla_broker::{Clock, MetadataCache, SilentLeader};
+use ottla_broker::{Clock, MetadataCache};
 use ottla_budget::Usage;
 use ottla_fetch_session::FetchSessions;
 use ottla_quota::{QuotaManager, Throttle};
@@ -26,6 +26,7 @@ use crate::{
     metrics::{BudgetOwner, GatewayMetrics},
     outbox::File,
     peer::Peer,
+    prompts::Prompts,
     rejection_log::RejectionLog,
     revocations::Revocations,
     share_connection::ShareConnection,
@@ -82,8 +83,8 @@ pub struct RequestContext {
     pub throttle: Option<Arc<Throttle>>,
     /// The connection of a ShareFetch or ShareAcknowledge request.
     pub(crate) share_connection: Option<Arc<ShareConnection>>,
-    /// Set on the one request whose response may prompt the client to leave these brokers.
-    pub(crate) silent_leaders: Option<Arc<Vec<SilentLeader>>>,
+    /// The connection's prompts to leave a silent leader. `None` on a controller.
+    pub(crate) prompts: Option<Prompts>,
 }
 
 /// The permission that an API requires on each item of a request.

@@ -11,10 +11,9 @@ use std::{
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use ottla_access::{Operation, Resource, ResourceType};
-use ottla_broker::SilentLeader;
 use ottla_budget::{Budget, Tenant};
 use ottla_quota::{ConnectionThrottle, Throttle};
 use ottla_security::ListenerSecurity;
@@ -30,6 +29,7 @@ use crate::{
     offload::Offload,
     outbox::File,
     peer::Peer,
+    prompts::Prompts,
     request_time::timed_call,
     routes,
     share_connection::ShareConnection,
@@ -110,7 +110,7 @@ pub(crate) struct Handlers {
     /// Created by the first request of a share session.
     share_connection: Option<Arc<ShareConnection>>,
     /// `None` on a controller.
-    silent_leaders: Option<watch::Receiver<Arc<Vec<SilentLeader>>>>,
+    prompts: Option<Prompts>,
     /// Created by the first request after the login.
     listing: Option<Listing>,
     last_api: Option<Api>,
@@ -129,7 +129,7 @@ impl Handlers {
             slot,
             throttle: None,
             share_connection: None,
-            silent_leaders: (shared.role.as_broker()).map(|it| it.broker.silent_leaders()),
+            prompts: (shared.role.as_broker()).map(|parts| Prompts::new(&parts.broker)),
             listing: None,
             last_api: None,
             shared,
@@ -157,16 +157,6 @@ impl Handlers {
         };
         matches!(api, Api::ShareFetch | Api::ShareAcknowledge)
             .then(|| Arc::clone(self.share_connection.get_or_insert_with(open)))
-    }
-
-    /// Returns the silent leaders once after each new one. A Metadata request counts, because a
-    /// client that sends it needs no prompt. Stale metadata could name a leader that is back.
-    fn silent_leaders_for(&mut self, api: Api) -> Option<Arc<Vec<SilentLeader>>> {
-        let leaders = self.silent_leaders.as_mut()?;
-        let is_due = leaders.has_changed().unwrap_or(false)
-            && matches!(api, Api::Produce | Api::Fetch | Api::Metadata)
-            && self.shared.role.parts().broker.staleness().is_none();
-        is_due.then(|| Arc::clone(&leaders.borrow_and_update()))
     }
 
     /// Adds the connection to the table of clients, unless it is a node's or has not logged in.
@@ -320,7 +310,7 @@ impl Service for Handlers {
             item_rule: route.item_rule.as_ref(),
             throttle: throttle.clone(),
             share_connection: self.share_connection_for(header.api),
-            silent_leaders: self.silent_leaders_for(header.api),
+            prompts: self.prompts.clone(),
         };
         if let Some(login) = &mut self.login
             && let Some(call) = login.intercept(&cx, &mut frame)

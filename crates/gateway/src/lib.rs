@@ -27,6 +27,7 @@ mod offload;
 mod outbox;
 mod pattern;
 mod peer;
+mod prompts;
 mod rejection_log;
 mod request_time;
 mod revocations;

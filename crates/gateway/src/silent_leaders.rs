@@ -1,11 +1,13 @@
 //! Makes clients leave a frozen or unreachable leader before their own timeout (ADR 41).
 //!
 //! After the controller has fenced such a leader, each older connection gets one prompt, in its
-//! next Produce or Fetch response. The handlers call this module only for that request.
+//! next Produce or Fetch response. Transactional producers get none.
 //!
 //! # Invariants
 //! * No connection is closed, and no batch is rejected.
 //! * A prompted producer does what it would have done if the leader had been killed.
+
+use std::sync::Arc;
 
 use ottla_broker::{FetchPartition, SilentLeader};
 use ottla_metadata::Image;
@@ -19,7 +21,7 @@ use ottla_wire::{
     },
 };
 
-use crate::context::RequestContext;
+use crate::{context::RequestContext, prompts::Recipient};
 
 /// Clients that use older versions may not just refresh their metadata: kafkajs, for example, does
 /// not take the error for a sign of stale metadata.
@@ -34,8 +36,14 @@ pub(crate) fn prompt_consumer(
     image: &Image,
     partitions: &mut [Result<FetchPartition, ErrorCode>],
 ) {
-    let leaders = still_fenced(cx, image, FETCH_VERSION_MIN);
-    let is_affected = |id: PartitionId| leaders.iter().any(|it| it.topics.contains(&id.topic_id));
+    let Some(leaders) = take_prompt(cx, image, Recipient::RetriesSafely)
+        .filter(|_| cx.version() >= FETCH_VERSION_MIN)
+    else {
+        return;
+    };
+    let is_affected = |id: PartitionId| {
+        still_fenced(&leaders, image).any(|leader| leader.topics.contains(&id.topic_id))
+    };
     let mut rows = partitions.iter_mut();
     if let Some(row) = rows.find(|row| row.as_ref().is_ok_and(|row| is_affected(row.id))) {
         *row = Err(ErrorCode::ReplicaNotAvailable);
@@ -49,10 +57,15 @@ pub(crate) fn prompt_producer(
     cx: &RequestContext,
     image: &Image,
     id: PartitionId,
+    recipient: Recipient,
     response: &mut ProduceResponse,
 ) {
-    let leaders = still_fenced(cx, image, PRODUCE_VERSION_MIN).into_iter();
-    let endpoints = leaders.filter_map(|leader| {
+    let Some(leaders) =
+        take_prompt(cx, image, recipient).filter(|_| cx.version() >= PRODUCE_VERSION_MIN)
+    else {
+        return;
+    };
+    let endpoints = still_fenced(&leaders, image).filter_map(|leader| {
         let host = &endpoint(image.broker(leader.broker_id)?, &cx.peer.listener)?.host;
         let row = NodeEndpoint::default().with_node_id(BrokerId(leader.broker_id.get()));
         Some(row.with_host(host.clone().into()).with_port(0))
@@ -73,14 +86,17 @@ pub(crate) fn prompt_producer(
     }
 }
 
-fn still_fenced<'a>(
-    cx: &'a RequestContext,
+fn take_prompt(
+    cx: &RequestContext,
     image: &Image,
-    version_min: i16,
-) -> Vec<&'a SilentLeader> {
-    if cx.version() < version_min {
-        return Vec::new();
-    }
-    let leaders = cx.silent_leaders.iter().flat_map(|leaders| leaders.iter());
-    leaders.filter(|leader| leader.is_fenced(image)).collect()
+    recipient: Recipient,
+) -> Option<Arc<Vec<SilentLeader>>> {
+    cx.prompts.as_ref()?.take(cx.broker(), image, recipient)
+}
+
+fn still_fenced<'a>(
+    leaders: &'a [SilentLeader],
+    image: &Image,
+) -> impl Iterator<Item = &'a SilentLeader> {
+    leaders.iter().filter(|leader| leader.is_fenced(image))
 }

@@ -1,6 +1,7 @@
-"""The surviving brokers prompt clients to leave a frozen leader (ADR 41)."""
+"""The surviving brokers prompt clients to leave a frozen leader (ADR 41), and list a fenced one for a while (ADR 4)."""
 
 import itertools
+import time
 from contextlib import ExitStack, closing
 
 import pytest
@@ -71,7 +72,7 @@ def test_who_is_prompted(world: World, fault: str) -> None:
         active = until("an active controller", 30, cluster.active_controller)
         victim = next(node for node in cluster.node_ids if node not in (survivor, active))
         address = ("127.0.0.1", cluster.nodes[survivor].kafka_port)
-        names = ("consumer", "unrelated", "old", "refreshed", "idempotent", "misdirected", "plain")
+        names = ("consumer", "unrelated", "old", "idempotent", "misdirected", "plain", "transactional")
         clients = {name: stack.enter_context(Client(address)) for name in names}
         ids = {name: _topic_id(cluster, survivor, name) for name in (TOPIC, "unrelated")}
         for client in clients.values():
@@ -85,26 +86,66 @@ def test_who_is_prompted(world: World, fault: str) -> None:
             """Produces to a partition of `leader`, and returns the brokers that the response lists with port 0."""
             producer = dict(producer_id=next(_producer_ids), producer_epoch=0, base_sequence=0)
             batch = valid_batch(**({} if client == "plain" else producer)).encode()
-            response = clients[client].call("Produce", 10, **requests.produce_batches(TOPIC, {led[leader]: batch}))
+            request = requests.produce_batches(TOPIC, {led[leader]: batch})
+            request["TransactionalId"] = client if client == "transactional" else None
+            response = clients[client].call("Produce", 10, **request)
             assert errors(response) == (set() if leader == survivor else {Code.NOT_LEADER_OR_FOLLOWER})
             return [node["NodeId"] for node in response.get("NodeEndpoints", []) if node["Port"] == 0]
 
+        began = time.monotonic()
         getattr(cluster, fault)(victim)
         until("a new leader", _LIMIT_S, lambda: raw.describe([address], TOPIC)[led[victim]].leader not in (-1, victim))
         world.confirm_fault(f"node {victim} lost its leadership")
         if fault == "pause":
             assert until("a prompt", _LIMIT_S, lambda: fetch("consumer")) == {Code.REPLICA_NOT_AVAILABLE}
-            assert produce("idempotent") == produce("plain") == [victim]
+            assert produce("idempotent") == [victim]
+            assert until("a prompt", _LIMIT_S, lambda: produce("plain"), poll_s=0.2) == [victim]
+            assert time.monotonic() - began >= 9
             (third,) = set(cluster.node_ids) - {survivor, victim}
             assert produce("misdirected", third) == [victim]
         assert not fetch("consumer") and not produce("idempotent")
         assert not produce("plain")
+        assert not produce("transactional")
         assert not fetch("unrelated", topic="unrelated")
         assert not fetch("old", version=12)
-        clients["refreshed"].call("Metadata", 12, **requests.metadata(TOPIC))
-        assert not fetch("refreshed")
         clients["new"] = stack.enter_context(Client(address))
         assert not fetch("new")
+
+
+def test_a_write_that_waited_for_the_frozen_node_carries_the_prompt(world: World) -> None:
+    with world.cluster() as cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+        led = {state.leader: index for index, state in topics.wait_in_sync(cluster, TOPIC).items()}
+        survivor = until("an active controller", 30, cluster.active_controller)
+        victim = next(node for node in cluster.node_ids if node != survivor)
+        cluster.pause(victim)
+        until("a stopped process", 5, lambda: cluster.is_paused(victim))
+        world.confirm_fault(f"node {victim} is paused")
+        batch = valid_batch(producer_id=next(_producer_ids), producer_epoch=0, base_sequence=0).encode()
+        request = requests.produce_batches(TOPIC, {led[survivor]: batch}, TimeoutMs=_LIMIT_S * 1000)
+        response = raw.call(("127.0.0.1", cluster.nodes[survivor].kafka_port), "Produce", 10, _LIMIT_S, **request)
+        assert not errors(response)
+        assert [node["NodeId"] for node in response.get("NodeEndpoints", []) if node["Port"] == 0] == [victim]
+
+
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+def test_producers_and_consumers_see_a_fenced_broker_for_9_s(world: World, fault: str) -> None:
+    with world.cluster() as cluster:
+        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+
+        def listed(names: list[dict] | None, software: str = "other") -> set[int]:
+            with Client(("127.0.0.1", cluster.nodes[1].kafka_port)) as client:
+                client.succeed("ApiVersions", 3, ClientSoftwareName=software, ClientSoftwareVersion="1")
+                return {broker["NodeId"] for broker in client.call("Metadata", 12, Topics=names)["Brokers"]}
+
+        named = [{"Name": TOPIC}]
+        began = time.monotonic()
+        getattr(cluster, fault)(2)
+        until("the fencing", _LIMIT_S, lambda: listed([]) == {1, 3})
+        world.confirm_fault("node 2 is fenced")
+        assert listed(None) == listed(named, software="ottla-client") == {1, 3}
+        until("the end of the listing", _LIMIT_S, lambda: listed(named) == {1, 3}, poll_s=0.2)
+        assert time.monotonic() - began >= 9
 
 
 def _topic_id(cluster: OttlaProcesses, node: int, topic: str) -> bytes:

@@ -259,9 +259,7 @@ async fn read(
 ) -> Vec<Row> {
     let (image, partitions) = (cx.image(), &context.partitions);
     let mut found = resolve(cx, &image, partitions);
-    if cx.silent_leaders.is_some() {
-        prompt_consumer(cx, &image, &mut found);
-    }
+    prompt_consumer(cx, &image, &mut found);
     let all_valid = !found.is_empty() && found.iter().all(Result::is_ok);
     let committed_only = limits.isolation == Isolation::ReadCommitted;
     let mut outcomes = if found.iter().all(Result::is_err) {

@@ -23,7 +23,7 @@ use ottla_wire::{
     },
 };
 
-use crate::context::RequestContext;
+use crate::{context::RequestContext, prompts::KAFKA_BROKER_SESSION};
 
 /// Delay before checking for dead leaders. A client can notice a broker crash and request metadata
 /// before this broker sees its own replication stream break.
@@ -36,9 +36,6 @@ const SUSPICION_POLL: Duration = Duration::from_millis(20);
 
 /// Maximum time to hold a Metadata response until any broker is unfenced after a cluster restart.
 const FIRST_BROKER_WAIT: Duration = Duration::from_secs(5);
-
-/// For how long producers and consumers still see a fenced broker: Kafka's default broker session.
-const FENCED_BROKER_LISTED_FOR: Duration = Duration::from_secs(9);
 
 pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> MetadataResponse {
     wait_for_live_broker(cx).await;
@@ -53,7 +50,9 @@ pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> Met
     }
     let (image, version) = (cx.image(), cx.version());
     let listener = cx.peer.listener.as_str();
-    let brokers = advertised_brokers(&image, cx.broker().broker_id(), listener, |broker| is_still_listed(cx, &request, broker));
+    let brokers = advertised_brokers(&image, cx.broker().broker_id(), listener, |broker| {
+        is_still_listed(cx, &request, broker)
+    });
     let brokers = brokers.into_iter().filter_map(|broker| {
         let endpoint = endpoint(broker, listener)?;
         let row = MetadataResponseBroker::default()
@@ -99,11 +98,14 @@ async fn wait_for_live_broker(cx: &RequestContext) {
 /// so they get only live ones.
 fn is_still_listed(cx: &RequestContext, request: &MetadataRequest, broker: BrokerId) -> bool {
     let [software, _] = cx.peer.client.software();
-    let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let names_topics = request
+        .topics
+        .as_ref()
+        .is_some_and(|topics| !topics.is_empty());
     let fenced_at = cx.shared.metadata.fenced_at(broker);
     names_topics
         && software != CLIENT_SOFTWARE_NAME
-        && fenced_at.is_some_and(|at| at.elapsed() < FENCED_BROKER_LISTED_FOR)
+        && fenced_at.is_some_and(|at| at.elapsed() < KAFKA_BROKER_SESSION)
 }
 
 /// Returns the brokers on `listener` that are live or still listed. If none is live, this broker is

@@ -9,17 +9,19 @@
 
 use bytes::BytesMut;
 use futures::future::{BoxFuture, join_all};
-use tokio::task::JoinError;
+use tokio::{task::JoinError, time::Instant};
 
 use ottla_access::QuotaKind;
 use ottla_broker::{Acks, BatchTarget, ProduceError, Produced};
 use ottla_telemetry::Risk;
+use ottla_types::PartitionId;
 use ottla_wire::{DecodeError, ProduceRequest, TopicKey};
 
 use super::File;
 use crate::{
     connection::{Admitted, Call, MemoryPermit, Response},
     context::RequestContext,
+    prompts::{KAFKA_BROKER_SESSION, Recipient},
 };
 
 mod entry;
@@ -57,6 +59,7 @@ struct Produce {
     entries: Vec<Entry>,
     stages_left: &'static [Stage],
     record_errors_left: usize,
+    recipient: Recipient,
 }
 
 /// Decodes a Produce request and queues its batches on their partitions.
@@ -81,6 +84,7 @@ impl Produce {
             entries: Vec::new(),
             stages_left: STAGES,
             record_errors_left: validate::RECORD_ERRORS_MAX,
+            recipient: Recipient::RetriesSafely,
         }
     }
 
@@ -172,11 +176,19 @@ impl Produce {
             }
             Acks::All => {}
         }
+        if batches[0].header.producer_id < 0 {
+            self.recipient = Recipient::MayDuplicate;
+        }
         let deadline = cx.deadline(self.request.timeout_ms);
+        let confirmation_deadline = confirmation_deadline(&cx, acks);
         let produced = cx.broker().produce(batches, acks, deadline);
         Box::pin(async move {
             let mut results = produced.await;
             self.confirm_gaps(&cx, &mut results).await;
+            if let Some(limit) = confirmation_deadline {
+                self.fail_if_deposed(&cx, &mut results, limit.min(deadline))
+                    .await;
+            }
             self.respond(&cx, results)
         })
     }
@@ -188,15 +200,49 @@ impl Produce {
         cx: &RequestContext,
         results: &mut [Result<Produced, ProduceError>],
     ) {
-        let ids = self.entries.iter().filter_map(|entry| match entry.state {
-            State::Queued(id) => Some(id),
-            _ => None,
-        });
-        let gaps = ids.zip(results).filter_map(|(id, result)| match result {
-            Err(error @ ProduceError::OutOfOrderSequence) => Some((id, error)),
-            _ => None,
-        });
+        let gaps = self
+            .queued_ids()
+            .zip(results)
+            .filter_map(|(id, result)| match result {
+                Err(error @ ProduceError::OutOfOrderSequence) => Some((id, error)),
+                _ => None,
+            });
         join_all(gaps.map(|(id, error)| async move { *error = cx.broker().confirm_gap(id).await }))
             .await;
     }
+
+    /// Withdraws the success of each batch whose partition has another leader, which will truncate it.
+    async fn fail_if_deposed(
+        &self,
+        cx: &RequestContext,
+        results: &mut [Result<Produced, ProduceError>],
+        deadline: Instant,
+    ) {
+        let checks = self
+            .queued_ids()
+            .zip(results)
+            .map(|(id, result)| async move {
+                if result.is_ok() && cx.broker().is_deposed(id, deadline).await {
+                    *result = Err(ProduceError::OutcomeUnknown);
+                }
+            });
+        join_all(checks).await;
+    }
+
+    fn queued_ids(&self) -> impl Iterator<Item = PartitionId> {
+        self.entries.iter().filter_map(|entry| match entry.state {
+            State::Queued(id) => Some(id),
+            _ => None,
+        })
+    }
+}
+
+/// Returns until when an acks=1 response waits for a confirmation of the leadership. It does while
+/// this broker may have been replaced, but a Kafka broker would not have been (ADR 54).
+fn confirmation_deadline(cx: &RequestContext, acks: Acks) -> Option<Instant> {
+    if acks != Acks::Leader {
+        return None;
+    }
+    let time_left = KAFKA_BROKER_SESSION.checked_sub(cx.broker().staleness()?.age)?;
+    Some(Instant::now() + time_left)
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::sync::watch;
 
-use ottla_metadata::{Image, TopicImage};
+use ottla_metadata::{Image, Record, TopicImage};
 use ottla_rpc::controller::FenceCause;
 use ottla_types::{BrokerId, TopicId};
 
@@ -19,6 +19,8 @@ pub struct SilentLeader {
     pub broker_id: BrokerId,
     /// The topics of those partitions.
     pub topics: BTreeSet<TopicId>,
+    /// The index of the last image in which it was live.
+    pub live_until: u64,
 }
 
 impl SilentLeader {
@@ -28,18 +30,26 @@ impl SilentLeader {
 }
 
 impl Link {
-    /// Changes once for each new silent leader, after the image has. An earlier one may be back.
+    /// Changes once for each new silent leader, just before the image does, so that the writes
+    /// which the fencing completes can already see it. An earlier one may be back.
     pub fn silent_leaders(&self) -> watch::Receiver<Arc<Vec<SilentLeader>>> {
         self.inner.silent_leaders.subscribe()
     }
 
-    /// Publishes the silent leaders that were fenced since the image `before`.
-    pub(super) fn note_silent_leaders(&self, before: &Image, causes: &[FenceCause]) {
-        let image = self.metadata().load();
+    /// Publishes the silent leaders that `records` are about to fence in the image `before`.
+    pub(super) fn note_silent_leaders(
+        &self,
+        before: &Image,
+        records: &[Record],
+        causes: &[FenceCause],
+    ) {
         for cause in causes.iter().filter(|cause| cause.is_silent) {
             let broker_id = BrokerId(cause.broker_id);
             let was_live = before.broker(broker_id).is_some_and(|old| !old.fenced);
-            if !was_live {
+            let is_fenced_now = records.iter().any(|record| {
+                matches!(record, Record::Broker(new) if new.broker_id == broker_id && new.fenced)
+            });
+            if !was_live || !is_fenced_now {
                 continue;
             }
             let led = |topic: &&Arc<TopicImage>| {
@@ -49,11 +59,12 @@ impl Link {
             let new = SilentLeader {
                 broker_id,
                 topics: topics.map(|topic| topic.topic_id).collect(),
+                live_until: before.index,
             };
-            if new.is_fenced(&image) && !new.topics.is_empty() {
+            if !new.topics.is_empty() {
                 self.inner.silent_leaders.send_modify(|leaders| {
                     let leaders = Arc::make_mut(leaders);
-                    leaders.retain(|old| old.broker_id != broker_id && old.is_fenced(&image));
+                    leaders.retain(|old| old.is_fenced(before) || old.live_until == before.index);
                     leaders.push(new);
                 });
             }

@@ -129,9 +129,11 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
         info!(index, topics, "metadata image");
     }
     let before = link.metadata().load_full();
+    if update.index > before.index {
+        link.note_silent_leaders(&before, &records, &update.fence_causes);
+    }
     link.apply_records(update.index, &records);
     if update.index > before.index && !records.is_empty() {
-        link.note_silent_leaders(&before, &update.fence_causes);
         link.inner.config.events.record_update(&Update {
             before: &before,
             index: update.index,

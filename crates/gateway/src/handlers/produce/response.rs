@@ -34,8 +34,8 @@ impl Produce {
         let image = cx.image();
         let mut results = results.into_iter();
         let mut leaders = Vec::new();
-        let prompt_id = match (&cx.silent_leaders, self.entries.first().map(|it| &it.state)) {
-            (Some(_), Some(State::Queued(id))) => Some(*id),
+        let prompt_id = match self.entries.first().map(|entry| &entry.state) {
+            Some(State::Queued(id)) if self.request.transactional_id.is_none() => Some(*id),
             _ => None,
         };
         let mut topics: Vec<TopicProduceResponse> = Vec::with_capacity(self.topics.len());
@@ -84,7 +84,7 @@ impl Produce {
             response.node_endpoints = endpoints.into_iter().map(node_endpoint).collect();
         }
         if let Some(id) = prompt_id {
-            prompt_producer(cx, &image, id, &mut response);
+            prompt_producer(cx, &image, id, self.recipient, &mut response);
         }
         response.throttle_time_ms = cx.apply_throttle();
         if self.request.acks != 0 {
