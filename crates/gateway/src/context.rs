@@ -87,6 +87,9 @@ pub struct RequestContext {
     pub(crate) prompts: Option<Prompts>,
 }
 
+/// Kafka's default `broker.session.timeout.ms`. Its clients get through a shorter silence unharmed.
+pub(crate) const KAFKA_BROKER_SESSION: Duration = Duration::from_secs(9);
+
 /// The permission that an API requires on each item of a request.
 pub(crate) type ItemRule = (Operation, &'static [ResourceType]);
 

@@ -1,7 +1,7 @@
 //! Makes clients leave a frozen or unreachable leader before their own timeout (ADR 41).
 //!
 //! After the controller has fenced such a leader, each older connection gets one prompt, in its
-//! next Produce or Fetch response. Transactional producers get none.
+//! next Produce or Fetch response. Of producers, only idempotent ones without transactions get it.
 //!
 //! # Invariants
 //! * No connection is closed, and no batch is rejected.
@@ -21,7 +21,7 @@ use ottla_wire::{
     },
 };
 
-use crate::{context::RequestContext, prompts::Recipient};
+use crate::context::RequestContext;
 
 /// Clients that use older versions may not just refresh their metadata: kafkajs, for example, does
 /// not take the error for a sign of stale metadata.
@@ -36,9 +36,7 @@ pub(crate) fn prompt_consumer(
     image: &Image,
     partitions: &mut [Result<FetchPartition, ErrorCode>],
 ) {
-    let Some(leaders) = take_prompt(cx, image, Recipient::RetriesSafely)
-        .filter(|_| cx.version() >= FETCH_VERSION_MIN)
-    else {
+    let Some(leaders) = take_prompt(cx, image).filter(|_| cx.version() >= FETCH_VERSION_MIN) else {
         return;
     };
     let is_affected = |id: PartitionId| {
@@ -57,11 +55,9 @@ pub(crate) fn prompt_producer(
     cx: &RequestContext,
     image: &Image,
     id: PartitionId,
-    recipient: Recipient,
     response: &mut ProduceResponse,
 ) {
-    let Some(leaders) =
-        take_prompt(cx, image, recipient).filter(|_| cx.version() >= PRODUCE_VERSION_MIN)
+    let Some(leaders) = take_prompt(cx, image).filter(|_| cx.version() >= PRODUCE_VERSION_MIN)
     else {
         return;
     };
@@ -86,12 +82,8 @@ pub(crate) fn prompt_producer(
     }
 }
 
-fn take_prompt(
-    cx: &RequestContext,
-    image: &Image,
-    recipient: Recipient,
-) -> Option<Arc<Vec<SilentLeader>>> {
-    cx.prompts.as_ref()?.take(cx.broker(), image, recipient)
+fn take_prompt(cx: &RequestContext, image: &Image) -> Option<Arc<Vec<SilentLeader>>> {
+    cx.prompts.as_ref()?.take(cx.broker(), image)
 }
 
 fn still_fenced<'a>(

@@ -1,6 +1,7 @@
-"""A leader that was replaced during a short pause tells each producer the truth about its batch (ADR 54)."""
+"""A leader that was replaced without its knowledge tells each producer the truth about its batch (ADR 54)."""
 
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
@@ -8,66 +9,73 @@ from harness import raw, requests, topics
 from harness.batches import valid_batch
 from harness.codec import Address, Client, errors
 from harness.codes import Code
+from harness.network import Network
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.alone]
 
 TOPIC = "deposed"
+_CONTROLLER = 101
 _LIMIT_S = 30
 
 
-@pytest.fixture
-def cluster(start_cluster: Callable[..., OttlaProcesses]) -> OttlaProcesses:
-    """Three brokers and a controller, with one record in a topic of one partition."""
-    cluster = start_cluster(controllers=1)
-    topics.create(cluster.bootstrap, TOPIC, 1)
-    leader = _address(cluster, topics.wait_in_sync(cluster, TOPIC)[0].leader)
-    assert raw.produce(leader, TOPIC, {0: valid_batch().encode()}) == {0: (Code.NONE, 0)}
-    return cluster
-
-
+@pytest.mark.isolated("net", "mount")
 @pytest.mark.parametrize("acks", [1, -1])
-def test_a_batch_that_the_successor_lacks_fails(cluster: OttlaProcesses, acks: int) -> None:
-    leader, successor, _ = topics.wait_in_sync(cluster, TOPIC)[0].replicas
-    with Client(_address(cluster, leader)) as client:
-        client.succeed("ApiVersions", 0)
-        _pause(cluster, leader)
-        _send(client, acks)
+def test_a_batch_that_the_successor_lacks_fails(binary: Path, acks: int) -> None:
+    links = Network((1, 2, 3, _CONTROLLER))
+    cluster = OttlaProcesses(binary, controllers=1, hosts=links.hosts)
+    cluster.launch = {node: links.launch(node) for node in links.hosts}
+    with cluster:
+        leader, successor, _ = _create_topic(cluster)
+        links.cut(leader)
         _wait_for_leader(cluster, successor)
         # The successor commits another batch at the same offset.
-        other = {0: valid_batch().encode()}
-        until("a write", _LIMIT_S, lambda: raw.produce(_address(cluster, successor), TOPIC, other)[0][0] == Code.NONE)
-        cluster.resume(leader)
-        assert errors(client.receive(_LIMIT_S)) == {Code.NOT_LEADER_OR_FOLLOWER}
+        _write(cluster, successor)
+        with links.inside(leader), Client(_address(cluster, leader)) as client:
+            _send(cluster, client, acks, until_on=leader)
+            links.heal(leader)
+            assert errors(client.receive(_LIMIT_S)) == {Code.NOT_LEADER_OR_FOLLOWER}
 
 
-def test_a_batch_that_the_successor_committed_succeeds(cluster: OttlaProcesses) -> None:
-    leader, successor, laggard = topics.wait_in_sync(cluster, TOPIC)[0].replicas
-
-    def size() -> int:
-        response = raw.call(_address(cluster, successor), "DescribeLogDirs", 1, Topics=None)
-        (topic,) = (topic for topic in response["Results"][0]["Topics"] if topic["Name"] == TOPIC)
-        return topic["Partitions"][0]["PartitionSize"]
-
-    with Client(_address(cluster, leader)) as client:
-        before = size()
-        # The laggard never acknowledges the batch to the old leader, and meanwhile stays in the ISR.
-        _pause(cluster, 101)
+def test_a_batch_that_the_successor_committed_succeeds(start_cluster: Callable[..., OttlaProcesses]) -> None:
+    cluster = start_cluster({"broker.session.timeout.ms": "60000", "replica.lag.time.max.ms": "60000"}, controllers=1)
+    leader, successor, laggard = _create_topic(cluster)
+    with Client(_address(cluster, leader)) as client, Client(_address(cluster, successor)) as admin:
+        reordered = [{"Name": TOPIC, "Partitions": [{"Replicas": [successor, leader, laggard]}]}]
+        admin.succeed("AlterPartitionReassignments", 0, Topics=reordered, TimeoutMs=_LIMIT_S * 1000)
+        _, end_offset = raw.end_offset(_address(cluster, leader), TOPIC, 0)
+        # The laggard never acknowledges the batch to the old leader.
         _pause(cluster, laggard)
-        _send(client, acks=-1)
-        until("the batch on the successor", _LIMIT_S, lambda: size() > before)
+        _send(cluster, client, acks=-1, until_on=successor)
         _pause(cluster, leader)
+        partitions = [{"Topic": TOPIC, "Partitions": [0]}]
+        admin.succeed("ElectLeaders", 2, TopicPartitions=partitions, TimeoutMs=_LIMIT_S * 1000)
         cluster.kill(laggard)
-        cluster.resume(101)
-        _wait_for_leader(cluster, successor)
-        cluster.restart(laggard)
+        until("a smaller ISR", _LIMIT_S, lambda: laggard not in _partition(cluster, successor).isr)
         cluster.resume(leader)
-        assert not errors(client.receive(_LIMIT_S))
+        assert requests.produced(client.receive(_LIMIT_S)) == {0: (Code.NONE, end_offset)}
+
+
+def _create_topic(cluster: OttlaProcesses) -> tuple[int, ...]:
+    """Creates one partition with one batch, and returns its replicas."""
+    topics.create(cluster.bootstrap, TOPIC, 1)
+    partition = topics.wait_in_sync(cluster, TOPIC)[0]
+    _write(cluster, partition.leader)
+    return partition.replicas
+
+
+def _write(cluster: OttlaProcesses, node: int) -> None:
+    batches = {0: valid_batch().encode()}
+    until("a write", _LIMIT_S, lambda: raw.produce(_address(cluster, node), TOPIC, batches)[0][0] == Code.NONE)
+
+
+def _partition(cluster: OttlaProcesses, node: int) -> topics.Partition:
+    return raw.describe([_address(cluster, node)], TOPIC)[0]
 
 
 def _address(cluster: OttlaProcesses, node: int) -> Address:
-    return "127.0.0.1", cluster.nodes[node].kafka_port
+    return cluster.nodes[node].host, cluster.nodes[node].kafka_port
 
 
 def _pause(cluster: OttlaProcesses, node: int) -> None:
@@ -75,10 +83,19 @@ def _pause(cluster: OttlaProcesses, node: int) -> None:
     until("a stopped process", _LIMIT_S, lambda: cluster.is_paused(node))
 
 
-def _send(client: Client, acks: int) -> None:
+def _send(cluster: OttlaProcesses, client: Client, acks: int, until_on: int) -> None:
+    """Sends a batch, and waits until it is in the log of node `until_on`."""
+
+    def size() -> int:
+        response = raw.call(_address(cluster, until_on), "DescribeLogDirs", 1, Topics=None)
+        (topic,) = (topic for topic in response["Results"][0]["Topics"] if topic["Name"] == TOPIC)
+        return topic["Partitions"][0]["PartitionSize"]
+
+    before = size()
     request = requests.produce_batches(TOPIC, {0: valid_batch().encode()})
     client.send("Produce", 10, **request | {"Acks": acks, "TimeoutMs": 120_000})
+    until("the append", _LIMIT_S, lambda: size() > before)
 
 
 def _wait_for_leader(cluster: OttlaProcesses, node: int) -> None:
-    until("a new leader", _LIMIT_S, lambda: raw.describe([_address(cluster, node)], TOPIC)[0].leader == node)
+    until("a new leader", _LIMIT_S, lambda: _partition(cluster, node).leader == node)

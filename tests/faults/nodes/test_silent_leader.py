@@ -1,4 +1,4 @@
-"""The surviving brokers prompt clients to leave a frozen leader (ADR 41), and list a fenced one for a while (ADR 4)."""
+"""The surviving brokers prompt clients to leave a frozen leader (ADR 41), and still list a fenced one (ADR 54)."""
 
 import itertools
 import time
@@ -92,15 +92,12 @@ def test_who_is_prompted(world: World, fault: str) -> None:
             assert errors(response) == (set() if leader == survivor else {Code.NOT_LEADER_OR_FOLLOWER})
             return [node["NodeId"] for node in response.get("NodeEndpoints", []) if node["Port"] == 0]
 
-        began = time.monotonic()
         getattr(cluster, fault)(victim)
         until("a new leader", _LIMIT_S, lambda: raw.describe([address], TOPIC)[led[victim]].leader not in (-1, victim))
         world.confirm_fault(f"node {victim} lost its leadership")
         if fault == "pause":
             assert until("a prompt", _LIMIT_S, lambda: fetch("consumer")) == {Code.REPLICA_NOT_AVAILABLE}
             assert produce("idempotent") == [victim]
-            assert until("a prompt", _LIMIT_S, lambda: produce("plain"), poll_s=0.2) == [victim]
-            assert time.monotonic() - began >= 9
             (third,) = set(cluster.node_ids) - {survivor, victim}
             assert produce("misdirected", third) == [victim]
         assert not fetch("consumer") and not produce("idempotent")

@@ -6,14 +6,14 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_access::{Operation, Resource};
-use ottla_metadata::{BrokerRecord, Image, PartitionRecord, TopicImage};
+use ottla_metadata::{Image, PartitionRecord, TopicImage};
 use ottla_translate::{
     endpoints::{controller_id, endpoint, live_endpoint},
     lookup, topic_names,
 };
 use ottla_types::{BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
-    CLIENT_SOFTWARE_NAME, ErrorCode, TopicKey,
+    ErrorCode, TopicKey,
     messages::{
         self, MetadataRequest, MetadataResponse, TopicName,
         metadata_request::MetadataRequestTopic,
@@ -23,7 +23,11 @@ use ottla_wire::{
     },
 };
 
-use crate::{context::RequestContext, prompts::KAFKA_BROKER_SESSION};
+use crate::context::RequestContext;
+
+mod brokers;
+
+use brokers::{advertised_brokers, is_still_listed};
 
 /// Delay before checking for dead leaders. A client can notice a broker crash and request metadata
 /// before this broker sees its own replication stream break.
@@ -89,44 +93,6 @@ async fn wait_for_live_broker(cx: &RequestContext) {
     };
     let deadline = Instant::now() + FIRST_BROKER_WAIT;
     cx.broker().image_until(has_broker, deadline).await;
-}
-
-/// Returns whether the response lists a fenced broker. Clients take a missing broker for removed,
-/// and must not do so sooner after a failure than with Kafka (ADR 4).
-///
-/// Admin clients, which name no topic, and Ottla's own client send requests to every listed broker,
-/// so they get only live ones.
-fn is_still_listed(cx: &RequestContext, request: &MetadataRequest, broker: BrokerId) -> bool {
-    let [software, _] = cx.peer.client.software();
-    let names_topics = request
-        .topics
-        .as_ref()
-        .is_some_and(|topics| !topics.is_empty());
-    let fenced_at = cx.shared.metadata.fenced_at(broker);
-    names_topics
-        && software != CLIENT_SOFTWARE_NAME
-        && fenced_at.is_some_and(|at| at.elapsed() < KAFKA_BROKER_SESSION)
-}
-
-/// Returns the brokers on `listener` that are live or still listed. If none is live, this broker is
-/// among them, so the client can retry.
-fn advertised_brokers<'a>(
-    image: &'a Image,
-    own: BrokerId,
-    listener: &str,
-    is_still_listed: impl Fn(BrokerId) -> bool,
-) -> Vec<&'a BrokerRecord> {
-    let registered = image.brokers.values().map(|broker| &**broker);
-    let mut brokers: Vec<_> = registered
-        .filter(|broker| endpoint(broker, listener).is_some())
-        .collect();
-    let are_all_fenced = brokers.iter().all(|broker| broker.fenced);
-    brokers.retain(|broker| {
-        !broker.fenced
-            || is_still_listed(broker.broker_id)
-            || (are_all_fenced && broker.broker_id == own)
-    });
-    brokers
 }
 
 /// Waits until no requested topic has a leader that is suspected to be dead.
@@ -373,18 +339,6 @@ fn partition(
 
 #[cfg(test)]
 mod tests {
-    #[test]
-    fn the_local_broker_is_listed_when_all_are_fenced() {
-        use ottla_translate::testing::image_of_brokers;
-        let ids = |image: &Image| -> Vec<i32> {
-            let shown = advertised_brokers(image, BrokerId(2), "CLIENTS", |_| false);
-            shown.iter().map(|broker| broker.broker_id.get()).collect()
-        };
-        assert_eq!(ids(&image_of_brokers(3, &[2])), [1, 3]);
-        assert_eq!(ids(&image_of_brokers(3, &[1, 2, 3])), [2]);
-        assert!(ids(&Image::default()).is_empty());
-    }
-
     use ottla_types::LeaderEpoch;
 
     use super::*;

@@ -20,8 +20,7 @@ use ottla_wire::{DecodeError, ProduceRequest, TopicKey};
 use super::File;
 use crate::{
     connection::{Admitted, Call, MemoryPermit, Response},
-    context::RequestContext,
-    prompts::{KAFKA_BROKER_SESSION, Recipient},
+    context::{KAFKA_BROKER_SESSION, RequestContext},
 };
 
 mod entry;
@@ -59,7 +58,8 @@ struct Produce {
     entries: Vec<Entry>,
     stages_left: &'static [Stage],
     record_errors_left: usize,
-    recipient: Recipient,
+    /// The first partition, if the producer can safely abandon its requests to a silent leader.
+    prompt_id: Option<PartitionId>,
 }
 
 /// Decodes a Produce request and queues its batches on their partitions.
@@ -84,7 +84,7 @@ impl Produce {
             entries: Vec::new(),
             stages_left: STAGES,
             record_errors_left: validate::RECORD_ERRORS_MAX,
-            recipient: Recipient::RetriesSafely,
+            prompt_id: None,
         }
     }
 
@@ -176,8 +176,11 @@ impl Produce {
             }
             Acks::All => {}
         }
-        if batches[0].header.producer_id < 0 {
-            self.recipient = Recipient::MayDuplicate;
+        if batches[0].header.producer_id >= 0
+            && self.request.transactional_id.is_none()
+            && let Some(State::Queued(id)) = self.entries.first().map(|entry| &entry.state)
+        {
+            self.prompt_id = Some(*id);
         }
         let deadline = cx.deadline(self.request.timeout_ms);
         let confirmation_deadline = confirmation_deadline(&cx, acks);

@@ -34,10 +34,6 @@ impl Produce {
         let image = cx.image();
         let mut results = results.into_iter();
         let mut leaders = Vec::new();
-        let prompt_id = match self.entries.first().map(|entry| &entry.state) {
-            Some(State::Queued(id)) if self.request.transactional_id.is_none() => Some(*id),
-            _ => None,
-        };
         let mut topics: Vec<TopicProduceResponse> = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
             topics.push(match topic {
@@ -83,8 +79,8 @@ impl Produce {
             let endpoints = node_endpoints(&image, &cx.peer.listener, leaders);
             response.node_endpoints = endpoints.into_iter().map(node_endpoint).collect();
         }
-        if let Some(id) = prompt_id {
-            prompt_producer(cx, &image, id, self.recipient, &mut response);
+        if let Some(id) = self.prompt_id {
+            prompt_producer(cx, &image, id, &mut response);
         }
         response.throttle_time_ms = cx.apply_throttle();
         if self.request.acks != 0 {
