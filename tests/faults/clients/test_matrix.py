@@ -1,0 +1,69 @@
+"""No client suffers more than its settings allow. docs/reference/client-matrix.md has the method and the results."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from faults.chaos.rig import Rig
+from faults.clients import page, trial
+from faults.clients.cells import Cell, Harm
+from faults.clients.events import Role
+from faults.clients.fleet import Client, Durability
+from faults.clients.kafka_nodes import KafkaProcesses
+from faults.clients.kinds import FAULTS, Effect, Fault
+from harness.properties import DEFAULT_LEADER_RETURN
+
+pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.isolated("net", "mount"), pytest.mark.timeout(900)]
+
+_SETTINGS = {"min.insync.replicas": "2", **DEFAULT_LEADER_RETURN}
+
+
+@pytest.mark.alone
+@pytest.mark.targets()
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
+def test_every_client_gets_through(binary: Path, target: str, workspace: Path, fault: Fault) -> None:
+    if target == "kafka":
+        # By default Kafka does not sync what it acknowledges, and would not notice slow syncs.
+        syncs = {"log.flush.interval.messages": "1"} if fault.name == "slow-disk" else {}
+        rig = Rig(binary, workspace, _SETTINGS | syncs, nodes=KafkaProcesses)
+    else:
+        rig = Rig(binary, workspace, _SETTINGS)
+    if not fault.needs_shim:
+        rig.cluster.launch = {node: rig.links.launch(node) for node in rig.cluster.node_ids}
+    with rig.cluster:
+        outcome = trial.run(rig, fault, workspace)
+        for cell in outcome.cells:
+            print(f"{cell.client.name}: {cell}")
+        if os.environ.get("OTTLA_WRITE_DOCS"):
+            page.update(fault.name, target, outcome.cells)
+        if target == "kafka":
+            return
+        assert not [client.name for client in outcome.stuck]
+        assert not [f"{cell.client.name}: {cell}" for cell in outcome.cells if not _is_acceptable(cell, fault)]
+        if fault.effect is not Effect.TIMEOUT:
+            assert outcome.has_leader_changed == (fault.effect is Effect.REDIRECT)
+
+
+def _is_acceptable(cell: Cell, fault: Fault) -> bool:
+    if fault.effect is Effect.REDIRECT and cell.stall_s >= fault.seconds:
+        return False
+    return set(cell.harms) <= _allowed_harms(cell.client, fault)
+
+
+def _allowed_harms(client: Client, fault: Fault) -> set[Harm]:
+    if fault.effect is Effect.NO_FAILOVER:
+        return set()
+    if client.role.is_member:
+        # This library's consumer passes a connection error on to the application, with Kafka too.
+        may_raise = client.library.packages == "kafka-python-3"
+        return {Harm.TWICE, Harm.FATAL} if may_raise else {Harm.TWICE}
+    if client.role is Role.TRANSACTIONAL and fault.effect is Effect.TIMEOUT:
+        return {Harm.FAILED, Harm.FATAL}  # A request or the transaction may time out.
+    match client.durability:
+        case Durability.ACKS_1:
+            return {Harm.LOST, Harm.TWICE, Harm.REORDERED, Harm.FAILED}
+        case Durability.ACKS_ALL:
+            return {Harm.TWICE, Harm.REORDERED}
+        case Durability.IDEMPOTENT:
+            return set()
