@@ -19,6 +19,18 @@ pub const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
 /// How long to wait for the ISR to confirm a leadership before querying the controller.
 const ROUND_WAIT: Duration = Duration::from_secs(1);
 
+/// Delay before a confirmation that has failed is tried again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The result of [`BrokerHandle::check_leadership`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leadership {
+    Confirmed,
+    Lost,
+    /// Neither the ISR nor the controller has responded by the deadline.
+    Unknown,
+}
+
 impl BrokerHandle {
     /// Returns true if this broker led the partition in `leader_epoch` at some point after the call
     /// began, which proves that no later leader had committed anything before the call. Returns
@@ -65,15 +77,22 @@ impl BrokerHandle {
         }
     }
 
-    /// Returns whether the partition turns out to have another leader before `deadline`.
-    pub async fn is_deposed(&self, id: PartitionId, deadline: Instant) -> bool {
-        let Ok(view) = self.leader_view(id, None) else {
-            return true;
-        };
-        !self
-            .confirm_leadership(id, view.leader_epoch, deadline)
-            .await
-            && self.shared.clock.instant() < deadline
+    /// Finds out whether this broker still leads the partition, in whichever epoch.
+    pub async fn check_leadership(&self, id: PartitionId, deadline: Instant) -> Leadership {
+        let clock = &self.shared.clock;
+        while let Ok(view) = self.leader_view(id, None) {
+            if clock.instant() >= deadline {
+                return Leadership::Unknown;
+            }
+            if self
+                .confirm_leadership(id, view.leader_epoch, deadline)
+                .await
+            {
+                return Leadership::Confirmed;
+            }
+            clock.sleep(RETRY_DELAY).await;
+        }
+        Leadership::Lost
     }
 
     /// Confirms the leadership against an image that includes all metadata committed before this

@@ -76,7 +76,7 @@ pub use clock::{Clock, Elapsed};
 pub use cluster_configs::ClusterConfigs;
 pub use completion::ProduceFuture;
 pub use config::{BrokerConfig, LogDirConfig, TuneLog, default_threads};
-pub use confirm::CONFIRMATION_WAIT;
+pub use confirm::{CONFIRMATION_WAIT, Leadership};
 pub use fetch::ranges::{LeaderLog, LogWatch, RangeRead};
 pub use handle::BrokerHandle;
 pub use lifecycle::Broker;

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::{task::JoinError, time::Instant};
 
 use ottla_access::QuotaKind;
-use ottla_broker::{Acks, BatchTarget, ProduceError, Produced};
+use ottla_broker::{Acks, BatchTarget, Leadership, ProduceError, Produced};
 use ottla_telemetry::Risk;
 use ottla_types::PartitionId;
 use ottla_wire::{DecodeError, ProduceRequest, TopicKey};
@@ -183,13 +183,14 @@ impl Produce {
             self.prompt_id = Some(*id);
         }
         let deadline = cx.deadline(self.request.timeout_ms);
-        let confirmation_deadline = confirmation_deadline(&cx, acks);
+        let earlier_limit = confirmation_deadline(&cx, acks);
         let produced = cx.broker().produce(batches, acks, deadline);
         Box::pin(async move {
             let mut results = produced.await;
             self.confirm_gaps(&cx, &mut results).await;
-            if let Some(limit) = confirmation_deadline {
-                self.fail_if_deposed(&cx, &mut results, limit.min(deadline))
+            // The process may have been paused during the append.
+            if let Some(limit) = earlier_limit.or_else(|| confirmation_deadline(&cx, acks)) {
+                self.fail_if_deposed(&cx, &mut results, limit, deadline)
                     .await;
             }
             self.respond(&cx, results)
@@ -215,18 +216,27 @@ impl Produce {
     }
 
     /// Withdraws the success of each batch whose partition has another leader, which will truncate it.
+    /// Without an answer, a success stands from `limit` on, unless the request's `deadline` is earlier.
     async fn fail_if_deposed(
         &self,
         cx: &RequestContext,
         results: &mut [Result<Produced, ProduceError>],
+        limit: Instant,
         deadline: Instant,
     ) {
         let checks = self
             .queued_ids()
             .zip(results)
             .map(|(id, result)| async move {
-                if result.is_ok() && cx.broker().is_deposed(id, deadline).await {
-                    *result = Err(ProduceError::OutcomeUnknown);
+                if result.is_err() {
+                    return;
+                }
+                match cx.broker().check_leadership(id, limit.min(deadline)).await {
+                    Leadership::Lost => *result = Err(ProduceError::OutcomeUnknown),
+                    Leadership::Unknown if deadline < limit => {
+                        *result = Err(ProduceError::TimedOut)
+                    }
+                    Leadership::Unknown | Leadership::Confirmed => {}
                 }
             });
         join_all(checks).await;
