@@ -99,7 +99,12 @@ def running(clients: Sequence[Client], bootstrap: str, workspace: Path) -> Itera
             reader.start()
             stack.callback(reader.join)
             stack.callback(process.kill)
+            stack.callback(_check_alive, library, process)
         yield
+
+
+def _check_alive(library: Library, process: subprocess.Popen[str]) -> None:
+    assert process.poll() is None, f"the process of {library.title} exited with {process.returncode}"
 
 
 def _collect(lines: Iterable[str], clients: dict[str, Client]) -> None:
