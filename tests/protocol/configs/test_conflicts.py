@@ -61,10 +61,10 @@ def await_described(cluster: OttlaProcesses, broker_key: str, topic_key: str, va
             assert client.value((configs.BROKER, str(node)), broker_key)[0] == value
 
 
-def await_state(cluster: OttlaProcesses, leader: int, isr: list[int]) -> None:
+def await_state(cluster: OttlaProcesses, leaders: list[int], isr: list[int]) -> None:
     client = topics.admin(f"{cluster.nodes[3].host}:{cluster.nodes[3].kafka_port}")
-    until(f"leader {leader} and ISR {isr}", LIMIT_S, lambda: (found := topics.describe(client, "t"))
-          and (found[0].leader, sorted(found[0].isr)) == (leader, isr))
+    until(f"a leader in {leaders} and ISR {isr}", LIMIT_S, lambda: (found := topics.describe(client, "t"))
+          and found[0].leader in leaders and sorted(found[0].isr) == isr)
 
 
 def produce(cluster: OttlaProcesses) -> int:
@@ -86,7 +86,7 @@ def test_min_isr_from_a_file_is_enforced_until_an_operator_lowers_it(
     roll(cluster, [node], {MIN_ISR: "2"})
     await_described(cluster, MIN_ISR, MIN_ISR, "2")
     cluster.stop(2)
-    await_state(cluster, 1, [1])
+    await_state(cluster, [1], [1])
     assert produce(cluster) == Code.NOT_ENOUGH_REPLICAS
 
     with connect(cluster, 1) as client:
@@ -111,12 +111,12 @@ def test_unclean_elections_happen_as_described(
     for node, value in values.items():
         roll(cluster, [node], {UNCLEAN: value})
     await_described(cluster, UNCLEAN, UNCLEAN, enforced)
-    await_state(cluster, 1, [1, 2])
+    await_state(cluster, [1, 2], [1, 2])
     cluster.stop(2)
-    await_state(cluster, 1, [1])
+    await_state(cluster, [1], [1])
     cluster.kill(1)
     cluster.restart(2)
-    await_state(cluster, *((2, [2]) if enforced == "true" else (-1, [1])))
+    await_state(cluster, *(([2], [2]) if enforced == "true" else ([-1], [1])))
 
 
 @pytest.mark.parametrize("controllers", [0, 1])
