@@ -194,7 +194,22 @@ mod tests {
     use ottla_storage::testing::MemFiles;
     use ottla_types::{BrokerId, WallClockMs};
 
+    use ottla_link::{PendingCall, Transport};
+    use ottla_metadata::{Command, Outcome, balancer};
+
     use super::*;
+
+    struct Unreachable;
+
+    impl Transport for Unreachable {
+        fn execute(&self, _: Command, _: tokio::time::Instant) -> PendingCall<(u64, Outcome)> {
+            std::future::pending().boxed()
+        }
+
+        fn call_balancer(&self, _: &balancer::Request) -> PendingCall<balancer::Status> {
+            std::future::pending().boxed()
+        }
+    }
 
     #[test]
     fn a_stuck_barrier_does_not_hold_other_callers_past_their_deadline() {
@@ -202,9 +217,7 @@ mod tests {
         config.log_dirs[0].files = Arc::new(MemFiles::new());
         let clock = Arc::new(DrivenClock::default());
         let broker = DrivenBroker::open(config, Arc::clone(&clock), 1).unwrap();
-        broker
-            .link()
-            .set_transport(|_, _| std::future::pending().boxed());
+        broker.link().set_transport(Unreachable);
         let handle = broker.handle();
         let barrier = |deadline| {
             handle

@@ -27,6 +27,7 @@ pub use api::{
 pub use cache::MetadataCache;
 pub use cluster_check::check_cluster;
 pub use controller_link::ControllerLink;
+pub use link::thread::{PendingCall, Transport};
 pub use link::{Link, SilentLeader, Staleness};
 pub use outbox::{Report, RequestId, Subject};
 pub use retry::RetriedCommand;

@@ -7,7 +7,7 @@ mod session;
 mod silent_leaders;
 mod staleness;
 mod subscription;
-mod thread;
+pub(crate) mod thread;
 
 use std::{
     sync::{
@@ -53,7 +53,7 @@ struct Inner {
     /// The runtime of the link's thread, once that is started.
     runtime: OnceLock<tokio::runtime::Handle>,
     /// The simulator's replacement for sending commands over gRPC.
-    transport: OnceLock<thread::Transport>,
+    transport: OnceLock<Box<dyn thread::Transport>>,
     controllers: Controllers,
     barriers: Barriers,
     registration: OwnRegistration,

@@ -17,15 +17,21 @@ use crate::{
     outbox::REQUEST_TIMEOUT_MS,
 };
 
-type PendingCommand = BoxFuture<'static, Result<(u64, Outcome), ControllerError>>;
-pub(super) type Transport = Box<dyn Fn(Command, Instant) -> PendingCommand + Send + Sync>;
+/// The response to a call through a [`Transport`].
+pub type PendingCall<T> = BoxFuture<'static, Result<T, ControllerError>>;
+
+/// Carries a broker's calls to the active controller in place of gRPC, for the simulator.
+pub trait Transport: Send + Sync {
+    /// Serves [`Link::execute`].
+    fn execute(&self, command: Command, deadline: Instant) -> PendingCall<(u64, Outcome)>;
+
+    /// Serves [`Link::call_balancer`].
+    fn call_balancer(&self, request: &balancer::Request) -> PendingCall<balancer::Status>;
+}
 
 impl Link {
-    /// Routes [`Link::execute`] through `transport`. The simulator calls this instead of `start`.
-    pub fn set_transport(
-        &self,
-        transport: impl Fn(Command, Instant) -> PendingCommand + Send + Sync + 'static,
-    ) {
+    /// Routes calls through `transport`. The simulator calls this instead of `start`.
+    pub fn set_transport(&self, transport: impl Transport + 'static) {
         self.inner.transport.get_or_init(|| Box::new(transport));
     }
 
@@ -60,7 +66,7 @@ impl Link {
         deadline: Instant,
     ) -> Result<(u64, Outcome), ControllerError> {
         if let Some(transport) = self.inner.transport.get() {
-            return transport(command, deadline).await;
+            return transport.execute(command, deadline).await;
         }
         let inner = self.inner.clone();
         self.spawn(async move { inner.controllers.execute(command, deadline).await })
@@ -102,6 +108,9 @@ impl Link {
         request: &balancer::Request,
         deadline: Instant,
     ) -> Result<balancer::Status, ControllerError> {
+        if let Some(transport) = self.inner.transport.get() {
+            return transport.call_balancer(request).await;
+        }
         let (inner, request) = (self.inner.clone(), request.encode().into());
         self.spawn(async move { inner.controllers.call_balancer(request, deadline).await })
             .await
