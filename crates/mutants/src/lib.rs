@@ -86,6 +86,16 @@ pub enum Mutant {
     MissingProducersSnapshotted,
     /// MU-33: `min.insync.replicas` in a node's configuration file is not enforced.
     FileMinIsrIgnored,
+    /// MU-40: an imported partition ignores the producers of all deleted batches.
+    DeletedBatchesCountAsImported,
+    /// MU-41: a quorum recovery elects from the survivor's ISR without comparing logs.
+    RecoveryTrustsIsr,
+    /// MU-42: an undelete puts replicas that were out of sync into the ISR.
+    UndeleteTrustsAnyLog,
+    /// MU-43: the empty replicas of an imported partition start in the ISR.
+    ImportKeepsFullIsr,
+    /// MU-44: an older copy of one of several log directories counts as current.
+    OutdatedDiskTrusted,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 33] = [
+    pub const ALL: [Mutant; 38] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -54,6 +54,11 @@ impl Mutant {
         Mutant::UnsavedProducersNotRecorded,
         Mutant::MissingProducersSnapshotted,
         Mutant::FileMinIsrIgnored,
+        Mutant::DeletedBatchesCountAsImported,
+        Mutant::RecoveryTrustsIsr,
+        Mutant::UndeleteTrustsAnyLog,
+        Mutant::ImportKeepsFullIsr,
+        Mutant::OutdatedDiskTrusted,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -92,6 +97,11 @@ impl Mutant {
             Mutant::UnsavedProducersNotRecorded => 31,
             Mutant::MissingProducersSnapshotted => 32,
             Mutant::FileMinIsrIgnored => 33,
+            Mutant::DeletedBatchesCountAsImported => 40,
+            Mutant::RecoveryTrustsIsr => 41,
+            Mutant::UndeleteTrustsAnyLog => 42,
+            Mutant::ImportKeepsFullIsr => 43,
+            Mutant::OutdatedDiskTrusted => 44,
         }
     }
 }

@@ -205,7 +205,21 @@ impl Log {
     /// [`Log::ensure_producer_state`] first.
     #[must_use]
     pub fn check_sequence(&self, header: &BatchHeader) -> SequenceVerdict {
-        self.producers.check(header, self.imported_end())
+        let imported_end = self.imported_end();
+        let verdict = self.producers.check(header, imported_end);
+        // Once the last imported batch is deleted, nothing shows which of the deleted batches were
+        // imported. Refuse a batch whose verdict depends on that (P-8).
+        let is_end_unknown = imported_end > 0
+            && self
+                .imported_epoch
+                .is_some_and(|epoch| self.epochs.floor(epoch).is_none());
+        if is_end_unknown
+            && verdict != self.producers.check(header, 0)
+            && !active(Mutant::DeletedBatchesCountAsImported)
+        {
+            return SequenceVerdict::Forgotten;
+        }
+        verdict
     }
 
     /// Returns whether the log has state for this producer.

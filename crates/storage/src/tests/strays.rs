@@ -163,6 +163,24 @@ fn c19_imported_batches_neither_duplicate_nor_fence_a_new_producer() {
     }
 }
 
+#[test]
+fn p8_an_imported_log_does_not_take_the_retry_of_a_deleted_batch_for_new() {
+    let mut log = TestLog::new(config()).log;
+    log.set_imported_epoch(Some(epoch(3)));
+    for (producer, leader_epoch) in [(0, 3), (1, 4), (2, 4)] {
+        log.append_as_leader(idempotent(producer, 0, 0, 1), epoch(leader_epoch), NOW)
+            .unwrap();
+    }
+    log.set_log_start_offset(offset(2)).unwrap();
+    let verdict = |sequence| {
+        log.check_sequence(
+            &ottla_records::BatchHeader::parse(&idempotent(1, 0, sequence, 1)).unwrap(),
+        )
+    };
+    assert_eq!(verdict(0), SequenceVerdict::Forgotten);
+    assert_eq!(verdict(1), SequenceVerdict::New);
+}
+
 /// Creates the retained log of a deleted topic, with offsets 4 to 60 and high watermark 50.
 fn with_retained() -> (MemFiles, LogDir, Vec<Bytes>) {
     let mut rig = TestLog::new(config());
