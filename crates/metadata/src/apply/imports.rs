@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, PartitionIndex};
 use uuid::Uuid;
 
@@ -122,6 +123,9 @@ impl Draft<'_> {
         state.replicas.remove(replaced.unwrap_or(0));
         state.replicas.insert(0, leader);
         state.isr = vec![leader];
+        if active(Mutant::ImportKeepsFullIsr) {
+            state.isr.clone_from(&state.replicas);
+        }
         state.leader = Some(leader);
         state.leader_epoch = source.last_epoch.next();
         state.imported_from = Some(source.stray_id);

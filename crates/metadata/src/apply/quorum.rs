@@ -6,6 +6,7 @@
 //! * No ISR is trusted. A partition waits for the log ends of all its replicas and elects the
 //!   longest log, which holds every committed record that still exists.
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use uuid::Uuid;
 
@@ -81,6 +82,9 @@ fn recovered(before: &PartitionRecord) -> PartitionRecord {
     record.recovered_isr.append(&mut record.elr);
     if record.awaits_all_logs() {
         record.last_known_elr.clone_from(&record.replicas);
+        if active(Mutant::RecoveryTrustsIsr) {
+            record.last_known_elr = vec![record.recovered_isr[0]];
+        }
         record.absent_logs.clear();
     }
     record

@@ -12,6 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level, PartitionId, PartitionIndex, TopicId};
 
 use super::{Draft, topic_names::MetricNames};
@@ -143,7 +144,8 @@ impl Draft<'_> {
                 let has_log = |logs: &&IntactLogs| {
                     logs.broker_id == *id && logs.partitions.contains(&partition)
                 };
-                before.is_complete_on(*id) && logs.iter().any(has_log)
+                (before.is_complete_on(*id) || active(Mutant::UndeleteTrustsAnyLog))
+                    && logs.iter().any(has_log)
             });
             let leader = electable.first_of(&state.isr);
             // A partition that was waiting for an election when it was deleted waits again.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId};
 
 use crate::{BrokerRecord, DiskFault, PartitionRecord, Registration};
@@ -84,7 +85,8 @@ impl DirectoryChange {
         let (mut added, mut has_outdated) = (Vec::new(), false);
         for (id, recorded) in registration.directories() {
             if former.directory_ids.contains(&id) {
-                has_outdated |= recorded < former.directory_epoch.recorded;
+                has_outdated |= recorded < former.directory_epoch.recorded
+                    && !active(Mutant::OutdatedDiskTrusted);
             } else if recorded.is_none_or(|epoch| epoch > former.epoch)
                 && !former.former_directory_ids.contains(&id)
             {
