@@ -1,6 +1,6 @@
 //! The simulated object store, which delays, fails, loses and reorders requests.
 //!
-//! A fifth of the seeds tier the clients' topic, and some of them also run backup rounds. The
+//! Runs with a bucket tier the clients' topic, and some of them also run backup rounds. The
 //! uploads, the rounds, the collector and the read cache are production code.
 
 mod checks;

@@ -7,6 +7,8 @@ use ottla_metadata::Image;
 use ottla_types::PartitionId;
 
 use crate::{
+    disks::Disk,
+    mix::FaultKind,
     originals::Stored,
     state::replicas::{ReplicaState, facts_of, is_unchanged, refreshed},
     world::World,
@@ -16,9 +18,6 @@ impl World {
     /// Checks the replicas of one node after its broker has run.
     pub(crate) fn check_node(&mut self, node: usize) {
         self.check_failed_disk(node);
-        if self.net.hidden == Some(node) {
-            return;
-        }
         let has_refilled = self.count_cleaning(node);
         let Some(broker) = &self.nodes[node].broker else {
             return;
@@ -76,11 +75,21 @@ impl World {
             }
             self.compare(node, replica.id, &before, &seen, has_refilled);
             self.check_local_start(node, replica.id, &seen);
+            self.note_retention(replica.id, &seen);
             self.fold_transactions(&replica);
             self.check_keys(node, replica.id, &before, &seen);
             self.seen.insert(key, seen);
             self.check_transactions(node, &replica, before.leads);
             self.check_partition(node, replica.id, before.log_end);
+        }
+    }
+
+    /// Accepts the log start offset that size-based retention has given a replica.
+    fn note_retention(&mut self, id: PartitionId, seen: &ReplicaState) {
+        // The log start offset of an uploaded log is in the metadata.
+        let is_local = self.controllers.image().remote_log(id).is_none();
+        if self.params.retention_bytes.is_some() && is_local {
+            self.clients.promises.deleting(id, seen.log_start);
         }
     }
 
@@ -103,7 +112,7 @@ impl World {
         ]);
         if before.incarnation == after.incarnation && after.log_end < before.log_end {
             self.trace.reach("a log was truncated");
-            self.on_truncation(node);
+            self.trigger(FaultKind::PowerCutAfterTruncation, node);
             if before.log_start == before.log_end {
                 // An empty log was reset, so no records were lost. R-4 still applies if it is in
                 // the ISR.
@@ -112,7 +121,8 @@ impl World {
                 self.trace.reach("a corrupt replica was reset");
             } else if after.log_end < before.high_watermark
                 && !(has_refilled && self.may_refill(node, id, before))
-                && !self.losses.permits_truncation(id, node, after.leader_epoch)
+                && !(self.had_unclean_election(id)
+                    && self.losses.permits_truncation(id, node, after.leader_epoch))
             {
                 let (end, mark) = (after.log_end, before.high_watermark);
                 let message = format!(
@@ -122,9 +132,17 @@ impl World {
                 self.violated("R-7", message);
             }
         }
+        if after.segments > before.segments && !self.faults_ended {
+            self.nodes[node].disks.iter_mut().for_each(Disk::on_roll);
+        }
+        let is_emptied = after.log_start == after.log_end && after.log_end != before.log_end;
+        if before.incarnation == after.incarnation && is_emptied {
+            self.trigger(FaultKind::StopAfterReset, node);
+        }
         self.losses.adopted(id, node, after);
         if after.leads && !before.leads {
             self.trace.reach("a replica became leader");
+            self.retry_first_batches(id);
         }
         let same_leadership =
             before.leads && after.leads && before.leader_epoch == after.leader_epoch;
@@ -167,11 +185,20 @@ impl World {
         }
     }
 
+    fn had_unclean_election(&self, id: PartitionId) -> bool {
+        self.controllers
+            .image()
+            .partition(id)
+            .is_none_or(|record| record.last_unclean_epoch.is_some())
+    }
+
     /// Returns whether a replica may discard its log because it has missed tombstones. An eligible
     /// leader replica (ELR) may not.
     fn may_refill(&self, node: usize, id: PartitionId, seen: &ReplicaState) -> bool {
         let record = self.controllers.image().partition(id);
-        let is_eligible = record.is_some_and(|record| record.elr.contains(&self.nodes[node].id));
+        let broker = self.nodes[node].id;
+        let is_eligible = record
+            .is_some_and(|record| record.elr.contains(&broker) && !record.is_offline_on(broker));
         let compaction = self.compaction.as_ref();
         !is_eligible && compaction.is_some_and(|it| it.originals.may_refill(id, seen.log_end))
     }
@@ -196,7 +223,11 @@ impl World {
         let incarnation = u64::from(self.nodes[node].incarnation);
         self.watch.observe(incarnation, &facts, &mut found);
         if seen.leads && !self.losses.ended(id, seen.leader_epoch) {
+            let known = self.committed.batches(id).len();
             self.committed.observe(&facts, &mut found);
+            for batch in &self.committed.batches(id)[known..] {
+                self.clients.promises.stored(id, batch, &mut found);
+            }
         }
         for ((other, of), theirs) in &self.seen {
             if *of == id && *other != node && self.is_current(*other, theirs) {
@@ -224,10 +255,15 @@ impl World {
         let Some(record) = image.partition(id) else {
             return;
         };
+        if record.leader.is_none() && self.losses.rewound.contains_key(&id) {
+            return;
+        }
         let mut found = Vec::new();
         let end = self.committed.end(id);
         for (node, at) in self.nodes.iter().enumerate() {
-            if !record.isr.contains(&at.id) {
+            if !record.isr.contains(&at.id)
+                || (record.is_offline_on(at.id) && record.leader.is_none())
+            {
                 continue;
             }
             let Some(seen) = self.seen.get_mut(&(node, id)) else {
@@ -247,6 +283,9 @@ impl World {
             }
             let facts = facts_of(seen, at.id, id);
             let leads = record.leader == Some(at.id);
+            if leads && !seen.leads && self.losses.rewound.contains_key(&id) {
+                continue; // It skips to the end of the bucket when it takes the role.
+            }
             if leads && seen.leads && seen.leader_epoch == record.leader_epoch.get() {
                 let promises = &self.clients.promises;
                 promises.led_from(id, seen.log_start, &mut found);
@@ -283,13 +322,18 @@ impl World {
                 .named(id, record.leader_epoch.get(), record.leader, &mut found);
             self.track_data_loss(id, record);
             let was_recovering = old.is_some_and(|old| old.recovering);
-            if record.recovering && !was_recovering && !record.possible_loss {
+            if record.recovering
+                && !was_recovering
+                && !record.possible_loss
+                && !self.losses.may_need_operator.contains(&id)
+            {
                 found.push(Violation::new(
                     "R-15",
                     format!("{id} was elected uncleanly"),
                 ));
             }
             let Some(old) = old else { continue };
+            self.check_move(id, old, record);
             if record.isr.len() < old.isr.len() {
                 self.trace.reach("an isr shrank");
             } else if record.isr.len() > old.isr.len() {
@@ -308,11 +352,36 @@ impl World {
             if record.leader.is_none() && old.leader.is_some() {
                 self.trace.reach("a partition lost its leader");
             }
+            if old.awaits_all_logs() && record.leader.is_some() {
+                self.trace
+                    .reach("a leader was elected after a quorum recovery");
+            }
+            for broker in &old.replicas {
+                if old.is_offline_on(*broker) && !record.is_offline_on(*broker) {
+                    self.trace.reach(if record.refilling.contains(broker) {
+                        "an offline replica was rebuilt"
+                    } else {
+                        "an offline replica was found"
+                    });
+                }
+            }
+            if old
+                .challenge
+                .as_ref()
+                .is_some_and(|challenge| record.leader == Some(challenge.challenger))
+            {
+                self.trace.reach("a challenger was elected");
+            }
             if !record.elr.is_empty() {
                 self.trace.reach("eligible leader replicas existed");
             }
             if record.replicas != old.replicas {
                 self.trace.reach("replicas were reassigned");
+                // A replica that has missed an outage keeps its log when it is removed.
+                self.may_have_strays |= old
+                    .uncompared
+                    .keys()
+                    .any(|broker| !record.replicas.contains(broker));
             }
         }
         self.found(found);
@@ -323,8 +392,21 @@ impl World {
 
     /// Checks that a crashing broker leaves no clean-shutdown marker (S-5).
     pub(crate) fn check_marker(&mut self, node: usize) {
-        let marker = std::path::Path::new("/data/.kafka_cleanshutdown");
-        if self.nodes[node].files.content(marker).is_some() {
+        let has_marker = |disk: &Disk| {
+            disk.files
+                .content(&disk.path.join(".kafka_cleanshutdown"))
+                .is_some()
+        };
+        let log_dirs = self.nodes[node]
+            .broker
+            .iter()
+            .flat_map(|broker| broker.handle().log_dirs());
+        let working = Vec::from_iter(log_dirs.filter(|dir| !dir.failed).map(|dir| dir.path));
+        if self.nodes[node]
+            .disks
+            .iter()
+            .any(|disk| working.contains(&disk.path) && has_marker(disk))
+        {
             let id = self.nodes[node].id;
             self.violated("S-5", format!("broker {id} crashed with a clean marker"));
         }
@@ -336,20 +418,20 @@ impl World {
     /// coordinator checkpoint may hit the failure first and does not report it.
     fn check_failed_disk(&mut self, node: usize) {
         let at = &mut self.nodes[node];
-        let (calls, Some(broker)) = (at.files.calls_after_failure(), &at.broker) else {
-            return;
-        };
-        if calls == 0 {
-            return;
-        }
-        let known = broker.handle().log_dirs()[0].failed;
-        let before = match at.calls_before_detection {
-            None if self.params.groups.is_none() => 0,
-            None if known => *at.calls_before_detection.insert(calls),
-            None => return,
-            Some(before) => before,
-        };
-        if calls > before {
+        let Some(broker) = &at.broker else { return };
+        let is_written = at.disks.iter_mut().any(|disk| {
+            let calls = disk.files.calls_after_failure();
+            if calls == 0 {
+                return false;
+            }
+            let log_dirs = broker.handle().log_dirs();
+            let is_known = log_dirs
+                .iter()
+                .any(|dir| dir.path == disk.path && dir.failed);
+            let is_exact = self.params.groups.is_none() && disk.calls_before_detection.is_none();
+            is_exact || (is_known && calls > *disk.calls_before_detection.get_or_insert(calls))
+        });
+        if is_written {
             let message = format!("broker {} writes to a disk that has failed", at.id);
             self.violated("S-6", message);
         }

@@ -2,6 +2,7 @@
 
 mod deletions;
 mod final_read;
+mod late_retries;
 mod producer_ids;
 mod producers;
 mod readers;
@@ -26,6 +27,7 @@ impl World {
     /// Resets the clients of a partition after a power failure lost its records from offset `end`
     /// on.
     pub(crate) fn reset_clients_after_loss(&mut self, id: PartitionId, end: i64) {
+        self.clients.first_batches.remove(&id);
         for client in 0..self.clients.producers.len() {
             if self.clients.producers[client].id == id {
                 self.restart_producer(client);

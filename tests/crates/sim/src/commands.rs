@@ -8,8 +8,12 @@ use std::sync::mpsc;
 use futures::{FutureExt as _, channel::oneshot};
 use tokio::time::Instant;
 
-use ottla_link::{ControllerError, Link};
-use ottla_metadata::{Command, Outcome};
+use ottla_link::{ControllerError, Link, PendingCall, Transport};
+use ottla_metadata::{
+    Command, Outcome,
+    balancer::{Request, Status},
+};
+use ottla_types::BrokerId;
 
 use crate::params::{MS, Micros};
 
@@ -29,24 +33,53 @@ pub(crate) struct PendingCommand {
 pub(crate) struct Commands {
     pub(crate) submitted: Option<mpsc::Receiver<PendingCommand>>,
     pub(crate) pending: Vec<PendingCommand>,
+    pub(crate) size_queries: Option<mpsc::Receiver<SizeQuery>>,
+}
+
+/// A broker's question to the balancer: how large are the replicas that it has to rebuild?
+pub(crate) struct SizeQuery {
+    pub(crate) broker_id: BrokerId,
+    pub(crate) reply: oneshot::Sender<Status>,
+}
+
+struct Queues {
+    commands: mpsc::Sender<PendingCommand>,
+    size_queries: mpsc::Sender<SizeQuery>,
+}
+
+impl Transport for Queues {
+    fn execute(&self, command: Command, deadline: Instant) -> PendingCall<(u64, Outcome)> {
+        let (reply, response) = oneshot::channel();
+        let _ = self.commands.send(PendingCommand {
+            command,
+            deadline,
+            reply,
+            token: None,
+            send_at: 0,
+        });
+        async { response.await.map_err(|_| ControllerError::TimedOut) }.boxed()
+    }
+
+    fn call_balancer(&self, request: &Request) -> PendingCall<Status> {
+        let (reply, response) = oneshot::channel();
+        if let Request::Sizes(broker_id) = *request {
+            let _ = self.size_queries.send(SizeQuery { broker_id, reply });
+        }
+        async { response.await.map_err(|_| ControllerError::TimedOut) }.boxed()
+    }
 }
 
 impl Commands {
     /// Makes `link` submit its commands to the returned queue.
     pub(crate) fn attach(link: &Link) -> Commands {
         let (submit, submitted) = mpsc::channel();
-        link.set_transport(move |command, deadline| {
-            let (reply, response) = oneshot::channel();
-            let _ = submit.send(PendingCommand {
-                command,
-                deadline,
-                reply,
-                token: None,
-                send_at: 0,
-            });
-            async { response.await.map_err(|_| ControllerError::TimedOut) }.boxed()
+        let (ask, asked) = mpsc::channel();
+        link.set_transport(Queues {
+            commands: submit,
+            size_queries: ask,
         });
         Commands {
+            size_queries: Some(asked),
             submitted: Some(submitted),
             pending: Vec::new(),
         }

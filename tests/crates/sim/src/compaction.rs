@@ -1,8 +1,7 @@
 //! Simulation of compacted topics: settings, a keyed workload, and power failures during a segment
 //! swap.
 //!
-//! A quarter of the seeds compact both the clients' topic and the offsets topic. All choices use
-//! separate random number generators, so the other seeds are unaffected.
+//! Both the clients' topic and the offsets topic are compacted.
 
 mod keys;
 
@@ -40,7 +39,7 @@ impl World {
         {
             let down = compaction.rng.between(50, 2_000) * MS;
             self.end(node, End::PowerCut, down);
-            let paths = self.nodes[node].files.paths("/data".as_ref());
+            let paths = self.nodes[node].paths();
             if paths
                 .iter()
                 .any(|path| path.extension().is_some_and(|end| end == "swap"))

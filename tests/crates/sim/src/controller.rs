@@ -1,6 +1,6 @@
 //! The controller quorum, simulated as one ideal log.
 //!
-//! Committed entries are never lost, but a failover loses broker sessions and may lose in-flight
+//! Only `quorum.rs` loses committed entries. A failover loses broker sessions and may lose in-flight
 //! commands and responses. The metadata state machine and broker fencing are production code.
 
 use std::{
@@ -8,9 +8,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use uuid::Uuid;
+
 use ottla_link::SessionState;
 use ottla_metadata::{
     Command, Outcome,
+    balancer::Balancer,
     sessions::{Action, Beat, Dial, FenceReason, Limits, Probe, Sessions},
     violations_between,
 };
@@ -30,9 +33,12 @@ const GRACE: Duration = Duration::from_millis(250);
 impl World {
     /// Commits a command, checks the metadata invariants and schedules delivery to all brokers.
     pub(crate) fn commit(&mut self, command: Command) -> (u64, Outcome) {
+        self.commit_at(self.controllers.index() + 1, command)
+    }
+
+    pub(crate) fn commit_at(&mut self, index: u64, command: Command) -> (u64, Outcome) {
         let live = self.controllers.live(self.instant());
         let before = self.controllers.image().clone();
-        let index = before.index + 1;
         let applied = self.controllers.state.apply(index, &command, &live);
         let mut found = Vec::new();
         let controllers = &mut self.controllers;
@@ -62,6 +68,23 @@ impl World {
                 show(outcome)
             )
         });
+        if applied
+            .records
+            .iter()
+            .any(|record| record.since() > after.level())
+        {
+            self.violated("S-27", format!("{} writes a newer format", show(&command)));
+        }
+        let mut directories = after
+            .brokers
+            .values()
+            .flat_map(|broker| &broker.directory_ids);
+        if directories.any(|directory| after.decommissioned.contains_key(directory)) {
+            self.violated(
+                "P-57",
+                "a decommissioned directory is registered".to_owned(),
+            );
+        }
         for message in after.violations() {
             self.violated("C-7", message);
         }
@@ -75,6 +98,8 @@ impl World {
         self.controllers
             .log
             .push((index, Arc::new(applied.records)));
+        self.update_survivor();
+        self.track_retained(&before);
         self.check_remote_logs();
         self.check_decision(&before, &after);
         self.controllers.sync(self.instant());
@@ -105,6 +130,9 @@ impl World {
     pub(crate) fn metadata_arrives(&mut self, node: usize) {
         self.nodes[node].link.metadata_scheduled = false;
         let can_send = self.net.can_send(Place::Controllers, Place::Broker(node));
+        if can_send && self.exit_if_ahead(node) {
+            return;
+        }
         // Occasionally send a snapshot, as if the controller had purged the missing entries.
         let purged = self.rng.chance(10);
         let index = self.controllers.index();
@@ -219,7 +247,7 @@ impl World {
         }
         // After a failover the entry may or may not survive. The response is lost either way.
         let same = self.controllers.term == term;
-        if !same && self.rng.chance(500) {
+        if !same && (term < self.controllers.recovered_term || self.rng.chance(500)) {
             self.trace.reach("a command was lost with its controller");
             return;
         }
@@ -397,7 +425,9 @@ impl World {
             self.controllers.active = Some(self.now);
             let now = self.instant();
             self.controllers.sessions = Some(Sessions::new(Limits::new(SESSION, GRACE), now));
-            self.controllers.sync(now);
+            self.controllers.balancer = Balancer::default();
+            let id = Uuid::from_u64_pair(self.rng.draw(), term);
+            self.commit(Command::Activate { id });
         }
     }
 }

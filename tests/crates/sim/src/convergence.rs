@@ -22,7 +22,9 @@ impl World {
         self.faults_ended = true;
         self.faults_ended_at = self.now;
         self.trace.line(self.now, || "FAULTS ENDED".to_owned());
+        self.recover_quorum();
         self.plan.clear();
+        self.armed.clear();
         self.net.unblock_all();
         self.active_faults.clear();
         self.remount();
@@ -30,9 +32,11 @@ impl World {
             self.resume(node);
             // Let a controlled shutdown in progress finish, because the controller may already have
             // received the request. That broker restarts afterwards.
-            let failing = self.nodes[node].faults.fail_syncs;
+            let failing = self.nodes[node].has_failing_disk();
             self.nodes[node].stalled_until = self.now;
-            self.with_faults(node, |faults| *faults = Faults::default());
+            for disk in &mut self.nodes[node].disks {
+                disk.change_faults(|faults| *faults = Faults::default());
+            }
             if failing || self.nodes[node].broker.is_none() {
                 self.end(node, End::Kill, 100 * MS);
             }
@@ -48,8 +52,11 @@ impl World {
     /// Ends the run if the cluster has converged, or reports R-19 once the time limit has passed.
     pub(crate) fn check_convergence(&mut self) {
         self.clients.stopping = true;
+        self.end_maintenance();
+        self.elect_as_operator();
         let missing = self
             .missing()
+            .or_else(|| self.unfinished_move())
             .or_else(|| self.unfinished_transaction())
             .or_else(|| self.unfinished_share_record())
             .or_else(|| self.unfinished_upload());
@@ -76,8 +83,8 @@ impl World {
         if let Some(node) = (0..self.nodes.len()).find(|node| self.has_corruption(*node)) {
             return Some(format!("broker {} keeps damaged records", node + 1));
         }
-        if self.partitions.is_empty() {
-            return Some("there are no partitions".to_owned());
+        if !self.has_topic() || self.topics.is_undeleting {
+            return Some("a topic has not been created, undeleted or imported".to_owned());
         }
         for (id, record) in self.controllers.image().partitions() {
             if record.leader.is_none() {

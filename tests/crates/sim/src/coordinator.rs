@@ -13,8 +13,9 @@ use ottla_coordinator_runtime::{
     BrokerAccess, Call, DiskJob, Event, PendingResponse, Request, Runtime, StateMachine, Ticket,
     Work,
 };
-use ottla_storage::testing::MemFiles;
 use ottla_types::{BrokerId, MonotonicMs};
+
+use crate::disks::Disk;
 
 /// A coordinator runtime that takes a step only when the simulator schedules one.
 pub(crate) struct DrivenCoordinator<S: StateMachine> {
@@ -27,7 +28,7 @@ pub(crate) struct DrivenCoordinator<S: StateMachine> {
     pub(crate) jobs: VecDeque<Job>,
     broker: Arc<dyn BrokerAccess>,
     clock: Arc<DrivenClock>,
-    files: MemFiles,
+    disks: Vec<Disk>,
     requests: Vec<Request<S>>,
     image_index: Option<u64>,
     /// Appends, leadership confirmations and disk jobs in flight.
@@ -40,7 +41,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     pub(crate) fn new(
         broker: Arc<dyn BrokerAccess>,
         clock: Arc<DrivenClock>,
-        files: MemFiles,
+        disks: Vec<Disk>,
         config: S::Config,
     ) -> DrivenCoordinator<S> {
         let replicas = Arc::clone(&broker);
@@ -57,7 +58,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
             jobs: VecDeque::new(),
             broker,
             clock,
-            files,
+            disks,
             requests: Vec::new(),
             image_index: None,
             in_flight: Vec::new(),
@@ -106,7 +107,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     /// Fails all outstanding calls and writes the final checkpoints synchronously.
     pub(crate) fn stop(self) {
         for job in self.runtime.shut_down() {
-            run_disk_job::<S>(&*self.broker, &self.files, job);
+            run_disk_job::<S>(&*self.broker, &self.disks, job);
         }
     }
 
@@ -126,9 +127,9 @@ impl<S: StateMachine> DrivenCoordinator<S> {
             }
             Work::Send(ticket, outbound) => self.outbound.push((ticket, outbound)),
             Work::Disk(job) => {
-                let (broker, files) = (Arc::clone(broker), self.files.clone());
+                let (broker, disks) = (Arc::clone(broker), self.disks.clone());
                 let (done, result) = oneshot::channel();
-                let run = move || drop(done.send(run_disk_job(&*broker, &files, job)));
+                let run = move || drop(done.send(run_disk_job(&*broker, &disks, job)));
                 self.jobs.push_back(Box::new(run));
                 let event = result.map(|event| event.unwrap_or(Event::Time));
                 self.in_flight.push(event.boxed());
@@ -165,11 +166,13 @@ impl<S: StateMachine> DrivenCoordinator<S> {
 
 fn run_disk_job<S: StateMachine>(
     broker: &dyn BrokerAccess,
-    files: &MemFiles,
+    disks: &[Disk],
     job: DiskJob,
 ) -> Event<S> {
     let dir = broker.partition_dir(job.partition);
-    Event::Disk(job.run::<S>(files, dir))
+    let holds_dir = |disk: &&Disk| dir.as_ref().is_some_and(|dir| dir.starts_with(&disk.path));
+    let disk = disks.iter().find(holds_dir).unwrap_or(&disks[0]);
+    Event::Disk(job.run::<S>(&disk.files, dir))
 }
 
 fn now(clock: &DrivenClock, broker: &dyn BrokerAccess) -> Now {

@@ -3,13 +3,10 @@
 //! The corruption is undone while invariant checks read the log, so only the broker's own reads can
 //! detect it.
 
-use std::path::{Path, PathBuf};
-
 use ottla_records::batches;
-use ottla_storage::testing::MemFiles;
 use ottla_types::PartitionId;
 
-use crate::{rng::Rng, state::faults::CorruptBatch, topics::TOPIC, world::World};
+use crate::{disks::Disk, rng::Rng, state::faults::CorruptBatch, topics::TOPIC, world::World};
 
 /// Byte range of the partition leader epoch in a batch header. The CRC does not cover it, so
 /// corruption there is undetectable.
@@ -20,14 +17,13 @@ impl World {
     pub(crate) fn corrupt_records(&mut self, node: usize, rng: &mut Rng) {
         let here = self.seen.keys().filter(|(of, _)| *of == node);
         let here: Vec<PartitionId> = here.map(|(_, id)| *id).collect();
-        let Some(corrupt) = rng
-            .pick(&here)
-            .and_then(|id| self.pick_batch(node, id, rng))
+        let mut attempts = 0..8;
+        let Some(corrupt) = attempts.find_map(|_| self.pick_batch(node, rng.pick(&here)?, rng))
         else {
             return;
         };
         let at = &mut self.nodes[node];
-        if corrupt.inject(&at.files) {
+        if corrupt.inject(&at.disks) {
             let (broker, id, next, path) = (at.id, corrupt.id, corrupt.next, &corrupt.path);
             self.trace.line(self.now, || {
                 let file = path.display();
@@ -41,24 +37,22 @@ impl World {
     }
 
     fn pick_batch(&self, node: usize, id: PartitionId, rng: &mut Rng) -> Option<CorruptBatch> {
-        let files = &self.nodes[node].files;
         let is_client_topic = self.partitions.contains(&id);
         let topic = if is_client_topic {
             TOPIC
         } else {
             &self.topic_name(id)?
         };
-        let dir = PathBuf::from(format!("/data/{topic}-{}", id.partition));
+        let (disk, dir) = self.nodes[node].find_log(topic, id)?;
+        let files = &disk.files;
         // After a truncation, the checkpointed recovery point is stale until the next checkpoint.
         if files.content(&dir.join("recovery-floor")).is_some() {
             return None;
         }
-        let recovery_point = recovery_point(files, topic, id)?;
-        let mut segments = files.paths(&dir);
-        segments.retain(|path| path.extension().is_some_and(|kind| kind == "log"));
+        let recovery_point = recovery_point(disk, topic, id)?;
         let start = self.seen.get(&(node, id))?.log_start;
         let mut candidates = Vec::new();
-        for path in segments {
+        for path in disk.segments(&dir) {
             let bytes = files.content(&path)?;
             let mut position = 0;
             for (header, batch) in batches(&bytes).map_while(Result::ok) {
@@ -86,7 +80,7 @@ impl World {
         corrupt[byte] ^= 1 << rng.below(8);
         Some(CorruptBatch {
             id,
-            path,
+            path: path.strip_prefix(&disk.path).ok()?.to_owned(),
             position,
             original,
             corrupt,
@@ -98,13 +92,13 @@ impl World {
     pub(crate) fn without_corruption(&mut self, node: usize, check: impl FnOnce(&mut World)) {
         let at = &mut self.nodes[node];
         let corrupt = std::mem::take(&mut at.corrupt);
-        let undone: Vec<bool> = corrupt.iter().map(|bad| bad.undo(&at.files)).collect();
+        let undone: Vec<bool> = corrupt.iter().map(|bad| bad.undo(&at.disks)).collect();
         self.nodes[node].corrupt = corrupt;
         check(self);
         let at = &self.nodes[node];
         for (bad, undone) in at.corrupt.iter().zip(undone) {
             if undone {
-                bad.inject(&at.files);
+                bad.inject(&at.disks);
             }
         }
     }
@@ -121,8 +115,7 @@ impl World {
             return true;
         }
         let at = &mut self.nodes[node];
-        let files = &at.files;
-        at.corrupt.retain(|bad| bad.is_present(files));
+        at.corrupt.retain(|bad| bad.is_present(&at.disks));
         at.corrupt.iter().any(|bad| {
             let seen = self.seen.get(&(node, bad.id));
             seen.is_none_or(|seen| seen.log_start < bad.next)
@@ -131,8 +124,10 @@ impl World {
 }
 
 /// Reads a partition's recovery point from the checkpoint file.
-pub(crate) fn recovery_point(files: &MemFiles, topic: &str, id: PartitionId) -> Option<i64> {
-    let checkpoint = files.content(Path::new("/data/recovery-point-offset-checkpoint"))?;
+pub(crate) fn recovery_point(disk: &Disk, topic: &str, id: PartitionId) -> Option<i64> {
+    let checkpoint = disk
+        .files
+        .content(&disk.path.join("recovery-point-offset-checkpoint"))?;
     let text = String::from_utf8(checkpoint).ok()?;
     let entry = format!("{topic} {} ", id.partition);
     let offset = text.lines().find_map(|line| line.strip_prefix(&entry))?;

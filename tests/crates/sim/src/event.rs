@@ -84,8 +84,6 @@ pub(crate) enum Event<W> {
     Fault { number: usize },
     /// A planned fault ends.
     Heal { number: usize },
-    /// A machine loses power, for as long as the planned fault `number` says.
-    PowerCut { node: usize, number: usize },
     /// A broker process starts.
     Start { node: usize },
     /// Fault injection ends.

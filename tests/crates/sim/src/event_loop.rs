@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::Command;
-use ottla_types::Level;
+use ottla_types::{Level, Levels};
 
 use crate::{
     event::{ClientMessage, Event, GroupMessage, NodeEvent},
+    mix::FaultKind,
     net::Place,
     params::MS,
     world::World,
@@ -33,16 +34,21 @@ impl World {
     }
 
     fn begin(&mut self) {
-        self.controllers_elected(self.controllers.term);
-        let level = self
-            .params
-            .bucket
-            .map(|_| (Level::FEATURE.to_owned(), Level::V2.0));
+        for feature in self.params.mix.features() {
+            self.trace.reach(feature.name());
+        }
+        let level = if self.params.mix.has(FaultKind::Upgrade) {
+            Levels::STABLE.min
+        } else {
+            Levels::STABLE.max
+        };
         self.commit(Command::Bootstrap {
             cluster_id: "sim".to_owned(),
-            features: BTreeMap::from_iter(level),
+            features: BTreeMap::from([(Level::FEATURE.to_owned(), level.0)]),
             formation_id: uuid::Uuid::from_u128(1),
         });
+        self.controllers_elected(self.controllers.term);
+        self.set_defaults();
         for node in 0..self.nodes.len() {
             self.nodes[node].starting = true;
             self.queue.put(0, Event::Start { node });
@@ -114,11 +120,11 @@ impl World {
             Event::Action(_, action) => action(self),
             Event::Fault { number } => self.fault(number),
             Event::Heal { number } => self.heal(number),
-            Event::PowerCut { node, number } => self.cut_power(node, number),
             Event::Start { node } => self.start(node),
             Event::EndFaults => self.end_faults(),
             Event::CheckConvergence => self.check_convergence(),
         }
+        self.trace.collect_log(self.now, node);
         if let Some(node) = node {
             self.cut_power_if_off(node);
             if stepped {
@@ -131,6 +137,7 @@ impl World {
     fn controller_tick(&mut self) {
         self.probe_brokers();
         self.check_sessions();
+        self.run_balancer();
         self.create_topic_if_due();
         self.mark_repaired_nodes();
         self.queue.put(self.now + 20 * MS, Event::Controller);

@@ -95,6 +95,8 @@ pub(crate) struct Assignment<'a> {
 pub(crate) struct Groups {
     groups: BTreeMap<String, Group>,
     deleted: BTreeSet<TopicId>,
+    /// A deleted topic that may return. Its offsets are hidden, but must be kept (P-39).
+    pub(crate) retained: Option<TopicId>,
 }
 
 impl Groups {

@@ -1,7 +1,6 @@
 //! Searches for failing seeds on all cores.
 
 use std::{
-    collections::BTreeMap,
     path::Path,
     sync::{
         Mutex,
@@ -12,99 +11,16 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use ottla_sim::{Outcome, Params, run};
+use ottla_sim::{Factor, Outcome, Params, run};
 
-/// Coverage points that a search over many seeds is expected to reach.
-const COVERAGE_POINTS: [&str; 79] = [
-    "a follower served a consumer",
-    "a log was truncated",
-    "a truncation removed several epochs",
-    "a leader was elected",
-    "a leader was elected from outside the isr",
-    "an isr change was rejected",
-    "a retry was deduplicated across a leader change",
-    "a broker caught up from a metadata snapshot",
-    "a broker was fenced for refusing connections",
-    "a broker was fenced for its broken stream",
-    "a broker was fenced for missed heartbeats",
-    "the longest log was elected",
-    "a power failure lost committed unflushed records",
-    "an isr shrank",
-    "an isr grew",
-    "a partition lost its leader",
-    "eligible leader replicas existed",
-    "a produce had an unknown outcome",
-    "a produce request timed out",
-    "an isr proposal had an unknown outcome",
-    "a command was committed and its response lost",
-    "recovery found damage",
-    "records were corrupted",
-    "a backup was restored",
-    "an absent log directory came back",
-    "a copy of a running broker was rejected",
-    "a follower reported a stale leader",
-    "a corrupt replica was reset",
-    "power failed between file operations",
-    "records were deleted",
-    "a compaction pass completed",
-    "a compacted replica was refilled",
-    "power failed during a segment swap",
-    "replicas were reassigned",
-    "a latest offset was confirmed and returned",
-    "a topic was deleted",
-    "a command took seconds to commit",
-    "a message of a broken stream was replayed",
-    "a coordinator began to serve",
-    "a member contacted the wrong coordinator",
-    "a coordinator was loading",
-    "a leader checked its leadership with the controller",
-    "a heartbeat reached a loading coordinator",
-    "a group request timed out",
-    "a member had expired",
-    "a member had to rejoin",
-    "a member resumed from a committed offset",
-    "an old generation was rejected",
-    "a static member was fenced",
-    "an offset was committed",
-    "an offset expired",
-    "a group was removed",
-    "an admin request was retried",
-    "a version 1 transaction committed",
-    "a version 2 transaction committed",
-    "a transaction was aborted",
-    "a transaction was left to time out",
-    "a transactional producer was fenced",
-    "a transactional id expired",
-    "a share record was redelivered",
-    "a dead letter was written",
-    "a producer epoch was exhausted",
-    "a write failed its verification",
-    "a partition rejected a late transactional write",
-    "a consumer skipped an aborted transaction",
-    "an offset was unstable",
-    "the store was unreachable",
-    "the store was slow",
-    "the store returned an error",
-    "the store dropped a write that it had accepted",
-    "the reply to a write was lost",
-    "a write took effect after its error",
-    "a segment was uploaded",
-    "a fetch waited for the bucket",
-    "a remote log was trimmed",
-    "a remote log was compacted",
-    "objects were deleted",
-    "a restore point was incomplete",
-    "a restore point had a transaction in progress",
-];
+use crate::coverage::Coverage;
 
 /// Options of a seed search.
 pub(crate) struct Search {
     pub(crate) minutes: f64,
     pub(crate) from: Option<u64>,
     pub(crate) seeds: Option<u64>,
-    pub(crate) compacted: bool,
-    pub(crate) transactional: bool,
-    pub(crate) bucket: bool,
+    pub(crate) with: Vec<Factor>,
     pub(crate) keep_going: bool,
     pub(crate) demand_coverage: bool,
 }
@@ -114,7 +30,7 @@ struct Totals {
     seeds: u64,
     steps: u64,
     acked: usize,
-    reached: BTreeMap<&'static str, u64>,
+    coverage: Coverage,
     failed: Vec<(u64, String)>,
 }
 
@@ -123,9 +39,7 @@ impl Totals {
         self.seeds += 1;
         self.steps += outcome.steps;
         self.acked += outcome.acked;
-        for (point, times) in &outcome.reached {
-            *self.reached.entry(point).or_default() += times;
-        }
+        self.coverage.add(outcome);
         if let Some(violation) = outcome.failed() {
             self.failed.push((seed, violation.to_string()));
         }
@@ -160,10 +74,7 @@ pub(crate) fn hunt(search: &Search) -> bool {
                 return;
             }
             let params = Params::of(seed);
-            if (search.compacted && !params.is_compacted())
-                || (search.transactional && !params.is_transactional())
-                || (search.bucket && !params.has_bucket())
-            {
+            if !search.with.iter().all(|factor| params.mix.has(*factor)) {
                 continue;
             }
             let outcome = run(seed, false);
@@ -199,16 +110,8 @@ pub(crate) fn hunt(search: &Search) -> bool {
 }
 
 fn report(totals: &Totals, took: Duration, demand_coverage: bool) -> bool {
-    for (point, times) in &totals.reached {
-        println!("{times:>10}  {point}");
-    }
-    let missed: Vec<_> = COVERAGE_POINTS
-        .iter()
-        .filter(|point| !totals.reached.contains_key(*point))
-        .collect();
-    for point in &missed {
-        println!("     NEVER  {point}");
-    }
+    totals.coverage.print_pairs();
+    let is_covered = totals.coverage.print_points();
     println!(
         "{} seeds, {} events, {} batches acknowledged, {:.0} s; {} fail",
         totals.seeds,
@@ -220,7 +123,7 @@ fn report(totals: &Totals, took: Duration, demand_coverage: bool) -> bool {
     for (seed, violation) in &totals.failed {
         println!("seed {seed} VIOLATES {violation}");
     }
-    totals.failed.is_empty() && (missed.is_empty() || !demand_coverage)
+    totals.failed.is_empty() && (is_covered || !demand_coverage)
 }
 
 fn progress(limit: Duration) -> ProgressBar {

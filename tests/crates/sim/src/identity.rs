@@ -4,20 +4,26 @@
 use std::{collections::BTreeSet, mem::replace};
 
 use ottla_metadata::{Command, DirectoryEpoch, Outcome, Registration};
-use ottla_storage::testing::MemFiles;
 use uuid::Uuid;
 
-use crate::{nemesis::End, params::MS, rng::Rng, world::World};
+use crate::{
+    disks::{Disk, empty_disks},
+    nemesis::End,
+    params::MS,
+    rng::Rng,
+    world::World,
+};
 
 impl World {
     /// Restarts every broker on an empty directory.
-    pub(crate) fn unmount(&mut self, rng: &mut Rng) {
-        if self.partitions.is_empty() || !self.unmounted.is_empty() {
-            return;
+    pub(crate) fn unmount(&mut self, rng: &mut Rng) -> Option<()> {
+        if !self.has_topic() || !self.unmounted.is_empty() || self.controllers.survivor.is_some() {
+            return None;
         }
         let nodes = 0..self.nodes.len();
-        let empty = nodes.map(|_| MemFiles::with_seed(rng.draw())).collect();
+        let empty = nodes.map(|_| empty_disks(self.params.disks, rng)).collect();
         self.unmounted = self.swap_disks(empty, rng);
+        Some(())
     }
 
     /// Restarts every broker on the directory that [`World::unmount`] took away, if it did.
@@ -33,11 +39,11 @@ impl World {
         }
     }
 
-    fn swap_disks(&mut self, disks: Vec<MemFiles>, rng: &mut Rng) -> Vec<MemFiles> {
-        let swap = |(node, files)| {
+    fn swap_disks(&mut self, disks: Vec<Vec<Disk>>, rng: &mut Rng) -> Vec<Vec<Disk>> {
+        let swap = |(node, disks)| {
             self.end(node, End::Kill, rng.between(100, 1_500) * MS);
             self.mark_degraded(node);
-            replace(&mut self.nodes[node].files, files)
+            replace(&mut self.nodes[node].disks, disks)
         };
         disks.into_iter().enumerate().map(swap).collect()
     }

@@ -10,10 +10,11 @@ use std::{
 
 use ottla_coordinator::transaction::{Producer, TxnMetadata, TxnRecord, TxnState};
 use ottla_invariants::{BatchFacts, Violation};
+use ottla_metadata::MissedMarker;
 use ottla_records::EndTransaction;
 use ottla_types::PartitionId;
 
-use self::partition::PartitionHistory;
+use self::partition::{PartitionHistory, Span};
 
 /// One transaction as its client sees it, with the outcome that the coordinator has committed.
 #[derive(Debug)]
@@ -54,6 +55,8 @@ pub(crate) struct Ledger {
     progress: BTreeMap<String, i64>,
     /// The producer ids and epochs that clients have received.
     granted: BTreeSet<Producer>,
+    /// The markers that the metadata keeps for each partition that was deleted (P-39).
+    pub(crate) missed: BTreeMap<PartitionId, Vec<MissedMarker>>,
 }
 
 impl Ledger {
@@ -127,6 +130,10 @@ impl Ledger {
         let mut decided = Vec::new();
         for (id, history) in &self.partitions {
             for span in history.open.values() {
+                if let Some(marker) = self.missed_marker(*id, span) {
+                    decided.push((span.transaction, marker.commit));
+                    continue;
+                }
                 let transaction = &self.transactions[span.transaction];
                 let state = self.states.get(&transaction.job);
                 let covers = |txn: &&TxnMetadata| {
@@ -159,6 +166,15 @@ impl Ledger {
             .try_for_each(|(number, commit)| self.decide(number, commit))
     }
 
+    /// Returns the marker that will end an open transaction once its partition is undeleted.
+    fn missed_marker(&self, id: PartitionId, span: &Span) -> Option<&MissedMarker> {
+        let first = span.batches.first()?;
+        self.missed.get(&id)?.iter().find(|marker| {
+            marker.producer_id.get() == first.producer_id
+                && marker.leader_epoch.get() >= first.leader_epoch
+        })
+    }
+
     fn decide(&mut self, number: usize, commit: bool) -> Result<(), Violation> {
         let transaction = &mut self.transactions[number];
         let latest = self.state_log[&transaction.job].len() - 1;
@@ -186,10 +202,12 @@ impl Ledger {
 
     /// Checks a successful InitProducerId response.
     pub(crate) fn on_initialized(&mut self, producer: Producer) -> Result<(), Violation> {
-        let open = self
-            .partitions
-            .values()
-            .filter_map(|history| history.open.get(&producer.id.get()));
+        let open = self.partitions.iter().filter_map(|(id, history)| {
+            history
+                .open
+                .get(&producer.id.get())
+                .filter(|span| self.missed_marker(*id, span).is_none())
+        });
         let mut open = open.map(|span| &self.transactions[span.transaction]);
         if let Some(earlier) = open.find(|transaction| transaction.producer < producer) {
             return Err(Violation::new(

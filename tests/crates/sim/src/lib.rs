@@ -16,6 +16,8 @@
 //! Start at [`run`]. See `docs/internals/simulation.md` for usage.
 
 mod admins;
+mod balancer;
+mod broker_log;
 mod bucket;
 mod check;
 mod clients;
@@ -25,6 +27,7 @@ mod controller;
 mod convergence;
 mod coordinator;
 mod corruption;
+mod disks;
 mod event;
 mod event_loop;
 mod group_promises;
@@ -36,6 +39,7 @@ mod ledger;
 mod link;
 mod loss;
 mod mistakes;
+mod mix;
 mod nemesis;
 mod net;
 mod node;
@@ -43,7 +47,9 @@ mod originals;
 mod params;
 mod process;
 mod promises;
+mod quorum;
 mod restore;
+mod rewind;
 mod rng;
 mod shrink;
 mod standby;
@@ -64,6 +70,7 @@ use std::{
 
 use ottla_invariants::Violation;
 
+pub use mix::{Factor, FaultKind, Feature, Mix};
 pub use params::{Fault, Params};
 pub use shrink::shrink;
 
@@ -80,8 +87,8 @@ pub struct Outcome {
     pub steps: u64,
     /// Number of batches acknowledged with acks=all.
     pub acked: usize,
-    /// Hit count of each coverage point.
-    pub reached: BTreeMap<&'static str, u64>,
+    /// Hit count of each coverage point: a factor that took effect, a situation, or a logged message.
+    pub reached: BTreeMap<String, u64>,
     /// The human-readable trace, if requested.
     pub lines: Vec<String>,
 }

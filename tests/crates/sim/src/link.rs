@@ -50,7 +50,7 @@ impl World {
 
     pub(crate) fn send_to_controller(&mut self, node: usize, request: Request) {
         // Power failed during this step, so the broker never sent its output.
-        if self.nodes[node].files.is_off() {
+        if self.nodes[node].is_off() {
             return;
         }
         let delay = self.net.delay(&mut self.rng, &self.params);
@@ -210,6 +210,9 @@ impl World {
                     .link()
                     .on_registration_conflict(incarnation_id, present);
                 self.nodes[node].link.not_before = self.now;
+            }
+            Some((_, Outcome::Refused(CommandError::PolicyViolation(_)))) => {
+                self.replace_decommissioned(node)
             }
             Some((_, outcome)) => {
                 self.trace.reach("a registration was rejected");

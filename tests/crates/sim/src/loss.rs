@@ -42,12 +42,17 @@ impl World {
             .nodes
             .iter()
             .position(|node| Some(node.id) == record.leader);
-        let Some(leader) = leader.filter(|leader| self.nodes[*leader].broker.is_some()) else {
+        let Some(leader) = leader else { return };
+        let epoch = record.leader_epoch.get();
+        let is_new = self.losses.epochs.get(&id) != Some(&epoch);
+        if self.losses.rewound.contains_key(&id) {
+            if is_new {
+                self.on_rewound_election(id, leader, epoch);
+            }
+        } else if self.nodes[leader].broker.is_none() {
             return;
-        };
-        let lost = self.losses.epochs.get(&id) != Some(&record.leader_epoch.get());
-        if record.possible_loss && lost {
-            self.lose(id, leader, record.leader_epoch.get());
+        } else if record.possible_loss && is_new && self.params.mix.loses_unflushed() {
+            self.lose(id, leader, epoch);
         }
         // The leader has all committed records, so stop tracking replicas outside the ISR and ELR.
         let nodes = &self.nodes;
@@ -100,6 +105,11 @@ impl World {
                 .reach("a power failure lost committed unflushed records");
         }
         self.trace.reach("the longest log was elected");
+        self.forget_from(id, end, leader, epoch);
+    }
+
+    /// Makes the checks and the clients forget the records from `end` on, which a new leader lacks.
+    pub(crate) fn forget_from(&mut self, id: PartitionId, end: i64, leader: usize, epoch: i32) {
         self.losses.epochs.insert(id, epoch);
         for node in (0..self.nodes.len()).filter(|node| *node != leader) {
             let known = self.losses.unaware.entry((id, node)).or_insert(end);

@@ -1,12 +1,13 @@
 //! `ottla-sim`: replays one seed, or searches for one that fails.
 
+mod coverage;
 mod hunt;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use ottla_sim::{Params, run, run_plan, shrink};
+use ottla_sim::{Factor, Params, run, run_plan, shrink};
 
 #[derive(Parser)]
 #[command(about = "Simulate a whole cluster deterministically from a seed")]
@@ -41,15 +42,9 @@ enum Command {
         /// Stop after this many seeds
         #[arg(long)]
         seeds: Option<u64>,
-        /// Run only seeds with compacted topics
-        #[arg(long, conflicts_with = "seeds")]
-        compacted: bool,
-        /// Run only seeds with transactions
-        #[arg(long, conflicts_with = "seeds")]
-        transactional: bool,
-        /// Run only seeds with an object store
-        #[arg(long, conflicts_with = "seeds")]
-        bucket: bool,
+        /// Run only seeds with all of these features and faults, such as compaction,wipe
+        #[arg(long, conflicts_with = "seeds", value_delimiter = ',')]
+        with: Vec<Factor>,
         /// Continue after a seed fails
         #[arg(long)]
         keep_going: bool,
@@ -76,18 +71,14 @@ fn main() -> ExitCode {
             minutes,
             from,
             seeds,
-            compacted,
-            transactional,
-            bucket,
+            with,
             keep_going,
             demand_coverage,
         } => hunt::hunt(&hunt::Search {
             minutes,
             from,
             seeds,
-            compacted,
-            transactional,
-            bucket,
+            with,
             keep_going,
             demand_coverage,
         }),

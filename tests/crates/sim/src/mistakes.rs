@@ -4,7 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use ottla_broker::driven::ReplicaSnapshot;
-use ottla_storage::{Files as _, testing::MemFiles};
+use ottla_storage::{
+    Files as _,
+    testing::{Faults, MemFiles},
+};
 
 use crate::{
     corruption::recovery_point, nemesis::End, node::Node, params::Micros, rng::Rng, topics::TOPIC,
@@ -15,43 +18,38 @@ const MONTH_MS: i64 = 30 * 86_400_000;
 
 impl World {
     /// Kills a broker and removes records below the recovery point of one of its partitions.
-    pub(crate) fn remove_files(&mut self, node: usize, lasts: Micros, rng: &mut Rng) {
-        let Some(id) = rng.pick(&self.partitions) else {
-            return;
-        };
-        if !self.may_damage_disk(node) {
-            return;
-        }
+    pub(crate) fn remove_files(&mut self, node: usize, lasts: Micros, rng: &mut Rng) -> Option<()> {
+        let id = rng.pick(&self.partitions)?;
         self.end(node, End::Kill, lasts);
-        let files = self.nodes[node].files.after_kill();
-        let dir = PathBuf::from(format!("/data/{TOPIC}-{}", id.partition));
+        let (disk, dir) = self.nodes[node].find_log(TOPIC, id)?;
+        let files = &disk.files;
         // After a truncation, the checkpointed recovery point is stale until the next checkpoint.
         let is_truncated = files.content(&dir.join("recovery-floor")).is_some();
-        let point = recovery_point(&files, TOPIC, id).filter(|_| !is_truncated);
-        let mut segments = files.paths(&dir);
+        let point = recovery_point(disk, TOPIC, id).filter(|_| !is_truncated);
+        let mut segments = disk.segments(&dir);
         segments.retain(|path| {
             let base = path.to_str().and_then(|path| path.strip_suffix(".log"));
             let base = base.and_then(|base| base.rsplit('/').next()?.parse::<i64>().ok());
             base.is_some() && base < point
         });
         if segments.is_empty() {
-            return;
+            return None;
         }
         let segment = &segments[rng.index(segments.len())];
         let what = match rng.below(6) {
-            0 => remove(&files, &[dir]),
-            1 => remove(&files, &segments),
+            0 => remove(files, &[dir]),
+            1 => remove(files, &segments),
             2 => {
                 files.corrupt(segment, Vec::clear);
                 format!("the content of {}", segment.display())
             }
-            _ => remove(&files, std::slice::from_ref(segment)),
+            _ => remove(files, std::slice::from_ref(segment)),
         };
         self.trace.line(self.now, || format!("removed {what}"));
         self.trace.reach("log files were removed");
         self.mark_degraded(node);
-        self.nodes[node].files = files;
         self.nodes[node].lost_files = Some(id);
+        Some(())
     }
 
     /// Restarts a broker with a wrong wall clock. It is the same broker throughout a run.
@@ -82,7 +80,9 @@ impl Node {
 }
 
 /// Durably removes files or directories of one directory, and describes them.
-fn remove(files: &MemFiles, paths: &[PathBuf]) -> String {
+pub(crate) fn remove(files: &MemFiles, paths: &[PathBuf]) -> String {
+    // The next start injects the faults again.
+    files.set_faults(Faults::default());
     for path in paths {
         let removed = files.remove_dir_all(path);
         let parent = path.parent().unwrap_or(Path::new("/"));

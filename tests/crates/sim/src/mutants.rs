@@ -2,50 +2,101 @@
 //! detects it. Prints one JSON object per line, which `just mutants` turns into a table.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     process::ExitCode,
     sync::{
         Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Instant,
 };
 
 use clap::Parser;
 use ottla_mutants::{Mutant, choose};
-use ottla_sim::run;
+use ottla_sim::{Factor, Params, run};
 use serde_json::json;
 
-/// The mutants that the simulator can detect, each with the invariants it is expected to violate.
-/// Any other violation does not count as detection.
-const EXPECTED: [(Mutant, &[&str]); 27] = [
-    (Mutant::AckBeforeReplication, &["P-1", "P-2", "P-3"]),
-    (Mutant::PendingRemovalCounts, &["R-3", "R-4", "R-5"]),
-    (Mutant::ReportBeforeFlush, &["R-3", "R-4", "R-5"]),
-    (Mutant::TruncateToOwnHighWatermark, &["R-4", "R-5", "R-7"]),
-    (Mutant::UnknownEpochMatches, &["R-2", "R-4", "R-9"]),
-    (Mutant::EpochNotChecked, &["R-2", "R-4", "R-5", "R-10"]),
-    (Mutant::AnyReplicaElected, &["R-4", "R-5"]),
-    (Mutant::IncarnationNotChecked, &["R-3", "R-4", "R-5"]),
-    (Mutant::UncleanStaysEligible, &["R-4", "R-5"]),
-    (Mutant::FetchBeyondHighWatermark, &["P-40", "P-41"]),
-    (Mutant::ProducersForgotten, &["R-16", "P-3", "P-8"]),
-    (Mutant::AnswerBeforeLoaded, &["G-4", "G-6", "P-44"]),
-    (Mutant::EndTxnEpochNotChecked, &["P-51", "P-52", "T-5"]),
-    (Mutant::AbortedIndexNotRebuilt, &["T-7"]),
-    (Mutant::HashOrder, &["C-2"]),
-    (Mutant::TornBatchKept, &["S-1"]),
-    (Mutant::CommitBeforeReplication, &["G-1", "G-4", "P-44"]),
-    (Mutant::FailedSyncBelieved, &["S-6", "S-1"]),
-    (Mutant::RevokedKept, &["G-2", "G-3"]),
-    (Mutant::TombstoneRemovedEarly, &["L-3", "L-4"]),
-    (Mutant::SwapNotAtomic, &["S-1", "L-2", "L-3"]),
-    (Mutant::StaleDirectoryStaysEligible, &["R-4", "R-5"]),
-    (Mutant::CommittedRecordsTruncated, &["R-7"]),
-    (Mutant::MarkerBeforeDecision, &["T-1", "T-2"]),
-    (Mutant::JournalNotSynced, &["S-1", "S-2"]),
-    (Mutant::JournalReusedEarly, &["S-1", "S-2"]),
-    (Mutant::TruncatedBatchesReplayed, &["S-1", "S-2", "S-22"]),
+/// How the simulator detects one mutant.
+struct Expected {
+    mutant: Mutant,
+    /// The invariants that it may violate. Any other violation does not count as detection.
+    ids: &'static [&'static str],
+    /// The features and faults that expose it. Seeds without them are skipped to save time.
+    factors: &'static [&'static str],
+}
+
+const fn caught(mutant: Mutant, ids: &'static [&'static str]) -> Expected {
+    Expected {
+        mutant,
+        ids,
+        factors: &[],
+    }
+}
+
+impl Expected {
+    const fn with(self, factors: &'static [&'static str]) -> Expected {
+        Expected { factors, ..self }
+    }
+
+    fn suits(&self, seed: u64) -> bool {
+        let mix = Params::of(seed).mix;
+        self.factors
+            .iter()
+            .all(|name| mix.has(name.parse::<Factor>().expect("a listed factor")))
+    }
+}
+
+const EXPECTED: &[Expected] = &[
+    caught(Mutant::AckBeforeReplication, &["P-1", "P-2", "P-3"]),
+    caught(Mutant::PendingRemovalCounts, &["R-3", "R-4", "R-5"]),
+    caught(Mutant::ReportBeforeFlush, &["R-3", "R-4", "R-5"]),
+    caught(Mutant::TruncateToOwnHighWatermark, &["R-4", "R-5", "R-7"]),
+    caught(Mutant::UnknownEpochMatches, &["R-2", "R-4", "R-9"]),
+    caught(Mutant::EpochNotChecked, &["R-2", "R-4", "R-5", "R-10"]),
+    caught(Mutant::AnyReplicaElected, &["R-4", "R-5"]),
+    caught(Mutant::IncarnationNotChecked, &["R-3", "R-4", "R-5"]).with(&["wipe"]),
+    caught(Mutant::UncleanStaysEligible, &["R-4", "R-5"]).with(&["wipe"]),
+    caught(Mutant::FetchBeyondHighWatermark, &["P-40", "P-41"]),
+    caught(Mutant::ProducersForgotten, &["R-16", "P-3", "P-8"]),
+    caught(Mutant::AnswerBeforeLoaded, &["G-4", "G-6", "P-44"]).with(&["groups"]),
+    caught(Mutant::EndTxnEpochNotChecked, &["P-51", "P-52", "T-5"]).with(&["transactions"]),
+    caught(Mutant::AbortedIndexNotRebuilt, &["T-7"]).with(&["transactions"]),
+    caught(Mutant::HashOrder, &["C-2"]),
+    caught(Mutant::TornBatchKept, &["S-1"]),
+    caught(Mutant::CommitBeforeReplication, &["G-1", "G-4", "P-44"]).with(&["groups"]),
+    caught(Mutant::FailedSyncBelieved, &["S-6", "S-1"]).with(&["sync-error"]),
+    caught(Mutant::RevokedKept, &["G-2", "G-3"]).with(&["groups"]),
+    caught(Mutant::TombstoneRemovedEarly, &["L-3", "L-4"]).with(&["compaction"]),
+    caught(Mutant::SwapNotAtomic, &["S-1", "L-2", "L-3"]).with(&["swap-crashes"]),
+    caught(Mutant::StaleDirectoryStaysEligible, &["R-4", "R-5"]).with(&["restore-backup"]),
+    caught(Mutant::CommittedRecordsTruncated, &["R-7"]).with(&["restore-snapshot"]),
+    caught(Mutant::MarkerBeforeDecision, &["T-1", "T-2"]).with(&["transactions"]),
+    caught(Mutant::JournalNotSynced, &["S-1", "S-2"]),
+    caught(Mutant::JournalReusedEarly, &["S-1", "S-2"]),
+    caught(Mutant::TruncatedBatchesReplayed, &["S-1", "S-2", "S-22"])
+        .with(&["power-cut-after-truncation"]),
+    caught(Mutant::TailNotCompared, &["P-33"]).with(&["lose-log"]),
+    caught(Mutant::EvictedProducerAccepted, &["P-3", "P-8", "R-16"]).with(&["producer-limit"]),
+    caught(Mutant::UnsavedProducersNotRecorded, &["P-3", "P-8", "R-16"]).with(&[
+        "disk-full",
+        "late-retries",
+        "size-retention",
+    ]),
+    caught(Mutant::MissingProducersSnapshotted, &["P-3", "P-8", "R-16"]).with(&[
+        "stop-after-reset",
+        "late-retries",
+        "size-retention",
+    ]),
+    caught(Mutant::FileMinIsrIgnored, &["R-3"]).with(&["min-isr-in-file"]),
+    caught(
+        Mutant::DeletedBatchesCountAsImported,
+        &["P-3", "P-8", "R-16"],
+    )
+    .with(&["import-strays", "late-retries", "size-retention"]),
+    caught(Mutant::RecoveryTrustsIsr, &["R-3", "R-4", "R-5"]).with(&["recover-quorum"]),
+    caught(Mutant::UndeleteTrustsAnyLog, &["R-4", "R-5"]).with(&["undelete"]),
+    caught(Mutant::ImportKeepsFullIsr, &["R-4", "R-5"]).with(&["import-strays"]),
+    caught(Mutant::OutdatedDiskTrusted, &["R-4", "R-5"]).with(&["restore-backup", "several-disks"]),
 ];
 
 #[derive(Parser)]
@@ -58,14 +109,14 @@ struct Arguments {
     from: u64,
     /// Number of seeds after which an undetected mutant counts as a failure
     #[arg(long, default_value_t = 400)]
-    seeds: u64,
+    seeds: usize,
 }
 
 /// The result of running seeds with one mutant, or with none.
 #[derive(Default)]
 struct Search {
     /// Number of seeds run, up to and including the first expected failure.
-    seeds: u64,
+    seeds: usize,
     events: u64,
     /// The lowest seed that failed as expected, with the invariant id and message.
     caught: Option<(u64, &'static str, String)>,
@@ -77,21 +128,22 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // Silence panic output: each run reports its panics as violations.
     std::panic::set_hook(Box::new(|_| {}));
-    let (from, end) = (arguments.from, arguments.from + arguments.seeds);
-    let (mut passed, mut last) = (true, from);
-    for (mutant, expected) in EXPECTED {
-        let name = format!("MU-{}", mutant.number());
+    let (mut passed, mut catching) = (true, BTreeSet::new());
+    for expected in EXPECTED {
+        let name = format!("MU-{}", expected.mutant.number());
         if !arguments.mutants.is_empty() && !arguments.mutants.contains(&name) {
             continue;
         }
-        choose(Some(mutant));
-        let found = search(&name, from..end, |id| expected.contains(&id));
+        choose(Some(expected.mutant));
+        let suitable = (arguments.from..).filter(|seed| expected.suits(*seed));
+        let seeds = Vec::from_iter(suitable.take(arguments.seeds));
+        let found = search(&name, &seeds, |id| expected.ids.contains(&id));
         passed &= found.caught.is_some();
-        last = last.max(from + found.seeds);
+        catching.extend(found.caught.map(|(seed, ..)| seed));
     }
     choose(None);
-    // The same seeds must pass without any mutant.
-    let baseline = search("none", from..last, |_| true);
+    // The seeds that caught a mutant must pass without it.
+    let baseline = search("none", &Vec::from_iter(catching), |_| true);
     if passed && baseline.caught.is_none() {
         ExitCode::SUCCESS
     } else {
@@ -104,18 +156,15 @@ fn main() -> ExitCode {
     clippy::disallowed_methods,
     reason = "the search itself runs in real time"
 )]
-fn search(
-    name: &str,
-    seeds: std::ops::Range<u64>,
-    expected: impl Fn(&str) -> bool + Sync,
-) -> Search {
-    let (next, stop) = (AtomicU64::new(seeds.start), AtomicU64::new(seeds.end));
+fn search(name: &str, seeds: &[u64], expected: impl Fn(&str) -> bool + Sync) -> Search {
+    let (next, stop) = (AtomicUsize::new(0), AtomicUsize::new(seeds.len()));
     let (began, sum) = (Instant::now(), Mutex::new(Search::default()));
     let work = || loop {
-        let seed = next.fetch_add(1, Ordering::Relaxed);
-        if seed >= stop.load(Ordering::Relaxed) {
+        let position = next.fetch_add(1, Ordering::Relaxed);
+        if position >= stop.load(Ordering::Relaxed) {
             return;
         }
+        let seed = seeds[position];
         let outcome = run(seed, false);
         let Ok(mut sum) = sum.lock() else { return };
         sum.events += outcome.steps;
@@ -128,7 +177,7 @@ fn search(
             sum.caught = Some((seed, violation.id, violation.what.clone()));
             // Lower seeds are already running. Report the lowest failure regardless of thread
             // timing.
-            stop.fetch_min(seed, Ordering::Relaxed);
+            stop.fetch_min(position, Ordering::Relaxed);
         }
     };
     std::thread::scope(|scope| {
@@ -137,8 +186,7 @@ fn search(
         }
     });
     let mut sum = sum.into_inner().unwrap_or_default();
-    let last = sum.caught.as_ref().map_or(seeds.end, |(seed, ..)| seed + 1);
-    sum.seeds = last - seeds.start;
+    sum.seeds = seeds.len().min(stop.into_inner() + 1);
     let caught = sum.caught.as_ref();
     let line = json!({
         "mutant": name,

@@ -1,8 +1,6 @@
 //! The simulated network: partitions and message delays.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use ottla_types::{LeaderEpoch, PartitionId};
+use std::collections::BTreeMap;
 
 use crate::{
     params::{Micros, Params},
@@ -23,11 +21,6 @@ pub(crate) enum Place {
 pub(crate) struct Net {
     /// Number of active faults blocking each (from, to) direction.
     cuts: BTreeMap<(Place, Place), u32>,
-    /// A node hidden from clients because it runs on a restored disk snapshot and is not in sync
-    /// yet.
-    pub(crate) hidden: Option<usize>,
-    /// The leader epochs that followers have reported as stale while a node was hidden.
-    pub(crate) stale_leaders: BTreeSet<(PartitionId, LeaderEpoch)>,
 }
 
 impl Net {
@@ -47,9 +40,6 @@ impl Net {
 
     /// Returns whether messages from `from` reach `to`.
     pub(crate) fn can_send(&self, from: Place, to: Place) -> bool {
-        if from == Place::Clients && self.hidden.map(Place::Broker) == Some(to) {
-            return false;
-        }
         self.cuts.get(&(from, to)).is_none_or(|cuts| *cuts == 0)
     }
 

@@ -1,4 +1,4 @@
-//! A simulated machine: its disk, its clocks and its broker.
+//! A simulated machine: its disks, its clocks and its broker.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,19 +10,21 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use ottla_broker::{
-    BrokerConfig, LogConfig,
+    BrokerConfig, LogConfig, LogDirConfig,
     driven::{DrivenBroker, DrivenClock, Job},
 };
 use ottla_bucket::{Bucket, testing::MemoryStore};
 use ottla_coordinator::{Coordinator, transaction::TxnCoordinator};
 use ottla_link::{RequestId, Subject};
 use ottla_metadata::sessions::Beat;
-use ottla_storage::testing::{Faults, MemFiles};
+use ottla_storage::PRODUCER_BYTES;
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
 use crate::{
     commands::Commands,
     coordinator::DrivenCoordinator,
+    disks::Disk,
+    mix::Feature,
     params::{MS, Micros, Params, true_time},
     state::{
         bucket::{Client, SimRemote},
@@ -52,7 +54,7 @@ pub(crate) struct Link {
 /// A simulated machine that runs one broker.
 pub(crate) struct Node {
     pub(crate) id: BrokerId,
-    pub(crate) files: MemFiles,
+    pub(crate) disks: Vec<Disk>,
     /// Number of times the broker process has started.
     pub(crate) incarnation: u32,
     pub(crate) broker: Option<DrivenBroker>,
@@ -93,9 +95,6 @@ pub(crate) struct Node {
     pub(crate) powered_off: bool,
     /// Whether the node lost data to a disk fault and has not fully caught up since.
     pub(crate) degraded: bool,
-    /// Number of writes and syncs attempted on the failed disk before the broker detected the
-    /// failure.
-    pub(crate) calls_before_detection: Option<u64>,
     /// Batches corrupted by fault injection.
     pub(crate) corrupt: Vec<CorruptBatch>,
     /// Partitions with injected corruption at or since the last clean recovery. A power failure
@@ -104,18 +103,16 @@ pub(crate) struct Node {
     /// The partition whose files were removed, until the node is repaired.
     pub(crate) lost_files: Option<PartitionId>,
     pub(crate) recovered: bool,
-    /// Faults currently injected into the node's disk.
-    pub(crate) faults: Faults,
     /// Whether the last crash fell between two steps, so the checker knows the exact earlier state
     /// of the logs.
     pub(crate) exact_recovery: bool,
 }
 
 impl Node {
-    pub(crate) fn new(id: i32, seed: u64, drift: i64) -> Node {
+    pub(crate) fn new(id: i32, disks: Vec<Disk>, drift: i64) -> Node {
         Node {
             id: BrokerId(id),
-            files: MemFiles::with_seed(seed),
+            disks,
             incarnation: 0,
             broker: None,
             groups: None,
@@ -141,12 +138,10 @@ impl Node {
             hand_over: None,
             powered_off: false,
             degraded: false,
-            calls_before_detection: None,
             corrupt: Vec::new(),
             had_corruption: BTreeSet::new(),
             lost_files: None,
             recovered: false,
-            faults: Faults::default(),
             exact_recovery: true,
         }
     }
@@ -185,12 +180,10 @@ impl Node {
         self.call_not_before.clear();
         self.requests.clear();
         self.recovered = false;
-        self.calls_before_detection = None;
         // Release any file handles and locks left by a failed start.
-        self.files = self.files.after_kill();
-        self.files.set_faults(self.faults.clone());
+        self.disks.iter_mut().for_each(Disk::release);
         self.pump_at = None;
-        let mut config = config(self.id, &self.files, params);
+        let mut config = config(self.id, &self.disks, params);
         let (client, work) = Client::new(store.clone());
         let open = |bytes| Bucket::new(Arc::new(client.clone()), bytes);
         config.bucket = params.bucket.map(|it| open(it.cache_bytes));
@@ -200,17 +193,22 @@ impl Node {
         else {
             return false;
         };
+        for disk in &mut self.disks {
+            // Opening ignores a failed sync of a parent directory, which may be on another disk.
+            disk.calls_before_detection =
+                Some(disk.files.calls_after_failure()).filter(|calls| *calls > 0);
+        }
         self.link.commands = Commands::attach(broker.link());
         self.groups = params.groups.as_ref().map(|groups| {
-            let (clock, files) = (Arc::clone(&self.clock), self.files.clone());
-            DrivenCoordinator::new(Arc::new(broker.handle()), clock, files, groups.config())
+            let (clock, disks) = (Arc::clone(&self.clock), self.disks.clone());
+            DrivenCoordinator::new(Arc::new(broker.handle()), clock, disks, groups.config())
         });
         self.transactions = params.transactions.map(|transactions| {
-            let (clock, files) = (Arc::clone(&self.clock), self.files.clone());
+            let (clock, disks) = (Arc::clone(&self.clock), self.disks.clone());
             DrivenCoordinator::new(
                 Arc::new(broker.handle()),
                 clock,
-                files,
+                disks,
                 transactions.config(),
             )
         });
@@ -220,6 +218,32 @@ impl Node {
         self.remote = remote.and_then(|it| SimRemote::start(broker.handle(), it, (client, work)));
         self.broker = Some(broker);
         true
+    }
+
+    /// Returns whether the power has failed in a file operation, so that nothing leaves the machine.
+    pub(crate) fn is_off(&self) -> bool {
+        self.disks.iter().any(|disk| disk.files.is_off())
+    }
+
+    pub(crate) fn has_failing_disk(&self) -> bool {
+        self.disks.iter().any(|disk| disk.faults.fail_syncs)
+    }
+
+    /// Lists the files of all disks.
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        self.disks.iter().flat_map(Disk::paths).collect()
+    }
+
+    /// Returns the disk and the directory with a partition's segments.
+    pub(crate) fn find_log(&self, topic: &str, id: PartitionId) -> Option<(&Disk, PathBuf)> {
+        self.disks.iter().find_map(|disk| {
+            let dir = disk.path.join(format!("{topic}-{}", id.partition));
+            let metadata =
+                String::from_utf8(disk.files.content(&dir.join("partition.metadata"))?).ok()?;
+            metadata
+                .contains(&id.topic_id.to_string())
+                .then_some((disk, dir))
+        })
     }
 
     /// Returns the request deadline that is `timeout` from now on the node's clock.
@@ -246,7 +270,7 @@ impl Node {
     }
 }
 
-fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
+fn config(id: BrokerId, disks: &[Disk], params: &Params) -> BrokerConfig {
     let mut overrides = params.bucket.map_or_else(Vec::new, |it| it.configs());
     if let Some(compaction) = params.compaction.filter(|_| params.has_bucket()) {
         // A pass over a remote log ignores `config.cleaner`.
@@ -254,9 +278,27 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
         overrides.push(format!("log.cleaner.dedupe.buffer.size={bytes}"));
     }
     let overrides = Vec::from_iter(overrides.iter().map(String::as_str));
-    let mut config = BrokerConfig::for_tests(id, PathBuf::from("/data"), &overrides);
+    let mut config = BrokerConfig::for_tests(id, disks[0].path.clone(), &overrides);
+    if params.mix.has(Feature::MinIsrInFile) {
+        config
+            .declared_configs
+            .insert("min.insync.replicas".to_owned(), params.min_isr.to_string());
+    }
+    if let Some(bucket) = params.bucket.filter(|bucket| bucket.backup_ms > 0) {
+        config.declared_configs.insert(
+            ottla_config::BACKUP_RETENTION_MS.to_owned(),
+            bucket.backup_retention_ms.to_string(),
+        );
+    }
     config.replication_address = format!("broker-{id}");
-    config.log_dirs[0].files = Arc::new(files.clone());
+    let log_dir = |disk: &Disk| LogDirConfig {
+        path: disk.path.clone(),
+        files: Arc::new(disk.files.clone()),
+    };
+    config.log_dirs = disks.iter().map(log_dir).collect();
+    if params.mix.has(Feature::ProducerMemory) {
+        config.server.storage.state_bytes_max = 3 * params.producers_max * PRODUCER_BYTES;
+    }
     config.server.threads.shards = params.shards;
     config.server.storage.num_recovery_threads_per_data_dir = 1;
     // Small enough that runs reuse, erase, overflow and bypass the journal.
@@ -271,9 +313,9 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     config
         .server
         .storage
-        .replica_high_watermark_checkpoint_interval_ms = 1_000;
+        .replica_high_watermark_checkpoint_interval_ms = params.checkpoint_ms;
     config.server.storage.log_retention_check_interval_ms =
-        params.bucket.map_or(2_000, |it| it.maintenance_ms);
+        params.bucket.map_or(700, |bucket| bucket.maintenance_ms);
     config.server.replication.replication_window_bytes = params.window_bytes;
     config.catch_up_window_bytes = params.window_bytes;
     config.server.storage.produce_free_bytes_min = 40_000;
@@ -282,7 +324,14 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
     // A small buffer makes batches span several scrub reads.
     config.scrub_buffer_bytes = 3_000;
 
-    let settings = LogConfig {
+    config.cleaner = params.compaction.map(|compaction| compaction.cleaner);
+    tune_logs(&mut config, params);
+    config
+}
+
+fn tune_logs(config: &mut BrokerConfig, params: &Params) {
+    let mut settings = LogConfig {
+        retention_bytes: params.retention_bytes,
         segment_bytes: params
             .bucket
             .map_or(params.segment_bytes, |it| it.segment_bytes),
@@ -294,8 +343,10 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
         retention_ms: params.expiring.then_some(3_600_000),
         ..LogConfig::default()
     };
+    if params.mix.has(Feature::ProducerLimit) {
+        settings.producer_ids_max = params.producers_max;
+    }
     let compaction = params.compaction;
-    config.cleaner = compaction.map(|compaction| compaction.cleaner);
     config.tune_log = Some(Arc::new(move |_, _, log| {
         *log = LogConfig {
             cleanup_delete: log.cleanup_delete,
@@ -305,5 +356,4 @@ fn config(id: BrokerId, files: &MemFiles, params: &Params) -> BrokerConfig {
             compaction.apply(log);
         }
     }));
-    config
 }

@@ -12,6 +12,7 @@ use ottla_types::PartitionId;
 
 use crate::params::Micros;
 
+#[derive(Clone)]
 pub(crate) struct Original {
     facts: BatchFacts,
     pub(crate) records: Vec<RecordFacts>,
@@ -110,6 +111,15 @@ impl Originals {
             from = facts.next;
         }
         Ok(())
+    }
+
+    /// Gives an imported partition the history of the `former` one.
+    pub(crate) fn inherit(&mut self, former: PartitionId, id: PartitionId, last_epoch: i32) {
+        let mut batches = self.batches.get(&former).cloned().unwrap_or_default();
+        batches.retain(|(epoch, _), _| *epoch <= last_epoch);
+        self.batches.insert(id, batches);
+        let highest = self.highest.get(&former).copied().unwrap_or_default();
+        self.highest.insert(id, highest);
     }
 
     /// Marks batches as aborted. Compaction must remove them, and they supersede no record.

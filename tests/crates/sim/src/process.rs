@@ -77,6 +77,7 @@ impl World {
         self.pump_groups(node);
         self.poll_outbox(node);
         self.send_commands(node);
+        self.answer_size_queries(node);
         self.take_jobs(node);
         self.send_streams(node);
         let Some(broker) = &self.nodes[node].broker else {
@@ -174,7 +175,7 @@ impl World {
 
     pub(crate) fn cut_power_if_off(&mut self, node: usize) {
         let at = &self.nodes[node];
-        if at.files.is_off() && at.broker.is_some() {
+        if at.is_off() && at.broker.is_some() {
             self.trace.reach("power failed between file operations");
             let after = self.rng.between(100, 3_000) * MS;
             self.end(node, End::PowerCutInCall, after);

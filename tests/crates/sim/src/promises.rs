@@ -106,6 +106,33 @@ impl Promises {
         }
     }
 
+    /// Checks that a committed batch is stored once, even if the first copy was deleted unread.
+    pub(crate) fn stored(
+        &mut self,
+        id: PartitionId,
+        batch: &BatchFacts,
+        violations: &mut Vec<Violation>,
+    ) {
+        if batch.sequence < 0 {
+            return;
+        }
+        let partition = self.partitions.entry(id).or_default();
+        let value = value_of(batch);
+        let at = *partition.at.entry(value).or_insert(batch.base);
+        if at != batch.base {
+            violations.push(Violation::new(
+                "P-8",
+                format!("{id}: {value:?} is stored at both {at} and {}", batch.base),
+            ));
+        }
+    }
+
+    /// Expects of an imported partition what was promised for the `former` one.
+    pub(crate) fn inherit(&mut self, former: PartitionId, id: PartitionId) {
+        let partition = self.partitions.get(&former).cloned().unwrap_or_default();
+        self.partitions.insert(id, partition);
+    }
+
     /// Checks a consumed batch against earlier reads and produce responses.
     pub(crate) fn read(
         &mut self,
@@ -113,6 +140,7 @@ impl Promises {
         batch: &BatchFacts,
         violations: &mut Vec<Violation>,
     ) {
+        self.stored(id, batch, violations);
         let partition = self.partitions.entry(id).or_default();
         let value = value_of(batch);
         let known = partition.read.insert(batch.base, *batch);
@@ -124,13 +152,6 @@ impl Promises {
         }
         if batch.sequence < 0 {
             return;
-        }
-        let at = *partition.at.entry(value).or_insert(batch.base);
-        if at != batch.base {
-            violations.push(Violation::new(
-                "P-8",
-                format!("{id}: {value:?} is stored at both {at} and {}", batch.base),
-            ));
         }
         match partition.outcomes.get(&value) {
             Some(Outcome::Acked(offset)) if *offset != batch.base => {

@@ -23,16 +23,20 @@ pub(crate) struct Standby {
 
 impl Default for Standby {
     fn default() -> Standby {
-        let state = ClusterState::default();
+        Standby::of(ClusterState::default())
+    }
+}
+
+impl Standby {
+    /// Creates a standby that has installed a snapshot of `state`.
+    pub(crate) fn of(state: ClusterState) -> Standby {
         Standby {
             snapshot: state.encode(),
             tail: Vec::new(),
             state,
         }
     }
-}
 
-impl Standby {
     /// Applies a command and checks that the result and state match the active controller's.
     pub(crate) fn follow(
         &mut self,

@@ -6,6 +6,9 @@
 use std::{cell::Cell, future::poll_fn, rc::Rc, task::Poll};
 
 use futures::FutureExt as _;
+use tokio::time::Instant;
+
+use ottla_broker::BrokerHandle;
 
 use crate::{
     event::{Action, Event},
@@ -106,6 +109,33 @@ impl Sim {
         response
     }
 
+    /// Calls each broker in turn, with a deadline. Has `None` for those that do not respond.
+    pub(crate) async fn ask_all<T: 'static>(
+        &self,
+        call: impl AsyncFnOnce(BrokerHandle, Instant) -> Option<T> + Copy + 'static,
+    ) -> Vec<Option<T>> {
+        let mut responses = Vec::new();
+        for node in 0..self.with(|world| world.nodes.len()).await {
+            let look_up = move |world: &mut World| {
+                let at = &world.nodes[node];
+                Some((
+                    at.broker.as_ref()?.handle(),
+                    at.deadline(REQUEST_TIMEOUT / 3),
+                ))
+            };
+            let serve = async move |sim: Sim| {
+                let (broker, deadline) = sim.with(look_up).await?;
+                call(broker, deadline).await
+            };
+            responses.push(
+                self.request(node, Delivery::WhileAwaited, serve)
+                    .await
+                    .flatten(),
+            );
+        }
+        responses
+    }
+
     /// Stores `value` in `slot` after `delay` and polls this task.
     fn wake<T: 'static>(
         &self,
@@ -142,7 +172,7 @@ impl World {
     }
 
     pub(crate) fn poll_tasks(&mut self, node: usize) {
-        if self.nodes[node].files.is_off() {
+        if self.nodes[node].is_off() {
             return; // The power failed during this step, so nothing leaves the machine.
         }
         let place = Place::Broker(node);

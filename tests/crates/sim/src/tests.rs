@@ -1,21 +1,25 @@
 //! Tests that inject a single kind of fault into clusters configured to survive it.
 
-use crate::{
-    Fault, Params,
-    params::{FaultKind, SECOND},
-    run_plan,
-};
+use crate::{Factor, Fault, FaultKind, Feature, Mix, Params, params::SECOND, run_plan};
+
+/// Returns clusters that have only these factors, and what they require.
+fn clusters(factors: impl IntoIterator<Item = Factor>) -> impl Iterator<Item = Params> {
+    let mix = factors
+        .into_iter()
+        .fold(Mix::default(), |mix, factor| mix.with(factor).unwrap());
+    (1..).map(move |seed| Params::with_mix(seed, mix.clone()))
+}
 
 /// Injects `kind` every second into five clusters. Returns the total hit count of each coverage
 /// point in `wanted`.
 fn reached<const N: usize>(
     kind: FaultKind,
-    with_groups: bool,
+    features: &[Feature],
     wanted: [&'static str; N],
 ) -> [u64; N] {
-    let suits = |params: &Params| params.allows(kind) && params.groups.is_some() == with_groups;
+    let factors = features.iter().copied().map(Factor::from);
     let mut counts = [0; N];
-    for params in (1..).map(Params::of).filter(suits).take(5) {
+    for params in clusters(factors.chain([kind.into()])).take(5) {
         let fault = |second| Fault {
             at: second * SECOND,
             kind,
@@ -39,7 +43,7 @@ fn p28_a_replica_with_corrupt_records_is_repaired() {
         "a corrupt replica was reset",
         "recovery found damage",
     ];
-    let [corrupted, reset, recovered] = reached(FaultKind::CorruptRecords, false, wanted);
+    let [corrupted, reset, recovered] = reached(FaultKind::CorruptRecords, &[], wanted);
     assert!(corrupted > 5, "{corrupted}");
     assert!(
         reset + recovered > 5,
@@ -51,7 +55,7 @@ fn p28_a_replica_with_corrupt_records_is_repaired() {
 fn r26_a_cluster_recovers_from_a_start_without_its_volumes() {
     let [returned] = reached(
         FaultKind::Unmount,
-        false,
+        &[],
         ["an absent log directory came back"],
     );
     assert!(returned > 2, "{returned}");
@@ -60,26 +64,26 @@ fn r26_a_cluster_recovers_from_a_start_without_its_volumes() {
 #[test]
 fn r25_a_copy_of_a_running_broker_is_rejected() {
     let wanted = ["a copy of a running broker was rejected"];
-    let [rejected] = reached(FaultKind::StartCopy, false, wanted);
+    let [rejected] = reached(FaultKind::StartCopy, &[], wanted);
     assert!(rejected > 5, "{rejected}");
 }
 
 #[test]
 fn p34_a_replica_whose_files_were_removed_is_refilled() {
-    let [removed] = reached(FaultKind::RemoveFiles, false, ["log files were removed"]);
+    let [removed] = reached(FaultKind::RemoveFiles, &[], ["log files were removed"]);
     assert!(removed > 5, "{removed}");
 }
 
 #[test]
 fn p35_a_clock_that_is_wrong_at_startup_expires_nothing() {
     let kind = FaultKind::WrongClockAtStart;
-    let [restarts] = reached(kind, false, [kind.name()]);
+    let [restarts] = reached(kind, &[], [kind.name()]);
     assert!(restarts > 5, "{restarts}");
 }
 
 #[test]
 fn s6_a_failed_disk_is_never_written_again() {
-    let [failed] = reached(FaultKind::SyncError, true, ["sync-error"]);
+    let [failed] = reached(FaultKind::SyncError, &[Feature::Groups], ["sync-error"]);
     assert!(failed > 5, "{failed}");
 }
 
@@ -91,7 +95,7 @@ fn l3_a_replica_that_misses_tombstones_refills_and_the_run_is_repeatable() {
         lasts: 16 * SECOND,
         choice: 1,
     };
-    let compacted = (1..).map(Params::of).filter(Params::is_compacted);
+    let compacted = clusters([Feature::Compaction.into()]);
     for mut params in compacted.take(20) {
         params.faults_until = 6 * SECOND;
         let outcome = run_plan(params.clone(), vec![away], false);
@@ -114,10 +118,7 @@ fn p53_copy_jobs_survive_a_cluster_crash_and_the_run_is_repeatable() {
         lasts: SECOND,
         choice: 1,
     };
-    let mut params = (1..)
-        .map(Params::of)
-        .find(Params::is_transactional)
-        .unwrap();
+    let mut params = clusters([Feature::Transactions.into()]).next().unwrap();
     params.faults_until = 3 * SECOND;
     let outcome = run_plan(params.clone(), vec![crash], false);
     assert_eq!(outcome.violations, []);
@@ -137,8 +138,7 @@ fn p62_uploads_and_backups_catch_up_after_an_outage_and_the_run_is_repeatable() 
         lasts: 2 * SECOND,
         choice: 2,
     };
-    let has_backups = |params: &Params| params.bucket.is_some_and(|it| it.backup_ms > 0);
-    let mut params = (1..).map(Params::of).find(has_backups).unwrap();
+    let mut params = clusters([Feature::Backups.into()]).next().unwrap();
     params.faults_until = 6 * SECOND;
     let outcome = run_plan(params.clone(), vec![outage], false);
     assert_eq!(outcome.violations, []);

@@ -1,5 +1,8 @@
 //! Creates, deletes and recreates the topic that clients use.
 
+mod import;
+mod undelete;
+
 use std::collections::BTreeMap;
 
 use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
@@ -10,12 +13,10 @@ use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use crate::{
     event::{ClientMessage, Event},
+    mix::Feature,
     params::MS,
     rng::Rng,
-    state::{
-        clients::{Producer, Topics},
-        transactions::OUTPUT_TOPIC,
-    },
+    state::{clients::Producer, transactions::OUTPUT_TOPIC},
     world::World,
 };
 
@@ -32,70 +33,92 @@ impl World {
         if !due || in_service < enough || self.controllers.active.is_none() {
             return;
         }
-        let created = self.topics.created + 1;
-        let Some(topic_id) = TopicId::new(uuid::Uuid::from_u64_pair(7, 6 + created)) else {
-            return;
-        };
-        self.topics = Topics {
-            created,
-            next: None,
-        };
-        if first {
-            self.set_defaults();
-        }
-        self.create_topic(topic_id);
-        let partitions = (0..self.params.partitions).map(PartitionIndex);
-        self.partitions = partitions
-            .map(|partition| PartitionId {
-                topic_id,
-                partition,
-            })
-            .collect();
-        if first {
+        let topic = self.next_topic();
+        let topic_id = topic.topic_id;
+        self.commit(Command::CreateTopics {
+            topics: vec![topic],
+            validate_only: false,
+        });
+        if self.adopt_topic(topic_id).is_some() && first {
             self.start_clients();
             self.start_bucket_reader();
             self.start_groups();
             self.start_transactions();
         }
-        for id in self.partitions.clone() {
+    }
+
+    /// Returns whether the clients' topic exists.
+    pub(crate) fn has_topic(&self) -> bool {
+        self.controllers.image().topic(TOPIC).is_some()
+    }
+
+    /// Makes a new topic that of the clients. Returns `None` if its creation was refused.
+    fn adopt_topic(&mut self, topic_id: TopicId) -> Option<()> {
+        let indexes = self
+            .controllers
+            .image()
+            .topics
+            .get(&topic_id)?
+            .partitions
+            .keys();
+        self.partitions = indexes
+            .map(|&partition| PartitionId {
+                topic_id,
+                partition,
+            })
+            .collect();
+        self.topics.created += 1;
+        self.topics.next = None;
+        for &id in &self.partitions {
             self.queue
                 .put(self.now, Event::Client(ClientMessage::ListOffsets { id }));
         }
+        Some(())
     }
 
-    fn set_defaults(&mut self) {
-        let min_isr = self.params.min_isr.to_string();
+    /// Sets the defaults of a cluster that has just formed.
+    pub(crate) fn set_defaults(&mut self) {
+        let min_isr = if self.params.mix.has(Feature::MinIsrInFile) {
+            1
+        } else {
+            self.params.min_isr as u64
+        };
+        let mut defaults = vec![("min.insync.replicas", min_isr)];
+        if self.params.mix.has(Feature::EagerBalancer) {
+            defaults.push((
+                "ottla.balancer.repair.delay.ms",
+                self.rng.between(200, 2_000),
+            ));
+            defaults.push(("ottla.balancer.delay.ms", self.rng.below(2_000)));
+        }
+        let ops = defaults
+            .iter()
+            .map(|(key, value)| (key.to_string(), AlterConfigOp::Set(value.to_string())));
         self.commit(Command::AlterConfigs {
             alterations: vec![ConfigAlteration {
                 resource: ConfigResource::ClusterDefault,
-                ops: vec![(
-                    "min.insync.replicas".to_owned(),
-                    AlterConfigOp::Set(min_isr),
-                )],
+                ops: ops.collect(),
             }],
             validate_only: false,
         });
     }
 
-    fn create_topic(&mut self, topic_id: TopicId) {
+    /// Describes the next topic of the clients.
+    fn next_topic(&self) -> CreateTopic {
+        let id = uuid::Uuid::from_u64_pair(7, 7 + self.topics.created);
         let mut configs = self.tiering_configs();
         let flush = if self.params.page { "1000000" } else { "1" };
         configs.insert("flush.messages".to_owned(), flush.to_owned());
-        let min_isr = self.params.min_isr.to_string();
-        configs.insert("min.insync.replicas".to_owned(), min_isr);
-        self.commit(Command::CreateTopics {
-            topics: vec![CreateTopic {
-                name: TOPIC.to_owned(),
-                topic_id,
-                partitions: Some(self.params.partitions),
-                replication_factor: Some(3),
-                assignments: BTreeMap::new(),
-                configs,
-                seed: self.params.seed,
-                owner: String::new(),
-            }],
-            validate_only: false,
-        });
+        CreateTopic {
+            name: TOPIC.to_owned(),
+            topic_id: TopicId::new(id).expect("the id is not reserved"),
+            partitions: Some(self.params.partitions),
+            replication_factor: Some(3),
+            assignments: BTreeMap::new(),
+            configs,
+            seed: self.params.seed,
+            owner: String::new(),
+        }
     }
 
     /// Creates a topic that lasts for the whole run and returns its partitions. `number` determines
@@ -137,16 +160,14 @@ impl World {
             .collect()
     }
 
-    /// Returns the name of a partition's topic, unless that topic was deleted.
+    /// Returns the name of a partition's topic, unless that topic was purged.
     pub(crate) fn topic_name(&self, id: PartitionId) -> Option<String> {
-        Some(
-            self.controllers
-                .image()
-                .topics
-                .get(&id.topic_id)?
-                .name
-                .clone(),
-        )
+        let image = self.controllers.image();
+        let retained = || Some(image.retained_topics.get(&id.topic_id)?.name.as_str());
+        image
+            .topic_name(id.topic_id)
+            .or_else(retained)
+            .map(str::to_owned)
     }
 
     fn start_clients(&mut self) {
@@ -164,26 +185,9 @@ impl World {
     }
 
     /// Deletes the topic and schedules its recreation, possibly immediately.
-    pub(crate) fn delete_topic(&mut self, rng: &mut Rng) {
-        let topic = self.controllers.image().topic(TOPIC);
-        let Some(topic_id) = topic.map(|topic| topic.topic_id) else {
-            return;
-        };
-        if self.controllers.active.is_none() {
-            return;
-        }
-        let delay = rng.chance(500).then(|| ottla_metadata::DeleteDelay {
-            requester: 0,
-            is_confirmed: false,
-            deleted_at: ottla_types::WallClockMs(0),
-            delay_ms: rng.between(1, 3_000),
-        });
-        self.commit(Command::DeleteTopics {
-            topics: vec![DeleteTopic {
-                topic: TopicRef::Name(TOPIC.to_owned()),
-                delay,
-            }],
-        });
+    pub(crate) fn delete_topic(&mut self, rng: &mut Rng) -> Option<()> {
+        let delay_ms = rng.chance(500).then(|| rng.between(1, 3_000));
+        let topic_id = self.delete(TOPIC, delay_ms)?;
         self.groups.promises.topic_deleted(topic_id);
         let pause = if rng.chance(500) {
             0
@@ -193,6 +197,25 @@ impl World {
         self.topics.next = Some(self.now + pause);
         self.trace.reach("a topic was deleted");
         self.create_topic_if_due();
+        Some(())
+    }
+
+    /// Deletes a topic, which can be undeleted for `delay_ms`.
+    fn delete(&mut self, name: &str, delay_ms: Option<u64>) -> Option<TopicId> {
+        let topic_id = self.controllers.image().topic(name)?.topic_id;
+        let delay = delay_ms.map(|delay_ms| ottla_metadata::DeleteDelay {
+            requester: 0,
+            is_confirmed: false,
+            deleted_at: ottla_types::WallClockMs(0),
+            delay_ms,
+        });
+        self.commit(Command::DeleteTopics {
+            topics: vec![DeleteTopic {
+                topic: TopicRef::Id(topic_id),
+                delay,
+            }],
+        });
+        Some(topic_id)
     }
 
     /// Maps a partition of a deleted topic to the recreated topic. Succeeds only one time in ten,
@@ -208,9 +231,6 @@ impl World {
 
     /// Describes any replica or file that remains of a deleted topic.
     pub(crate) fn leftover(&self) -> Option<String> {
-        if self.topics.next.is_some() {
-            return Some("the topic has not been recreated".to_owned());
-        }
         let image = self.controllers.image();
         let replica = self
             .seen
@@ -220,7 +240,7 @@ impl World {
             return Some(format!("broker {} has {id}, which was deleted", node + 1));
         }
         self.nodes.iter().find_map(|node| {
-            let paths = node.files.paths(std::path::Path::new("/data"));
+            let paths = node.paths();
             let deleted = paths.iter().find(|path| {
                 ["-delete/", "-retained/"]
                     .iter()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::params::Micros;
+use crate::{broker_log, params::Micros};
 
 /// The trace of one simulation run.
 #[derive(Default)]
@@ -11,14 +11,18 @@ pub(crate) struct Trace {
     /// Readable trace lines; `None` if disabled.
     lines: Option<Vec<String>>,
     reached: BTreeMap<&'static str, u64>,
+    /// How often the production code has logged each message.
+    logged: BTreeMap<String, u64>,
 }
 
 impl Trace {
     pub(crate) fn new(with_lines: bool) -> Trace {
+        broker_log::begin();
         Trace {
             hash: 0xcbf2_9ce4_8422_2325,
             lines: with_lines.then(Vec::new),
             reached: BTreeMap::new(),
+            logged: BTreeMap::new(),
         }
     }
 
@@ -47,7 +51,30 @@ impl Trace {
         self.hash
     }
 
-    pub(crate) fn into_parts(self) -> (Vec<String>, BTreeMap<&'static str, u64>) {
-        (self.lines.unwrap_or_default(), self.reached)
+    /// Counts and traces what the production code has logged during the last event.
+    pub(crate) fn collect_log(&mut self, now: Micros, node: Option<usize>) {
+        for line in broker_log::take() {
+            self.line(now, || {
+                let broker = node.map_or("?".to_owned(), |node| (node + 1).to_string());
+                format!("broker {broker} logs: {}{}", line.message, line.fields)
+            });
+            *self.logged.entry(line.message).or_default() += 1;
+        }
+    }
+
+    /// Returns the lines, and the hit counts of the coverage points and logged messages.
+    pub(crate) fn into_parts(self) -> (Vec<String>, BTreeMap<String, u64>) {
+        let points = self
+            .reached
+            .into_iter()
+            .map(|(point, times)| (point.to_owned(), times));
+        let logged = self
+            .logged
+            .into_iter()
+            .map(|(message, times)| (format!("log: {message}"), times));
+        (
+            self.lines.unwrap_or_default(),
+            points.chain(logged).collect(),
+        )
     }
 }

@@ -27,7 +27,7 @@ impl World {
         self.transactions.folded = all
             .filter(|(id, _)| !self.partitions.contains(id))
             .collect();
-        if params.has_share_group {
+        if self.params.has_share_group() {
             self.start_share_group();
         }
         for job in 0..params.jobs {

@@ -8,8 +8,10 @@ use ottla_invariants::{Committed, Violation, Watch};
 use ottla_types::PartitionId;
 
 use crate::{
+    disks::{Disk, empty_disks},
     event::{Action, Event, NodeEvent, Queue},
     late::Late,
+    mix::{FaultKind, Feature},
     net::{Net, Place},
     node::Node,
     params::{Fault, Micros, Params},
@@ -35,8 +37,10 @@ type Task = (Rc<Cell<Option<Action<World>>>>, LocalBoxFuture<'static, ()>);
 pub(crate) struct World {
     pub(crate) params: Params,
     pub(crate) plan: Vec<Fault>,
-    /// The planned power cut that waits for a truncation.
-    pub(crate) cut_after_truncation: Option<usize>,
+    /// The faults that wait for a broker to reach a certain step.
+    pub(crate) armed: BTreeMap<FaultKind, Fault>,
+    /// Whether something has happened that may leave a whole log as a stray (S-20).
+    pub(crate) may_have_strays: bool,
     pub(crate) now: Micros,
     pub(crate) queue: Queue<World>,
     pub(crate) rng: Rng,
@@ -59,8 +63,8 @@ pub(crate) struct World {
     pub(crate) committed: Committed,
     pub(crate) losses: Losses,
     pub(crate) backup: Option<Backup>,
-    /// The real disk of each node, while the brokers run on empty directories.
-    pub(crate) unmounted: Vec<ottla_storage::testing::MemFiles>,
+    /// The real disks of each node, while the brokers run on empty directories.
+    pub(crate) unmounted: Vec<Vec<Disk>>,
     pub(crate) violations: Vec<Violation>,
     pub(crate) trace: Trace,
     pub(crate) active_faults: BTreeMap<usize, usize>,
@@ -80,7 +84,11 @@ impl World {
         let mut rng = Rng::new(params.seed);
         let nodes = (1..=params.brokers).map(|id| {
             let drift = i64::try_from(rng.below(20_001)).unwrap_or(0) - 10_000;
-            Node::new(i32::try_from(id).unwrap_or(1), rng.draw(), drift)
+            Node::new(
+                i32::try_from(id).unwrap_or(1),
+                empty_disks(params.disks, &mut rng),
+                drift,
+            )
         });
         let nodes = nodes.collect();
         #[allow(clippy::disallowed_methods, reason = "only differences to it are used")]
@@ -93,12 +101,12 @@ impl World {
             controllers: Controllers::default(),
             conns: BTreeMap::new(),
             late: Late::default(),
-            clients: Clients::new(params.seed.is_multiple_of(4)),
+            clients: Clients::new(params.mix.has(Feature::History)),
             topics: Topics::default(),
             groups: Groups::default(),
             transactions: Transactions::default(),
             tasks: BTreeMap::new(),
-            compaction: Compaction::new(&params, &plan),
+            compaction: Compaction::new(&params),
             objects: Objects::new(params.seed),
             partitions: Vec::new(),
             seen: ReplicaStates::new(),
@@ -120,7 +128,8 @@ impl World {
             rng,
             params,
             plan,
-            cut_after_truncation: None,
+            armed: BTreeMap::new(),
+            may_have_strays: false,
         }
     }
 

@@ -36,7 +36,7 @@ impl World {
     fn check_remote_log(&mut self, id: PartitionId, log: RemoteLog) -> Result<(), BucketError> {
         let (before, known) = self.objects.logs.remove(&id).unwrap_or_default();
         let (start, promises) = (log.start.get(), &mut self.clients.promises);
-        if (self.params.compaction).is_some_and(|it| it.retention_bytes.is_some()) {
+        if self.params.retention_bytes.is_some() {
             promises.deleting(id, start);
         }
         if start > promises.deleted(id) {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ottla_invariants::{Violation, check_pair, check_replica};
-use ottla_types::PartitionId;
+use ottla_types::{PartitionId, StrayKind};
 
 use crate::{
     state::replicas::{ReplicaState, facts_of, refreshed},
@@ -116,14 +116,26 @@ impl World {
                 check_pair(one, other, 0, &mut found);
             }
         }
-        // The simulated controller never loses metadata, so no log may be left as a stray.
-        for node in &self.nodes {
-            let paths = node.files.paths(Path::new("/"));
-            if let Some(path) = paths.iter().find(|path| path.ends_with("ottla-stray")) {
+        for node in self.nodes.iter().filter(|_| !self.may_have_strays) {
+            let paths = node.paths();
+            if let Some(path) = paths
+                .iter()
+                .find(|path| stray_kind(path) == Some(StrayKind::WholeLog))
+            {
                 let message = format!("broker {} kept {}", node.id, path.display());
                 found.push(Violation::new("S-20", message));
             }
         }
         self.found(found);
     }
+}
+
+/// Returns the kind of the stray that a file belongs to, if any.
+fn stray_kind(file: &Path) -> Option<StrayKind> {
+    let id = file
+        .parent()?
+        .extension()?
+        .to_str()?
+        .strip_suffix("-stray")?;
+    Some(StrayKind::of(id.parse().ok()?))
 }

@@ -8,7 +8,7 @@ impl World {
     /// Returns a new producer id, occasionally from a block newly allocated to a random broker.
     pub(crate) fn new_producer_id(&mut self) -> i64 {
         let led = self.controllers.active.is_some();
-        if self.clients.producer_ids.block.is_empty() || (led && self.rng.chance(300)) {
+        if self.clients.producer_ids.block.is_empty() || (led && self.rng.chance(100)) {
             self.clients.producer_ids.block = self.producer_id_block();
         }
         let ids = &mut self.clients.producer_ids;

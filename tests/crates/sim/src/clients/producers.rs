@@ -8,6 +8,7 @@ use ottla_types::{PartitionId, ProducerEpoch, ProducerId};
 use crate::{
     clients::BROKER_TIMEOUT,
     event::{ClientMessage, Event},
+    mix::Feature,
     params::{MS, Micros, SECOND},
     state::clients::{Batch, PendingRequest, Producer},
     world::World,
@@ -23,6 +24,15 @@ impl World {
             self.restart_producer_at(client, newer);
         }
         self.expire_requests(client);
+        // Some applications use a producer briefly. Its state soon exists only in old segments.
+        if client + 1 == self.params.producers
+            && self.params.mix.has(Feature::LateRetries)
+            && !self.clients.stopping
+            && self.clients.producers[client].is_idle()
+            && self.rng.chance(150)
+        {
+            self.restart_producer(client);
+        }
         let has_capacity = {
             let producer = &self.clients.producers[client];
             !self.clients.stopping && producer.in_flight.len() < IN_FLIGHT_MAX
@@ -242,6 +252,7 @@ impl World {
             Ok(produced) => {
                 let batch = &mut producer.in_flight[at];
                 batch.acked = true;
+                let bytes = std::mem::take(&mut batch.bytes);
                 batch.sent = None;
                 let (operation, count) = (batch.operation.take(), batch.count);
                 while producer.in_flight.front().is_some_and(|batch| batch.acked) {
@@ -270,6 +281,7 @@ impl World {
                     let promises = &mut self.clients.promises;
                     promises.acked(id, value, offset, &mut found);
                     self.found(found);
+                    self.keep_for_retry(id, sequence, bytes);
                 }
                 self.send_batches(client);
             }
@@ -303,7 +315,16 @@ impl World {
                 self.refresh(id);
                 return;
             }
-            ProduceError::ProducerForgotten => return self.restart_producer(client),
+            ProduceError::ProducerForgotten => {
+                self.trace.reach("a forgotten producer was refused");
+                if !self.params.may_forget_producers() {
+                    self.violated(
+                        "P-8",
+                        format!("{id}: {value:?} was forgotten without a cause"),
+                    );
+                }
+                return self.restart_producer(client);
+            }
             ProduceError::OutOfOrderSequence if at == 0 => {
                 // All earlier batches were acknowledged, so this one is next in sequence or a
                 // duplicate.

@@ -22,11 +22,6 @@ impl World {
         else {
             return;
         };
-        // The log start offset of an uploaded log is in the metadata.
-        let is_local = self.controllers.image().remote_log(id).is_none();
-        if compaction.params.retention_bytes.is_some() && is_local {
-            self.clients.promises.deleting(id, seen.log_start);
-        }
         let (broker, marks) = (self.nodes[node].id, seen.stored.marks);
         let touched = marks.touched.get();
         let mut found = std::mem::take(&mut compaction.originals.found);

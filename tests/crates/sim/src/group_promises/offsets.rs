@@ -25,12 +25,16 @@ impl Groups {
     #[must_use]
     pub(crate) fn promised(&self, group: &str, partition: i32) -> Option<i64> {
         let stored = self.groups.get(group)?.offsets.get(&partition)?;
-        stored.promised.filter(|_| !self.is_deleted(stored))
+        stored.promised.filter(|_| !self.is_hidden(stored))
     }
 
     /// Records a topic deletion, which invalidates the topic's committed offsets.
     pub(crate) fn topic_deleted(&mut self, topic: TopicId) {
         self.deleted.insert(topic);
+    }
+
+    fn is_hidden(&self, stored: &Stored) -> bool {
+        self.is_deleted(stored) || (self.retained.is_some() && stored.topic == self.retained)
     }
 
     fn is_deleted(&self, stored: &Stored) -> bool {
@@ -145,7 +149,7 @@ impl Groups {
         let stored = self.group(group).offsets.get(&partition).copied();
         // Skip an offset that expired, or whose topic was deleted, during the request.
         let same = stored.filter(|stored| stored.first <= at_request.records);
-        let Some(mut stored) = same.filter(|stored| !self.is_deleted(stored)) else {
+        let Some(mut stored) = same.filter(|stored| !self.is_hidden(stored)) else {
             return;
         };
         if offset < before {

@@ -4,7 +4,10 @@ use ottla_broker::LogConfig;
 use ottla_config::CleanerConfig;
 use ottla_storage::CompactionConfig;
 
-use crate::rng::Rng;
+use crate::{
+    mix::{Feature, Mix},
+    rng::Rng,
+};
 
 /// A `delete.retention.ms` longer than any simulation run.
 pub(crate) const NEVER_MS: u64 = 3_600_000;
@@ -15,8 +18,6 @@ pub(crate) struct CompactionParams {
     pub(crate) config: CompactionConfig,
     pub(crate) cleaner: CleanerConfig,
     pub(crate) segment_bytes: u64,
-    /// If set, the clients' topic uses `cleanup.policy=compact,delete` with this size limit.
-    pub(crate) retention_bytes: Option<u64>,
     /// Number of distinct keys in use at any time.
     pub(crate) keys: u64,
     /// Tombstones per thousand records.
@@ -26,9 +27,8 @@ pub(crate) struct CompactionParams {
 }
 
 impl CompactionParams {
-    pub(crate) fn of(seed: u64) -> Option<CompactionParams> {
-        let mut rng = Rng::new(seed ^ 0x636c_6561_004b);
-        rng.chance(250).then(|| CompactionParams {
+    pub(super) fn draw(rng: &mut Rng, mix: &Mix) -> CompactionParams {
+        CompactionParams {
             config: CompactionConfig {
                 min_dirty_ratio: [0.0, 0.1, 0.5][rng.index(3)],
                 min_lag_ms: rng.below(2) * rng.below(500),
@@ -43,11 +43,14 @@ impl CompactionParams {
                 io_bytes_per_second_max: rng.chance(200).then(|| rng.between(1, 4) << 20),
             },
             segment_bytes: 2_048 << rng.below(3),
-            retention_bytes: rng.chance(300).then(|| 8_192 << rng.below(6)),
             keys: 2 << rng.below(6),
             tombstones: rng.between(20, 500),
-            swap_crashes: rng.below(2) * rng.below(40),
-        })
+            swap_crashes: if mix.has(Feature::SwapCrashes) {
+                rng.between(5, 40)
+            } else {
+                0
+            },
+        }
     }
 
     /// Enables compaction in a log config. The `delete` policy stays only in runs with a size
@@ -55,7 +58,6 @@ impl CompactionParams {
     pub(crate) fn apply(&self, log: &mut LogConfig) {
         log.compaction = Some(self.config);
         log.segment_bytes = self.segment_bytes;
-        log.cleanup_delete &= self.retention_bytes.is_some();
-        log.retention_bytes = self.retention_bytes;
+        log.cleanup_delete &= log.retention_bytes.is_some();
     }
 }

@@ -4,6 +4,7 @@ use ottla_coordinator_runtime::groups::GroupsConfig;
 
 use crate::{
     group_promises::MemberTimeouts,
+    mix::{Feature, Mix},
     params::{MS, Micros},
     rng::Rng,
 };
@@ -29,14 +30,8 @@ pub(crate) struct GroupParams {
 }
 
 impl GroupParams {
-    /// Derives group settings from the seed, or `None` for a run without groups. Uses a separate
-    /// random number generator.
-    pub(crate) fn of(seed: u64) -> Option<GroupParams> {
-        let mut rng = Rng::new(seed ^ 0x6772_6f75_7073);
-        if !rng.chance(300) {
-            return None;
-        }
-        Some(GroupParams {
+    pub(super) fn draw(rng: &mut Rng, mix: &Mix) -> GroupParams {
+        GroupParams {
             partitions: 1 + i32::try_from(rng.below(3)).unwrap_or(0),
             groups: rng.index(2) + 1,
             members: rng.index(4) + 1,
@@ -46,14 +41,15 @@ impl GroupParams {
             fault_chance: rng.below(8),
             initial_delay_ms: rng.below(2) * rng.below(600),
             commit_timeout_ms: rng.between(500, 5_000),
-            retention_ms: if rng.chance(300) {
+            // A copy job would process its input again if its offset expired.
+            retention_ms: if !mix.has(Feature::Transactions) && rng.chance(300) {
                 rng.between(500, 4_000)
             } else {
                 24 * 3_600_000
             },
             checkpoint_ms: rng.between(200, 5_000),
             consumers: [0, 0, 2, 3][rng.index(4)],
-        })
+        }
     }
 
     /// Returns the minimum times before a coordinator may expire a member, allowing for clock

@@ -22,15 +22,11 @@ pub(crate) struct TransactionParams {
     pub(crate) fault_chance: u64,
     /// Requests per thousand that arrive after their sender has retried them.
     pub(crate) late_requests: u64,
-    /// Whether a share group consumes the output.
-    pub(crate) has_share_group: bool,
 }
 
 impl TransactionParams {
-    /// Derives the settings with a separate random number generator, so other runs are unaffected.
-    pub(crate) fn of(seed: u64) -> Option<TransactionParams> {
-        let mut rng = Rng::new(seed ^ 0x74_786e_001b);
-        rng.chance(400).then(|| TransactionParams {
+    pub(super) fn draw(rng: &mut Rng) -> TransactionParams {
+        TransactionParams {
             jobs: rng.index(2) + 2,
             state_partitions: [1, 2][rng.index(2)],
             output_partitions: [1, 2, 3][rng.index(3)],
@@ -41,8 +37,7 @@ impl TransactionParams {
             aborts: rng.between(100, 500),
             fault_chance: rng.between(5, 50),
             late_requests: rng.between(10, 150),
-            has_share_group: rng.chance(500),
-        })
+        }
     }
 
     pub(crate) fn config(&self) -> TransactionsConfig {

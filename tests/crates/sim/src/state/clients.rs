@@ -24,6 +24,8 @@ pub(crate) struct Clients {
     pub(crate) broken: BTreeMap<u64, bool>,
     pub(crate) known: BTreeMap<PartitionId, CachedLeader>,
     pub(crate) producer_ids: ProducerIds,
+    /// The acknowledged first batch of each producer, in runs with late retries.
+    pub(crate) first_batches: BTreeMap<PartitionId, Vec<Vec<u8>>>,
     /// Set at the end of a run: clients finish pending requests but start no new writes.
     pub(crate) stopping: bool,
 }
@@ -165,4 +167,8 @@ pub(crate) struct Topics {
     pub(crate) created: u64,
     /// When to recreate the deleted topic; `None` while it exists.
     pub(crate) next: Option<Micros>,
+    /// Whether this or another topic is deleted, and an operator is about to undelete it.
+    pub(crate) is_undeleting: bool,
+    /// Whether the controllers have forgotten the topic, and an operator is about to import it.
+    pub(crate) is_importing: bool,
 }

@@ -6,8 +6,9 @@ use ottla_records::{BatchBuilder, Codec};
 use ottla_types::PartitionId;
 
 use crate::{
+    mix::FaultKind,
     originals::Originals,
-    params::{CompactionParams, Fault, FaultKind, MS, Micros, NEVER_MS, Params, SECOND},
+    params::{CompactionParams, MS, Micros, NEVER_MS, Params, SECOND},
     rng::Rng,
     state::replicas::ReplicaState,
 };
@@ -34,18 +35,12 @@ pub(crate) struct Compaction {
 }
 
 impl Compaction {
-    pub(crate) fn new(params: &Params, plan: &[Fault]) -> Option<Compaction> {
-        let has = |kind| plan.iter().any(|fault| fault.kind == kind);
-        let mut own = params.compaction?;
-        // R-23 does not cover a restored disk snapshot combined with other faults.
-        if has(FaultKind::Snapshot) || !params.allows(FaultKind::PowerCut) {
-            own.swap_crashes = 0;
-        }
+    pub(crate) fn new(params: &Params) -> Option<Compaction> {
         Some(Compaction {
-            params: own,
+            params: params.compaction?,
             rng: Rng::new(params.seed ^ 0x6b65_7973),
             originals: Originals::default(),
-            clocks_jump: has(FaultKind::ClockJump),
+            clocks_jump: params.mix.has(FaultKind::ClockJump),
             counted: BTreeMap::new(),
             has_swapped: false,
         })

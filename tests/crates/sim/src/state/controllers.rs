@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use ottla_metadata::{
     ClusterState, Image, Record,
+    balancer::Balancer,
     clock::{ClockPoll, NodeClock},
     sessions::Sessions,
 };
@@ -27,6 +28,13 @@ pub(crate) struct Controllers {
     pub(crate) sessions: Option<Sessions>,
     /// The brokers' clocks and that of the controller, which is a separate node with the true time.
     pub(crate) clocks: ClockPoll,
+    /// The active controller's balancer, and the time of its last round.
+    pub(crate) balancer: Balancer,
+    pub(crate) balanced_at: Micros,
+    /// The state of a controller that lags, and that will be the only one to keep its disk.
+    pub(crate) survivor: Option<ClusterState>,
+    /// The first term after the last quorum recovery. Earlier proposals are lost.
+    pub(crate) recovered_term: u64,
 }
 
 impl Default for Controllers {
@@ -38,6 +46,10 @@ impl Default for Controllers {
             term: 1,
             active: Some(0),
             sessions: None,
+            balancer: Balancer::default(),
+            balanced_at: 0,
+            survivor: None,
+            recovered_term: 0,
             clocks: ClockPoll::new(
                 BrokerId(100),
                 NodeClock::new(MonotonicMs(0), true_time(0), 2_000),

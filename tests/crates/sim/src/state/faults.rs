@@ -1,15 +1,19 @@
 //! What injected faults leave behind: corrupt batches, disk copies and permitted data loss.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
-use ottla_storage::testing::MemFiles;
+use ottla_invariants::BatchFacts;
 use ottla_types::{BrokerEpoch, PartitionId};
 
-use crate::{params::Micros, state::replicas::ReplicaState};
+use crate::{disks::Disk, params::Micros, state::replicas::ReplicaState};
 
 /// A batch with an injected bit flip.
 pub(crate) struct CorruptBatch {
     pub(crate) id: PartitionId,
+    /// The segment, relative to its log directory: a move copies the corruption to another disk.
     pub(crate) path: PathBuf,
     pub(crate) position: usize,
     pub(crate) original: Vec<u8>,
@@ -20,31 +24,44 @@ pub(crate) struct CorruptBatch {
 
 impl CorruptBatch {
     /// Writes the corrupt bytes. Returns `false` if the batch is no longer in the file.
-    pub(crate) fn inject(&self, files: &MemFiles) -> bool {
-        files.swap(&self.path, self.position, &self.original, &self.corrupt)
+    pub(crate) fn inject(&self, disks: &[Disk]) -> bool {
+        self.swap(disks, &self.original, &self.corrupt)
     }
 
-    pub(crate) fn undo(&self, files: &MemFiles) -> bool {
-        files.swap(&self.path, self.position, &self.corrupt, &self.original)
+    pub(crate) fn undo(&self, disks: &[Disk]) -> bool {
+        self.swap(disks, &self.corrupt, &self.original)
     }
 
-    pub(crate) fn is_present(&self, files: &MemFiles) -> bool {
-        self.undo(files) && self.inject(files)
+    pub(crate) fn is_present(&self, disks: &[Disk]) -> bool {
+        self.undo(disks) && self.inject(disks)
+    }
+
+    fn swap(&self, disks: &[Disk], old: &[u8], new: &[u8]) -> bool {
+        disks.iter().any(|disk| {
+            disk.files
+                .swap(&disk.path.join(&self.path), self.position, old, new)
+        })
     }
 }
 
-/// A crash-consistent copy of one disk.
+/// A crash-consistent copy of one machine's disks.
 pub(crate) struct Backup {
     pub(crate) node: usize,
-    pub(crate) files: MemFiles,
+    pub(crate) disks: Vec<Disk>,
     /// Broker epoch at the time of the copy.
     pub(crate) epoch: BrokerEpoch,
-    pub(crate) log_ends: BTreeMap<PartitionId, i64>,
 }
 
-/// Power failures and the records they lost.
+/// Power failures and rewound logs, and the records they lost.
 #[derive(Default)]
 pub(crate) struct Losses {
+    /// The partitions with a rewound log, until their ISR is full again. Each has the committed
+    /// batches that a leader lacked and another replica held.
+    pub(crate) rewound: BTreeMap<PartitionId, Vec<BatchFacts>>,
+    /// The last leader epoch that began while a partition was rewound.
+    pub(crate) suspect_epochs: BTreeMap<PartitionId, i32>,
+    /// Partitions that may have lost their last eligible log, and then wait for an operator (P-15).
+    pub(crate) may_need_operator: BTreeSet<PartitionId>,
     /// By replica, the end of its committed and flushed records when it lost power, and the time of
     /// the failure.
     pub(crate) kept: BTreeMap<(PartitionId, usize), (i64, Micros)>,

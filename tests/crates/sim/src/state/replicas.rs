@@ -19,6 +19,7 @@ pub(crate) struct ReplicaState {
     pub(crate) high_watermark: i64,
     pub(crate) log_end: i64,
     pub(crate) flushed: i64,
+    pub(crate) segments: usize,
     /// ISR size as known to this replica, if it is the leader.
     pub(crate) isr: usize,
     /// Partition epoch at which `isr` was observed.
@@ -44,6 +45,13 @@ impl ReplicaState {
     pub(crate) fn epochs_from(&self, offset: i64) -> usize {
         let later = self.epochs.iter().filter(|(_, start)| *start >= offset);
         later.count()
+    }
+
+    /// Returns whether the log has this batch, or had it before compaction.
+    pub(crate) fn holds(&self, batch: &BatchFacts) -> bool {
+        self.batches
+            .get(self.batches.partition_point(|own| own.base < batch.base))
+            == Some(batch)
     }
 
     /// Returns whether this is a readable observation from the given broker incarnation.
@@ -97,6 +105,10 @@ pub(crate) fn refreshed(
         seen.was_reset = false;
     }
     seen.changes += 1;
+    seen.segments = replica
+        .reader
+        .as_ref()
+        .map_or(0, ottla_storage::LogReader::segment_count);
     seen.incarnation = incarnation;
     seen.identity = Some(replica.identity.clone());
     seen.generation = generation;

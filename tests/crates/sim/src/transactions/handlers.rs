@@ -14,11 +14,12 @@ use ottla_coordinator_runtime::{
     transactions::{marker_entry, marker_result},
 };
 use ottla_records::BatchHeader;
-use ottla_types::{BrokerId, ProducerId};
+use ottla_types::{BrokerId, LeaderEpoch, ProducerId};
 
 use crate::{
     net::Place,
     params::SECOND,
+    state::transactions::OUTPUT_TOPIC,
     tasks::{Delivery, Sim, until},
     world::World,
 };
@@ -68,6 +69,18 @@ impl Handler {
             GroupError::ProducerFenced | GroupError::TransactionEnded => Failure::Fatal,
             _ => Failure::Retriable,
         })
+    }
+
+    /// Returns a leader epoch of the output topic, which an undelete raises. Fails while this broker
+    /// knows no such topic.
+    pub(super) async fn output_epoch(&self) -> Result<LeaderEpoch, Failure> {
+        let node = self.node;
+        let look_up = move |world: &mut World| {
+            let image = world.nodes[node].broker.as_ref()?.handle().image();
+            let record = image.topic(OUTPUT_TOPIC)?.partitions.values().next()?;
+            Some(record.leader_epoch)
+        };
+        self.sim.with(look_up).await.ok_or(Failure::Retriable)
     }
 
     /// Handles a Produce request for the only partition of `target`.

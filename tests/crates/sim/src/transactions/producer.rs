@@ -338,7 +338,12 @@ impl Client {
             require_stable: true,
         };
         let fetch = async move |broker: Handler| {
+            // The offsets of a deleted topic are hidden, and a consumer would not ask for them.
+            let epoch = broker.output_epoch().await?;
             let topics = broker.call_groups(request).await?;
+            if broker.output_epoch().await? != epoch {
+                return Err(Failure::Retriable);
+            }
             let fetched = &topics[0].partitions[0];
             if fetched.unstable {
                 broker.sim.reach("an offset was unstable").await;

@@ -37,7 +37,7 @@ impl World {
     pub(crate) fn unfinished_share_record(&mut self) -> Option<String> {
         self.params
             .transactions
-            .filter(|params| params.has_share_group)?;
+            .filter(|_| self.params.has_share_group())?;
         let (id, offset) = self
             .transactions
             .output
@@ -79,7 +79,7 @@ impl World {
             {
                 let key = (
                     record.key,
-                    (!self.params.is_compacted()).then_some(record.offset),
+                    (!self.params.compaction.is_some()).then_some(record.offset),
                 );
                 retained.insert(key, record.value.map(|_| (id, record.offset)));
             }

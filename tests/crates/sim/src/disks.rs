@@ -1,0 +1,80 @@
+//! The disks of one machine, each with one log directory.
+
+use std::path::{Path, PathBuf};
+
+use ottla_storage::testing::{Faults, MemFiles};
+
+use crate::rng::Rng;
+
+/// One disk. Clones share its files.
+#[derive(Clone)]
+pub(crate) struct Disk {
+    pub(crate) path: PathBuf,
+    pub(crate) files: MemFiles,
+    /// The injected faults, which outlast a restart.
+    pub(crate) faults: Faults,
+    /// Whether the disk becomes full when its broker next rolls a segment, before the flush.
+    pub(crate) fills_at_roll: bool,
+    /// Number of writes and syncs attempted on the failed disk before the broker detected the
+    /// failure.
+    pub(crate) calls_before_detection: Option<u64>,
+}
+
+impl Disk {
+    pub(crate) fn empty(number: usize, rng: &mut Rng) -> Disk {
+        Disk {
+            path: PathBuf::from(format!("/disk{number}")),
+            files: MemFiles::with_seed(rng.draw()),
+            faults: Faults::default(),
+            fills_at_roll: false,
+            calls_before_detection: None,
+        }
+    }
+
+    pub(crate) fn change_faults(&mut self, change: impl FnOnce(&mut Faults)) {
+        change(&mut self.faults);
+        self.files.set_faults(self.faults.clone());
+    }
+
+    pub(crate) fn on_roll(&mut self) {
+        if std::mem::take(&mut self.fills_at_roll) {
+            self.change_faults(|faults| faults.space_left = Some(0));
+        }
+    }
+
+    /// Releases the handles and locks of a process that has ended. Unflushed writes survive.
+    pub(crate) fn release(&mut self) {
+        self.files = self.files.after_kill();
+        self.files.set_faults(self.faults.clone());
+        self.calls_before_detection = None;
+    }
+
+    /// Returns a crash-consistent copy, on a disk without faults.
+    pub(crate) fn snapshot(&self, rng: &mut Rng) -> Disk {
+        Disk {
+            files: self.files.after_power_cut(rng.draw()),
+            faults: Faults::default(),
+            fills_at_roll: false,
+            ..self.clone()
+        }
+    }
+
+    /// Lists all files, recursively.
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        self.files.paths(&self.path)
+    }
+
+    /// Lists the segment files in a partition's directory, oldest first.
+    pub(crate) fn segments(&self, dir: &Path) -> Vec<PathBuf> {
+        let mut paths = self.files.paths(dir);
+        paths.retain(|path| {
+            path.parent() == Some(dir) && path.extension().is_some_and(|kind| kind == "log")
+        });
+        paths
+    }
+}
+
+/// Creates the disks of a new machine.
+pub(crate) fn empty_disks(count: usize, rng: &mut Rng) -> Vec<Disk> {
+    (0..count).map(|number| Disk::empty(number, rng)).collect()
+}

@@ -1,0 +1,139 @@
+//! The features and faults of one run: a random subset, so that every pair meets in some seed.
+//!
+//! `Factor::requirement` and `Mix::has_conflict` hold the only rules about which go together.
+
+mod factors;
+
+use std::collections::BTreeSet;
+
+use crate::rng::Rng;
+
+pub use self::factors::{Factor, FaultKind, Feature};
+
+/// The features and kinds of faults that a run has turned on.
+#[derive(Clone, Debug, Default)]
+pub struct Mix(BTreeSet<Factor>);
+
+impl Mix {
+    /// Draws each feature with its own probability, and two to eight kinds of faults. With few
+    /// kinds, each occurs often enough to overlap with the others.
+    pub(crate) fn of(seed: u64) -> Mix {
+        let mut rng = Rng::new(seed ^ 0x6d_6978);
+        let features = Feature::ALL.iter().copied();
+        let features = features.filter(|feature| rng.chance(feature.per_thousand()));
+        let mut drawn = Vec::from_iter(features.map(Factor::Feature));
+        for _ in 0..rng.between(2, 8) {
+            drawn.extend(rng.pick(FaultKind::ALL).map(Factor::Fault));
+        }
+        // In random order, so that either side of a conflict wins in some seeds.
+        let mut mix = Mix::default();
+        while !drawn.is_empty() {
+            let factor = drawn.swap_remove(rng.index(drawn.len()));
+            mix = mix.with(factor).unwrap_or(mix);
+        }
+        mix
+    }
+
+    /// Adds a factor and the features that it requires. Returns `None` if that is a conflict.
+    #[must_use]
+    pub fn with(&self, factor: Factor) -> Option<Mix> {
+        let mut mix = self.clone();
+        let required = |factor: &Factor| factor.requirement().map(Factor::Feature);
+        mix.0.extend(std::iter::successors(Some(factor), required));
+        (!mix.has_conflict()).then_some(mix)
+    }
+
+    /// Returns whether a feature or kind of fault is turned on.
+    pub fn has(&self, factor: impl Into<Factor>) -> bool {
+        self.0.contains(&factor.into())
+    }
+
+    pub(crate) fn faults(&self) -> impl Iterator<Item = FaultKind> {
+        FaultKind::ALL
+            .iter()
+            .copied()
+            .filter(|kind| self.has(*kind))
+    }
+
+    pub(crate) fn features(&self) -> impl Iterator<Item = Feature> {
+        Feature::ALL
+            .iter()
+            .copied()
+            .filter(|feature| self.has(*feature))
+    }
+
+    /// Returns whether a replica can lose records that it has acknowledged but not flushed (P-13).
+    pub(crate) fn loses_unflushed(&self) -> bool {
+        let cuts_power = self.has(Feature::SwapCrashes) || self.faults().any(FaultKind::cuts_power);
+        self.has(Feature::PageMode) && cuts_power
+    }
+
+    /// Returns whether a replica can lose any record that it has acknowledged.
+    pub(crate) fn loses_records(&self) -> bool {
+        self.loses_unflushed()
+            || self
+                .faults()
+                .any(|kind| kind.damages_disk() || kind.rewinds_log())
+    }
+
+    fn has_conflict(&self) -> bool {
+        let damages_disk = self.faults().any(FaultKind::damages_disk);
+        let rewinds_log = self.faults().any(FaultKind::rewinds_log);
+        let recovers_quorum = self.faults().any(FaultKind::recovers_quorum);
+        let has_groups = self.has(Feature::Groups);
+        let needs_level_2 = [
+            Feature::Bucket,
+            Feature::SeveralDisks,
+            Feature::MinIsrInFile,
+        ]
+        .into_iter()
+        .any(|feature| self.has(feature));
+        let conflicts = [
+            // These features do not exist at level 1.
+            self.has(FaultKind::Upgrade) && needs_level_2,
+            // No second durable copy is guaranteed, so no system survives these.
+            damages_disk && (self.has(Feature::MinIsrOne) || self.has(Feature::PageMode)),
+            self.loses_unflushed() && (rewinds_log || recovers_quorum),
+            self.has(FaultKind::Unmount) && self.loses_records(),
+            // The bucket takes a recovered quorum for a copy of the controllers, until an operator
+            // decides (P-64).
+            recovers_quorum && self.has(Feature::Bucket),
+            // The checks of coordinators have no model of lost records.
+            has_groups && (self.loses_unflushed() || self.has(FaultKind::RestoreSnapshot)),
+        ];
+        conflicts.contains(&true)
+    }
+}
+
+impl Factor {
+    fn requirement(self) -> Option<Feature> {
+        match self {
+            Factor::Feature(Feature::Transactions) => Some(Feature::Groups),
+            Factor::Feature(Feature::ShareGroup) => Some(Feature::Transactions),
+            Factor::Feature(Feature::SwapCrashes) => Some(Feature::Compaction),
+            Factor::Feature(Feature::Backups) | Factor::Fault(FaultKind::CutBucket) => {
+                Some(Feature::Bucket)
+            }
+            Factor::Fault(FaultKind::MoveReplica) => Some(Feature::SeveralDisks),
+            Factor::Feature(_) | Factor::Fault(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_pair_without_a_conflict_is_drawn() {
+        let mixes = Vec::from_iter((0..5_000).map(Mix::of));
+        for one in Factor::all() {
+            let alone = Mix::default().with(one).unwrap();
+            let with_one = Vec::from_iter(mixes.iter().filter(|mix| mix.has(one)));
+            for other in Factor::all() {
+                let is_drawn = with_one.iter().any(|mix| mix.has(other));
+                assert_eq!(is_drawn, alone.with(other).is_some(), "{one} and {other}");
+            }
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! The catalogue of features and faults.
+
+use std::{fmt, str::FromStr};
+
+/// Something that a seed turns on or leaves off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Factor {
+    /// Applies to the whole run.
+    Feature(Feature),
+    /// Occurs at the times in the fault plan.
+    Fault(FaultKind),
+}
+
+/// Defines an enum together with the list of its variants and their names in reports.
+macro_rules! catalogue {
+    ($(#[$doc:meta])* $kind:ident: $($(#[$variant_doc:meta])* $variant:ident = $name:literal,)*) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum $kind {
+            $($(#[$variant_doc])* $variant,)*
+        }
+
+        impl $kind {
+            pub(crate) const ALL: &[$kind] = &[$($kind::$variant,)*];
+
+            pub(crate) fn name(self) -> &'static str {
+                match self {
+                    $($kind::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+catalogue! {
+    /// A setting, a workload or a property of the environment.
+    Feature:
+    /// Topics acknowledge before the fsync.
+    PageMode = "page-mode",
+    /// `min.insync.replicas` is 1 instead of 2.
+    MinIsrOne = "min-isr-one",
+    /// `min.insync.replicas` was 1 when the cluster formed, and the brokers' files set it (P-47).
+    MinIsrInFile = "min-isr-in-file",
+    /// One producer uses acks=1.
+    AcksOne = "acks-one",
+    /// Retention is one hour, so nothing may expire even if clocks jump (P-22).
+    TimeRetention = "time-retention",
+    /// Retention keeps only a few segments.
+    SizeRetention = "size-retention",
+    /// All topics are compacted.
+    Compaction = "compaction",
+    /// The power fails in some of the cleaner's segment swaps.
+    SwapCrashes = "swap-crashes",
+    /// Classic and KIP-848 consumer groups.
+    Groups = "groups",
+    /// Exactly-once copy jobs.
+    Transactions = "transactions",
+    /// A share group consumes the output of the copy jobs.
+    ShareGroup = "share-group",
+    /// Topics are tiered to an object store.
+    Bucket = "bucket",
+    /// Brokers publish restore points.
+    Backups = "backups",
+    /// Each broker has two or three log directories.
+    SeveralDisks = "several-disks",
+    /// The balancer's delays are short enough that it repairs and levels within a run.
+    EagerBalancer = "eager-balancer",
+    /// A partition remembers only a few producers.
+    ProducerLimit = "producer-limit",
+    /// A broker has memory for only a few producers.
+    ProducerMemory = "producer-memory",
+    /// Copies of produce requests arrive seconds late.
+    LateRetries = "late-retries",
+    /// Replication messages are duplicated and reordered.
+    StreamFaults = "stream-faults",
+    /// Some controller commands take seconds to commit.
+    SlowCommands = "slow-commands",
+    /// The clients record a history for the verifier.
+    History = "history",
+}
+
+catalogue! {
+    /// A kind of injected fault or administrative operation.
+    FaultKind:
+    /// Kills a broker.
+    Kill = "kill",
+    /// Kills all brokers.
+    KillAll = "kill-all",
+    /// Kills all brokers but one, sparing the broker with a degraded disk if there is one.
+    KillOthers = "kill-others",
+    /// Stops a broker gracefully.
+    Stop = "stop",
+    /// Stops or kills the next broker that empties a log to refill it.
+    StopAfterReset = "stop-after-reset",
+    /// Cuts a machine's power.
+    PowerCut = "power-cut",
+    /// Cuts the power of all machines.
+    PowerCutAll = "power-cut-all",
+    /// Cuts the power between two file operations.
+    PowerCutInCall = "power-cut-in-call",
+    /// Cuts the power of the next broker that truncates a log.
+    PowerCutAfterTruncation = "power-cut-after-truncation",
+    /// Pauses a broker, as SIGSTOP does.
+    Pause = "pause",
+    /// Cuts a broker off from all nodes.
+    Isolate = "isolate",
+    /// Cuts a broker off from the controllers.
+    IsolateFromController = "isolate-from-controller",
+    /// Cuts the link between two brokers.
+    CutPair = "cut-pair",
+    /// Cuts one direction of a link.
+    CutOneWay = "cut-one-way",
+    /// Cuts a broker off from the clients.
+    CutClients = "cut-clients",
+    /// Makes the object store unreachable for one broker, or for all.
+    CutBucket = "cut-bucket",
+    /// Replaces the active controller.
+    ControllerChange = "controller-change",
+    /// Fills a disk.
+    DiskFull = "disk-full",
+    /// Fails the syncs of a disk.
+    SyncError = "sync-error",
+    /// Holds up a broker's disk jobs.
+    SyncStall = "sync-stall",
+    /// Flips a bit in an index, snapshot or leader epoch checkpoint.
+    CorruptIndex = "corrupt-index",
+    /// Flips a bit in a record batch below the recovery point.
+    CorruptRecords = "corrupt-records",
+    /// Replaces one or all of a broker's disks by empty ones.
+    Wipe = "wipe",
+    /// Removes or empties segment files below the recovery point.
+    RemoveFiles = "remove-files",
+    /// Removes the directory or the tail of any replica's log, even the last in-sync one's.
+    LoseLog = "lose-log",
+    /// Copies a broker's disks, restarts it, and later restores the copy.
+    RestoreBackup = "restore-backup",
+    /// Copies a running broker's disks, and later restores the copy.
+    RestoreSnapshot = "restore-snapshot",
+    /// Restarts all brokers on empty directories, and later on their own again.
+    Unmount = "unmount",
+    /// Registers a copy of a running broker.
+    StartCopy = "start-copy",
+    /// Moves a wall clock by up to two days.
+    ClockJump = "clock-jump",
+    /// Restarts a broker with its wall clock a month ahead or behind.
+    WrongClockAtStart = "wrong-clock-at-start",
+    /// Starts or cancels a reassignment.
+    Reassign = "reassign",
+    /// Moves replicas to other disks of their broker.
+    MoveReplica = "move-replica",
+    /// Starts or cancels the decommission of a broker.
+    Decommission = "decommission",
+    /// Starts or ends the maintenance of a broker.
+    Maintenance = "maintenance",
+    /// Changes the replication factor of the clients' topic.
+    ChangeFactor = "change-factor",
+    /// Elects the preferred leaders.
+    PreferredElection = "preferred-election",
+    /// Deletes a prefix of a partition.
+    DeleteRecords = "delete-records",
+    /// Deletes the clients' topic and creates another with the same name.
+    RecreateTopic = "recreate-topic",
+    /// Deletes a topic and undeletes it.
+    Undelete = "undelete",
+    /// Recovers the quorum from a controller that lags.
+    RecoverQuorum = "recover-quorum",
+    /// Recovers the quorum from a controller that missed a topic, and imports its strays.
+    ImportStrays = "import-strays",
+    /// Finalizes the current feature level in a cluster that started at the oldest.
+    Upgrade = "upgrade",
+}
+
+impl Feature {
+    /// Returns how often the feature is drawn. It is also on whenever another factor requires it.
+    pub(super) fn per_thousand(self) -> u64 {
+        match self {
+            Feature::Transactions | Feature::ShareGroup | Feature::Bucket => 70,
+            Feature::Backups
+            | Feature::SwapCrashes
+            | Feature::ProducerLimit
+            | Feature::ProducerMemory => 110,
+            Feature::Groups | Feature::Compaction => 180,
+            Feature::LateRetries | Feature::TimeRetention => 500,
+            _ => 270,
+        }
+    }
+}
+
+impl FaultKind {
+    /// Returns whether this fault loses durable data in a way that the broker or the controller
+    /// can detect. Surviving it requires `min.insync.replicas` of at least 2 (P-14, R-14).
+    pub(super) fn damages_disk(self) -> bool {
+        matches!(
+            self,
+            FaultKind::CorruptIndex
+                | FaultKind::CorruptRecords
+                | FaultKind::Wipe
+                | FaultKind::RemoveFiles
+                | FaultKind::SyncError
+                | FaultKind::RestoreBackup
+        )
+    }
+
+    /// Returns whether this fault shortens a log so that only another replica may show it.
+    pub(super) fn rewinds_log(self) -> bool {
+        matches!(self, FaultKind::LoseLog | FaultKind::RestoreSnapshot)
+    }
+
+    pub(super) fn cuts_power(self) -> bool {
+        matches!(
+            self,
+            FaultKind::PowerCut
+                | FaultKind::PowerCutAll
+                | FaultKind::PowerCutInCall
+                | FaultKind::PowerCutAfterTruncation
+        )
+    }
+
+    pub(super) fn recovers_quorum(self) -> bool {
+        matches!(self, FaultKind::RecoverQuorum | FaultKind::ImportStrays)
+    }
+}
+
+impl Factor {
+    /// Returns all features, then all kinds of faults.
+    pub fn all() -> impl Iterator<Item = Factor> {
+        let features = Feature::ALL.iter().copied().map(Factor::Feature);
+        features.chain(FaultKind::ALL.iter().copied().map(Factor::Fault))
+    }
+
+    /// Returns the name in reports and on the command line, which is also a coverage point.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Factor::Feature(feature) => feature.name(),
+            Factor::Fault(kind) => kind.name(),
+        }
+    }
+}
+
+impl From<Feature> for Factor {
+    fn from(feature: Feature) -> Factor {
+        Factor::Feature(feature)
+    }
+}
+
+impl From<FaultKind> for Factor {
+    fn from(kind: FaultKind) -> Factor {
+        Factor::Fault(kind)
+    }
+}
+
+impl fmt::Display for Factor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+impl FromStr for Factor {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Factor, String> {
+        Factor::all()
+            .find(|factor| factor.name() == name)
+            .ok_or_else(|| {
+                let names = Vec::from_iter(Factor::all().map(Factor::name));
+                format!("expected one of {}", names.join(", "))
+            })
+    }
+}

@@ -1,0 +1,98 @@
+//! The fault plan: when each fault of a run begins, and how long it lasts.
+
+use super::{MS, Micros, Params, SECOND};
+use crate::{mix::FaultKind, rng::Rng};
+
+/// One planned fault.
+#[derive(Clone, Copy, Debug)]
+pub struct Fault {
+    pub(crate) at: Micros,
+    pub(crate) kind: FaultKind,
+    pub(crate) lasts: Micros,
+    /// Random seed that selects the fault's target at injection time.
+    pub(crate) choice: u64,
+}
+
+impl Params {
+    /// Returns the seed's fault plan, ordered by time. Each kind in the mix occurs at least once.
+    #[must_use]
+    pub fn plan(&self) -> Vec<Fault> {
+        let mut rng = Rng::new(self.seed ^ 0x6661_756c_7473);
+        let kinds = Vec::from_iter(self.mix.faults());
+        let count = self.faults_until / (rng.between(150, 2_000) * MS);
+        let more = (kinds.len() as u64..count).filter_map(|_| rng.pick(&kinds));
+        let all = Vec::from_iter(kinds.iter().copied().chain(more));
+        let longest = rng.between(300, 6_000) * MS;
+        let mut plan: Vec<Fault> = Vec::new();
+        for kind in all {
+            let mut fault = Fault {
+                at: rng.between(SECOND / 2, self.faults_until),
+                kind,
+                lasts: rng.between(10 * MS, longest),
+                choice: rng.draw(),
+            };
+            // Some faults hit the target of another one while the cluster still reacts to that.
+            if let Some(other) = rng.pick(&plan).filter(|_| rng.chance(250)) {
+                let window = MS << rng.below(11);
+                fault.at = other.at + rng.between(1, window);
+                fault.choice = other.choice;
+            }
+            plan.push(fault);
+            match kind {
+                FaultKind::Wipe if rng.chance(700) => {
+                    kill_the_others(&mut plan, fault.at, fault.lasts, &mut rng)
+                }
+                // A leader that is isolated just long enough to be replaced has to truncate (S-22).
+                FaultKind::PowerCutAfterTruncation => plan.push(Fault {
+                    kind: FaultKind::Isolate,
+                    lasts: rng.between(2_100, 2_600) * MS,
+                    ..fault
+                }),
+                // A broker that is down for a while falls behind the log start, and may lead later.
+                FaultKind::StopAfterReset => plan.extend([
+                    Fault {
+                        kind: FaultKind::Kill,
+                        lasts: 6 * SECOND,
+                        ..fault
+                    },
+                    Fault {
+                        kind: FaultKind::PreferredElection,
+                        at: fault.at + 3 * SECOND,
+                        ..fault
+                    },
+                ]),
+                _ => {}
+            }
+        }
+        plan.sort_by_key(|fault| fault.at);
+        plan
+    }
+}
+
+/// Plans kills of the other brokers while a wiped disk is catching up. The wiped replica must not
+/// be elected.
+fn kill_the_others(plan: &mut Vec<Fault>, wiped: Micros, lasts: Micros, rng: &mut Rng) {
+    let mut kill = |at, kind, lasts, rng: &mut Rng| {
+        plan.push(Fault {
+            at,
+            kind,
+            lasts,
+            choice: rng.draw(),
+        });
+    };
+    if rng.chance(500) {
+        // Take one broker out of the ISR first, then keep the last complete replica down for longer
+        // than the wiped one.
+        let before = wiped.saturating_sub(rng.between(300, 1_500) * MS);
+        let long = lasts + rng.between(1, 4) * SECOND;
+        kill(before, FaultKind::Kill, 4 * (long + SECOND), rng);
+        let after = wiped + rng.between(50, 1_500) * MS;
+        kill(after, FaultKind::KillOthers, long, rng);
+        return;
+    }
+    for _ in 0..5 {
+        let at = wiped + rng.between(1, lasts + SECOND);
+        let lasts = rng.between(4 * SECOND, 16 * SECOND);
+        kill(at, FaultKind::Kill, lasts, rng);
+    }
+}

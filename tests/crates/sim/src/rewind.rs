@@ -1,0 +1,220 @@
+//! Shortens the log of any stopped replica, even the last in-sync one, so that it may leave no trace.
+//!
+//! That replica may lead and serve clients until another one objects. Each election until the ISR
+//! is full again may therefore take committed batches out of the partition. If any replica still
+//! held such a batch, it must by then be back in the log or in a stray (P-33, P-34).
+
+use ottla_invariants::{BatchFacts, batch_facts};
+use ottla_metadata::{Command, ElectLeaders, ElectionKind, PartitionRecord};
+use ottla_types::{Level, PartitionId};
+
+use crate::{
+    mistakes::remove,
+    net::Place,
+    params::{MS, Micros, SECOND},
+    rng::Rng,
+    topics::TOPIC,
+    world::World,
+};
+
+/// How long after the faults an operator waits for a partition to elect a leader by itself.
+const OPERATOR_DELAY: Micros = 8 * SECOND;
+
+impl World {
+    /// Removes the directory of one replica, or the end of its last segment.
+    pub(crate) fn lose_log(&mut self, node: usize, lasts: Micros, rng: &mut Rng) -> Option<()> {
+        let mut later = Rng::new(rng.draw());
+        self.rewind(node, lasts, rng, move |world| {
+            let id = later.pick(&world.partitions)?;
+            let (disk, dir) = world.nodes[node].find_log(TOPIC, id)?;
+            let point = match disk.segments(&dir).last().filter(|_| later.chance(500)) {
+                Some(last) => {
+                    disk.files
+                        .corrupt(last, |bytes| bytes.truncate(later.index(bytes.len())));
+                    "the tail of a log was removed"
+                }
+                None => {
+                    remove(&disk.files, &[dir]);
+                    "a partition directory was removed"
+                }
+            };
+            world.trace.reach(point);
+            world
+                .trace
+                .line(world.now, || format!("broker {} {id}: {point}", node + 1));
+            world.mark_degraded(node);
+            world.nodes[node].lost_files = Some(id);
+            Some(vec![id])
+        })
+    }
+
+    /// Takes a broker down, usually after all others, and lets `shorten` change its disks. That
+    /// returns the partitions that it has changed.
+    pub(crate) fn rewind(
+        &mut self,
+        node: usize,
+        others_down: Micros,
+        rng: &mut Rng,
+        shorten: impl FnOnce(&mut World) -> Option<Vec<PartitionId>> + 'static,
+    ) -> Option<()> {
+        if !self.may_rewind() {
+            return None;
+        }
+        let delay = rng.below(2) * rng.below(400 * MS);
+        if rng.chance(800) {
+            for other in (0..self.nodes.len()).filter(|other| *other != node) {
+                self.stop_or_kill(other, rng.draw(), delay + rng.below(SECOND + others_down));
+            }
+        }
+        let choice = rng.draw();
+        self.after(Place::Controllers, delay, move |world| {
+            if world.may_rewind() {
+                world.stop_or_kill(node, choice, 300 * MS);
+                for id in shorten(world).unwrap_or_default() {
+                    world.losses.rewound.insert(id, Vec::new());
+                    world.losses.may_need_operator.insert(id);
+                }
+            }
+        });
+        Some(())
+    }
+
+    fn may_rewind(&self) -> bool {
+        self.controllers.image().level() >= Level::V2
+            && self.has_topic()
+            && !self.has_degraded_node()
+            && !self.faults_ended
+    }
+
+    /// Takes the committed batches that the new leader of a rewound partition lacks out of the checks.
+    pub(crate) fn on_rewound_election(&mut self, id: PartitionId, leader: usize, epoch: i32) {
+        let holds = |node: usize, batch: &BatchFacts| {
+            self.seen
+                .get(&(node, id))
+                .is_some_and(|seen| seen.holds(batch))
+        };
+        // A leader that has less than the bucket continues at the bucket's end.
+        let uploaded = self
+            .controllers
+            .image()
+            .remote_log(id)
+            .map_or(0, |log| log.end.get());
+        let start = self
+            .seen
+            .get(&(leader, id))
+            .map_or(0, |seen| seen.log_start)
+            .max(uploaded);
+        let committed = self.committed.batches(id).iter();
+        let lacking = Vec::from_iter(
+            committed
+                .skip_while(|batch| batch.next <= start || holds(leader, batch))
+                .copied(),
+        );
+        let end = lacking
+            .first()
+            .map_or(self.committed.end(id), |batch| batch.base);
+        let held = lacking
+            .into_iter()
+            .filter(|batch| (0..self.nodes.len()).any(|node| holds(node, batch)));
+        self.losses.rewound.entry(id).or_default().extend(held);
+        self.losses.suspect_epochs.insert(id, epoch);
+        self.forget_from(id, end, leader, epoch);
+    }
+
+    /// Checks that no batch was destroyed. Call it when all replicas are in sync again.
+    pub(crate) fn check_rewound(&mut self) {
+        for (id, mut expected) in std::mem::take(&mut self.losses.rewound) {
+            let Some(log) = self
+                .leader_of(id)
+                .and_then(|leader| self.seen.get(&(leader, id)))
+            else {
+                continue;
+            };
+            let highest = self
+                .compaction
+                .as_ref()
+                .and_then(|compaction| compaction.originals.highest.get(&id));
+            let intact_from = log
+                .log_start
+                .max(self.clients.promises.deleted(id))
+                .max(highest.map_or(0, |highest| highest.touched));
+            expected.retain(|batch| batch.base >= intact_from);
+            if expected.iter().any(|batch| log.holds(batch)) {
+                self.trace.reach("records that a leader lacked came back");
+            }
+            expected.retain(|batch| !log.holds(batch));
+            if expected.is_empty() {
+                continue;
+            }
+            let kept = self.stray_batches();
+            match expected.iter().find(|batch| !kept.contains(batch)) {
+                Some(batch) => self.violated(
+                    "P-33",
+                    format!("{id}: a replica had the committed {batch:?}, and destroyed it"),
+                ),
+                None => self
+                    .trace
+                    .reach("records that a leader lacked were kept as a stray"),
+            }
+        }
+    }
+
+    fn stray_batches(&self) -> Vec<BatchFacts> {
+        let mut batches = Vec::new();
+        for disk in self.nodes.iter().flat_map(|node| &node.disks) {
+            for path in disk.paths() {
+                let name = path.to_string_lossy();
+                if name.contains("-stray/") && name.ends_with(".log") {
+                    // The batches before a torn one count.
+                    let _ =
+                        batch_facts(&disk.files.content(&path).unwrap_or_default(), &mut batches);
+                }
+            }
+        }
+        batches
+    }
+
+    /// Elects the longest log where no replica is eligible, as the documented procedure does.
+    pub(crate) fn elect_as_operator(&mut self) {
+        if self.now < self.faults_ended_at + OPERATOR_DELAY {
+            return;
+        }
+        let is_offline = |record: &PartitionRecord| record.leader.is_none();
+        for id in self.losses.may_need_operator.clone() {
+            if self
+                .controllers
+                .image()
+                .partition(id)
+                .is_some_and(is_offline)
+                && let Some(topic) = self.topic_name(id)
+            {
+                self.trace.reach("an operator elected a leader");
+                let request = ElectLeaders {
+                    kind: ElectionKind::Unclean,
+                    partitions: Some(vec![(topic, id.partition)]),
+                };
+                self.commit(Command::ElectLeaders { request });
+            }
+        }
+    }
+
+    /// Checks that followers report a stale leader only after a log was rewound. Any other report
+    /// is a false alarm or hides data loss.
+    pub(crate) fn check_report(&mut self, command: &Command) {
+        let Command::ReportStaleLeaders { partitions, .. } = command else {
+            return;
+        };
+        self.trace.reach("a follower reported a stale leader");
+        if partitions.iter().any(|(id, epoch)| {
+            self.losses
+                .suspect_epochs
+                .get(id)
+                .is_none_or(|last| epoch.get() > *last)
+        }) {
+            self.violated(
+                "R-7",
+                format!("a leader asked to truncate committed records: {command:?}"),
+            );
+        }
+    }
+}
