@@ -97,6 +97,11 @@ step_sim-fresh() {
     "$built/ottla-sim" hunt 9 --from $((16#${tree:0:7} + 1)) --seeds 500 --keep-going --demand-coverage
 }
 
+# Each planted bug must violate the guarantee that docs/internals/mutants.md names.
+step_sim-mutants() {
+    in_profile build --package ottla-sim --features mutants --bin ottla-sim-mutants && "$built/ottla-sim-mutants"
+}
+
 step_e2e() {
     tests/python.sh -m pytest tests -n 3 ${full:+--full}
 }
@@ -127,7 +132,7 @@ step() {
         124) result='TIMED OUT' failed+=("$name") ;;
         *) result=FAILED failed+=("$name") ;;
     esac
-    summary+=("$(printf '%-10s %-9s %5s s' "$name" "$result" $((SECONDS - began)))")
+    summary+=("$(printf '%-11s %-9s %5s s' "$name" "$result" $((SECONDS - began)))")
     [ "$result" = ok ]
 }
 
@@ -159,14 +164,14 @@ for name in lint unit ${full:+lint-more one-build deny}; do
 done
 OTTLA_PROFILE=${programs_profile:-quick}
 export built=$CARGO_TARGET_DIR/$OTTLA_PROFILE
-for name in costs sim-known ${full:+sim-fresh} e2e; do
+for name in costs sim-known ${full:+sim-fresh sim-mutants} e2e; do
     is_selected "$name" || continue
     [ -n "$is_built" ] || step build 60 || break
     is_built=yes
     step "$name" 90
 done
 if [ ${#summary[@]} -eq 0 ]; then
-    echo "no step begins with '$*'. Steps: lint unit costs sim-known e2e; with --full also lint-more one-build deny sim-fresh" >&2
+    echo "no step begins with '$*'. Steps: lint unit costs sim-known e2e; with --full also lint-more one-build deny sim-fresh sim-mutants" >&2
     exit 2
 fi
 

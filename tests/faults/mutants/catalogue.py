@@ -46,6 +46,16 @@ MUTANTS = (
     Mutant("MU-26", "a flush completes although the journal was not synced"),
     Mutant("MU-27", "a journal file is reused although its segments were not synced"),
     Mutant("MU-28", "a truncation leaves the journal entries of the removed batches valid"),
+    Mutant("MU-29", "after an outage, followers truncate without comparing logs or keeping a copy"),
+    Mutant("MU-30", "an evicted producer counts as a new one"),
+    Mutant("MU-31", "on a full disk, segments are deleted without a trace of their producers"),
+    Mutant("MU-32", "an emptied follower saves its empty producer state as complete"),
+    Mutant("MU-33", "`min.insync.replicas` in a node's configuration file is not enforced"),
+    Mutant("MU-40", "an imported partition ignores the producers of all deleted batches"),
+    Mutant("MU-41", "a quorum recovery elects from the survivor's ISR without comparing logs"),
+    Mutant("MU-42", "an undelete puts replicas that were out of sync into the ISR"),
+    Mutant("MU-43", "the empty replicas of an imported partition start in the ISR"),
+    Mutant("MU-44", "an older copy of one of several log directories counts as current"),
 )
 
 
