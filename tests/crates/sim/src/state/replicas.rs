@@ -181,7 +181,6 @@ fn read_new_batches(
         let Ok((bytes, _)) = reader.read(Offset::saturating(next), upper, 1 << 20, true) else {
             return false;
         };
-        let known = seen.batches.len();
         seen.stored.size_bytes += bytes.len() as u64;
         let parsed = match &mut originals {
             Some(originals) => originals.restore(
@@ -193,7 +192,8 @@ fn read_new_batches(
             ),
             None => batch_facts(&bytes, &mut seen.batches),
         };
-        if parsed.is_err() || seen.batches.len() == known {
+        // If two logs have different batches at one offset and epoch, the original may end earlier.
+        if parsed.is_err() || seen.batches.last().is_none_or(|batch| batch.next <= next) {
             return false;
         }
     }
