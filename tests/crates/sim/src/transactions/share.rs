@@ -79,7 +79,7 @@ impl World {
             {
                 let key = (
                     record.key,
-                    (!self.params.compaction.is_some()).then_some(record.offset),
+                    self.params.compaction.is_none().then_some(record.offset),
                 );
                 retained.insert(key, record.value.map(|_| (id, record.offset)));
             }
