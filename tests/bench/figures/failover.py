@@ -112,7 +112,7 @@ def _check_no_errors(load: SteadyLoad) -> None:
 
 FIGURES = (
     Figure("F-1, F-2", "SIGKILL to the next acknowledgement", "ms", 500, 10_000, broker_killed),
-    Figure("F-1, F-2", "SIGSTOP to the next acknowledgement", "ms", 3_500, 10_000, broker_paused),
+    Figure("F-1, F-2", "SIGSTOP to the next acknowledgement", "ms", 2_000, 10_000, broker_paused),
     Figure("F-3", "controller kill to a successful topic creation", "ms", 2_000, 6_000, controller_killed),
     Figure("P-16", "produce stall when a dedicated controller is killed", "ms", 500, 500, dedicated_controller_killed),
 )
