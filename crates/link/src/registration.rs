@@ -64,7 +64,7 @@ impl OwnRegistration {
     pub(crate) fn report_damage(&self, damaged: &[PartitionId]) {
         if let Some(registration) = self.registration.lock().as_mut() {
             registration.damaged.extend(damaged);
-            registration.incarnation = Uuid::new_v4();
+            registration.incarnation = next_incarnation(registration.incarnation);
             self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
         }
     }
@@ -73,7 +73,7 @@ impl OwnRegistration {
     pub(crate) fn report_missing(&self, missing: &[PartitionId]) {
         if let Some(registration) = self.registration.lock().as_mut() {
             registration.missing.extend(missing);
-            registration.incarnation = Uuid::new_v4();
+            registration.incarnation = next_incarnation(registration.incarnation);
             self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
         }
     }
@@ -92,7 +92,7 @@ impl OwnRegistration {
             registration.directory_epochs.remove(at);
         }
         if now || self.epoch().is_none() {
-            registration.incarnation = Uuid::new_v4();
+            registration.incarnation = next_incarnation(registration.incarnation);
             self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
         }
     }
@@ -133,7 +133,7 @@ impl OwnRegistration {
             Err(error) if directory.will_record => {
                 warn!(%error, "cannot record the registration in the log directory");
                 directory.will_record = false;
-                registration.incarnation = Uuid::new_v4();
+                registration.incarnation = next_incarnation(registration.incarnation);
                 return false;
             }
             Ok(()) | Err(_) => {}
@@ -163,11 +163,18 @@ impl OwnRegistration {
             return false;
         }
         if let Some(registration) = request.as_mut() {
-            registration.incarnation = Uuid::new_v4();
+            registration.incarnation = next_incarnation(registration.incarnation);
         }
         self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
         true
     }
+}
+
+/// Returns the id of a process's next registration. Only the first is random, so that the simulator
+/// can repeat a run. The step is large and odd, which changes every field and repeats no id.
+fn next_incarnation(previous: Uuid) -> Uuid {
+    const STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+    Uuid::from_u128(previous.as_u128().wrapping_add(STEP))
 }
 
 #[cfg(test)]
