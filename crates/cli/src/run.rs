@@ -57,7 +57,7 @@ pub enum Command {
     DumpLog(dump_log::DumpLogArguments),
     /// Check the logs of running brokers or of a data directory for corruption
     Scrub(scrub::ScrubArguments),
-    /// List, import or purge partitions that the controllers do not know (Ottla only)
+    /// List, import or purge unassigned logs and truncated records (Ottla only)
     Stray(stray::StrayArguments),
 }
 
