@@ -145,7 +145,7 @@ def test_a_promotion_waits_for_a_group_that_has_joined_too_early(source: Site, h
         group.commit(7)
         mirror.run("promote", "--no-wait")
         mirror.reports("problems", f"while it has members here: {group.group}")
-    mirror.promote()
+    mirror.reports("state", "promoted")
     assert GroupOffset(topic.at(here), group.group).stable() == 7
 
 
