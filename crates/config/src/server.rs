@@ -187,6 +187,8 @@ pub struct GroupConfig {
 pub struct TransactionConfig {
     /// `transaction.max.timeout.ms`.
     pub max_timeout_ms: i32,
+    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+    pub abort_interval_ms: u64,
     /// `transactional.id.expiration.ms`.
     pub id_expiration_ms: u64,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.

@@ -339,6 +339,8 @@ impl Values<'_> {
     fn transactions(&self) -> TransactionConfig {
         TransactionConfig {
             max_timeout_ms: self.number("transaction.max.timeout.ms"),
+            abort_interval_ms: self
+                .number("transaction.abort.timed.out.transaction.cleanup.interval.ms"),
             id_expiration_ms: self.number("transactional.id.expiration.ms"),
             remove_expired_interval_ms: self
                 .number("transaction.remove.expired.transaction.cleanup.interval.ms"),

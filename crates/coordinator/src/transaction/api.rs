@@ -16,6 +16,8 @@ use super::metadata::{Producer, TxnMetadata, TxnState};
 pub struct TxnRules {
     /// `transaction.max.timeout.ms`.
     pub timeout_ms_max: i32,
+    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`, at least 1.
+    pub abort_interval_ms: u64,
     /// `transactional.id.expiration.ms`.
     pub id_expiration_ms: u64,
     /// Maximum size of a batch in `__transaction_state` (`message.max.bytes`).
@@ -26,6 +28,7 @@ impl Default for TxnRules {
     fn default() -> TxnRules {
         TxnRules {
             timeout_ms_max: 900_000,
+            abort_interval_ms: 10_000,
             id_expiration_ms: 604_800_000,
             batch_bytes_max: 1_048_588,
         }

@@ -229,7 +229,7 @@ impl TxnCoordinator {
         id: &str,
         input: impl FnOnce(&mut Live, &mut Step<'_>),
     ) {
-        let load = || Live::new(now, self.committed.get(id).map(Cow::into_owned));
+        let load = || Live::new(now, self.rules, self.committed.get(id).map(Cow::into_owned));
         let live = self.live.entry(id.to_owned()).or_insert_with(load);
         if let Some(deadline) = live.next_deadline() {
             self.timers.remove(&(deadline, id.to_owned()));

@@ -80,12 +80,12 @@ pub(super) struct Live {
 }
 
 impl Live {
-    pub(super) fn new(now: Now, committed: Option<TxnMetadata>) -> Live {
+    pub(super) fn new(now: Now, rules: TxnRules, committed: Option<TxnMetadata>) -> Live {
         let mut live = Live {
             current: committed,
             ..Live::default()
         };
-        live.update_timeout(now);
+        live.update_timeout(now, rules);
         live
     }
 
@@ -208,13 +208,16 @@ impl Live {
             current.updated_at = step.now.wall;
             self.fresh_id.take_if(|id| *id == current.owner().id);
         }
-        self.update_timeout(step.now);
+        self.update_timeout(step.now, step.rules);
         self.write(step);
     }
 
     /// Starts or cancels the transaction timeout. A new coordinator deducts the transaction's age,
     /// so a wrong wall clock can shorten the wait but never extend it beyond one timeout (F-10).
-    fn update_timeout(&mut self, now: Now) {
+    ///
+    /// As in Kafka, the abort comes at the next periodic check. Clients rely on that delay: with their
+    /// defaults, two request timeouts add up to the transaction timeout (ADR 54).
+    fn update_timeout(&mut self, now: Now, rules: TxnRules) {
         let ongoing = self
             .current
             .as_ref()
@@ -222,8 +225,9 @@ impl Live {
         self.timeout_at = ongoing.map(|txn| {
             let timeout_ms = u64::try_from(txn.timeout_ms).unwrap_or(0);
             let remaining_ms = timeout_ms.saturating_sub(txn.age_ms(now.wall));
+            let due = now.monotonic.plus_ms(remaining_ms);
             self.timeout_at
-                .unwrap_or(now.monotonic.plus_ms(remaining_ms))
+                .unwrap_or(MonotonicMs(due.0.next_multiple_of(rules.abort_interval_ms)))
         });
     }
 

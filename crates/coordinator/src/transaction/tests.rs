@@ -197,6 +197,17 @@ fn t4_a_new_producer_aborts_and_fences_the_old_one() {
 }
 
 #[test]
+fn t9_a_timeout_takes_effect_at_the_next_periodic_check() {
+    let mut world = World::with(Default::default(), 15_000);
+    assert_eq!(world.call(init(None)), granted(0));
+    assert_eq!(world.call(add(0, &[0])), ADDED);
+    world.wait(14_000);
+    assert!(world.writes.is_empty());
+    world.wait(1_000);
+    assert_eq!(world.call(end(1, 0, COMMIT)), Err(ProducerFenced));
+}
+
+#[test]
 fn t9_a_timeout_aborts_on_schedule_across_a_failover() {
     let mut world = ongoing(0);
     world.wait(u64::from(TIMEOUT_MS) - 1);

@@ -122,6 +122,7 @@ pub(crate) fn transactions_config(server: &ServerConfig) -> TransactionsConfig {
     TransactionsConfig {
         rules: TxnRules {
             timeout_ms_max: transactions.max_timeout_ms,
+            abort_interval_ms: transactions.abort_interval_ms,
             id_expiration_ms: transactions.id_expiration_ms,
             batch_bytes_max: groups.offsets_batch_bytes_max,
         },

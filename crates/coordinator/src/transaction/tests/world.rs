@@ -57,9 +57,14 @@ impl World {
     }
 
     pub(super) fn with_budget(budget: StateBudget) -> World {
+        World::with(budget, 1)
+    }
+
+    pub(super) fn with(budget: StateBudget, abort_interval_ms: u64) -> World {
         let rules = TxnRules {
             id_expiration_ms: 5_000,
             batch_bytes_max: 500,
+            abort_interval_ms,
             ..TxnRules::default()
         };
         let mut world = World {

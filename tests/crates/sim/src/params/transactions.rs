@@ -44,6 +44,7 @@ impl TransactionParams {
         TransactionsConfig {
             rules: TxnRules {
                 id_expiration_ms: self.id_expiration_ms,
+                abort_interval_ms: 200,
                 ..TxnRules::default()
             },
             expiry_interval_ms: 500,
