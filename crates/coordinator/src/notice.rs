@@ -15,6 +15,8 @@ pub enum GroupChange {
     Rebalance(Rebalance),
     /// A client outside the group has set this many offsets.
     OffsetsReset(usize),
+    /// A member has committed this many offsets below the stored ones (P-44).
+    OffsetsRewound(usize),
 }
 
 /// A change that starts a rebalance, or that removes members during one.

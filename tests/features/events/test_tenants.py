@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, TopicPartition
 
 from features.cli.world import World
 from features.events.test_failures import events, wait_for
@@ -49,6 +49,9 @@ def test_rebalances_have_causes_and_resets_are_seen(shared_cluster: Cluster, bin
     try:
         consumer.subscribe([first])
         poll_until({first}, 1)
+        for offset in (2, 0):
+            consumer.commit(offsets=[TopicPartition(first, 0, offset)], asynchronous=False)
+        wait_for(world, "moved 1 committed offset back", "--group", group)
         consumer.subscribe([first, second])
         poll_until({first, second}, 2)
         if protocol == "consumer":

@@ -11,6 +11,13 @@ pub(super) fn record(events: &Events, notice: Notice) {
             (event.kind, event.severity) = (Kind::Rebalance, severity);
             event.message = format!("group {group:.200}: {cause}");
         }
+        GroupChange::OffsetsRewound(count) => {
+            let plural = if *count == 1 { "" } else { "s" };
+            (event.kind, event.severity) = (Kind::Rebalance, Severity::Warning);
+            event.message = format!(
+                "group {group:.200}: a member moved {count} committed offset{plural} back, so records may be read again"
+            );
+        }
         GroupChange::OffsetsReset(count) => {
             let plural = if *count == 1 { "" } else { "s" };
             (event.kind, event.principal) = (Kind::Admin, notice.tenant.to_string());

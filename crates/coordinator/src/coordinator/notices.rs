@@ -23,6 +23,7 @@ impl Coordinator {
 
     /// Tells an offset reset from the commit of a consumer that assigns its own partitions, which is
     /// the same request. A reset rewinds, or is an isolated commit to a group that has had members.
+    /// A member rewinds by a seek, or by a commit that arrives late (P-44).
     pub(super) fn reset_notice(
         &mut self,
         now: Now,
@@ -30,12 +31,10 @@ impl Coordinator {
         kind: CommitKind,
         records: &[OffsetsRecord],
     ) -> Option<Notice> {
-        if request.generation.is_some() || kind != CommitKind::Plain {
+        if kind != CommitKind::Plain {
             return None;
         }
-        let group = self.groups.get_mut(&request.group_id)?;
-        let last = group.outside_commit_at.replace(now.monotonic);
-        let is_isolated = last.is_none_or(|at| now.monotonic.ms_since(at) >= RESET_PAUSE_MS);
+
         let stored = self.committed.group(&request.group_id);
         let rewinds = |record: &OffsetsRecord| match record {
             OffsetsRecord::Offset {
@@ -48,11 +47,20 @@ impl Coordinator {
                 .is_some_and(|old| new.offset < old.offset),
             _ => false,
         };
-        let is_reset = (is_isolated && group.had_generation()) || records.iter().any(rewinds);
+        let rewound = records.iter().filter(|record| rewinds(record)).count();
+        let change = if request.generation.is_some() {
+            (rewound > 0).then_some(GroupChange::OffsetsRewound(rewound))?
+        } else {
+            let group = self.groups.get_mut(&request.group_id)?;
+            let last = group.outside_commit_at.replace(now.monotonic);
+            let is_isolated = last.is_none_or(|at| now.monotonic.ms_since(at) >= RESET_PAUSE_MS);
+            let is_reset = (is_isolated && group.had_generation()) || rewound > 0;
+            is_reset.then_some(GroupChange::OffsetsReset(records.len()))?
+        };
         Some(Notice {
-            tenant: self.accounts.caller.as_ref().filter(|_| is_reset)?.clone(),
+            tenant: self.accounts.caller.clone()?,
             group_id: request.group_id.clone(),
-            change: GroupChange::OffsetsReset(records.len()),
+            change,
         })
     }
 }
