@@ -33,14 +33,17 @@ pub enum Risk {
     NoIdempotence,
     /// Fetches that do not wait for records.
     BusyPolling,
+    /// Transactions that share a producer epoch (P-52).
+    TransactionVersion1,
 }
 
 impl Risk {
-    pub const ALL: [Risk; 4] = [
+    pub const ALL: [Risk; 5] = [
         Risk::Acks0,
         Risk::Acks1,
         Risk::NoIdempotence,
         Risk::BusyPolling,
+        Risk::TransactionVersion1,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -49,6 +52,7 @@ impl Risk {
             Risk::Acks1 => "acks=1",
             Risk::NoIdempotence => "no idempotence",
             Risk::BusyPolling => "busy polling",
+            Risk::TransactionVersion1 => "transaction version 1",
         }
     }
 }

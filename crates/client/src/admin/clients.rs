@@ -100,6 +100,9 @@ pub fn explain_risk(risk: &str) -> &'static str {
         "busy polling" => {
             "Empty fetches return at once. Raise fetch.max.wait.ms (librdkafka: fetch.wait.max.ms) and fetch.min.bytes."
         }
+        "transaction version 1" => {
+            "A request that timed out can still join the next transaction. Create a new producer after a timeout, or use a client with KIP-890."
+        }
         _ => "",
     }
 }

@@ -2,6 +2,7 @@
 
 use ottla_broker::ProduceEntry;
 use ottla_coordinator_runtime::transactions::{Producer, TxnError};
+use ottla_telemetry::Risk;
 use ottla_translate::{error_code, lookup};
 use ottla_types::PartitionId;
 use ottla_wire::ErrorCode;
@@ -37,6 +38,9 @@ impl Produce {
             Err(error) => return self.reject_all(error_code::verification(error, cx.version())),
         };
         let add = cx.version() >= IMPLICIT_ADD_VERSION;
+        if !add {
+            cx.peer.client.note(Risk::TransactionVersion1);
+        }
         let results = cx
             .transactions()
             .verify(transactional_id, producer, &partitions, add)
