@@ -120,4 +120,5 @@ def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenar
     segment.write_bytes(content[:65] + b"\xff" + content[66:-1])
     run.start(1, 2, 3)
     until("a report", LIMIT_S, lambda: run.logged(2, "records may be lost"))
-    assert any(NEWER[0] in file.read_bytes() for file in segment.parent.glob("*.lost"))
+    until("a note", LIMIT_S, lambda: "ottla stray list" in ottla(run, "cluster", "health").stdout)
+    assert any(NEWER[0] in file.read_bytes() for file in run.cluster.data_dir(2).glob("*-stray/*.log"))

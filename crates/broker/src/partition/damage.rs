@@ -119,12 +119,16 @@ impl Partition {
         self.after_truncation(env, now, outcome);
     }
 
-    /// Clears the corruption marker once the replica is back in the ISR. If it returned as the
-    /// leader or after an outage, the quarantined records may be nowhere else.
+    /// Clears the corruption marker once `record` shows the replica back in the ISR. The quarantined
+    /// files are deleted only if it has just joined as a follower, with no outage in between.
+    /// Otherwise their records may be nowhere else, and become a stray.
     pub(super) fn forget_damage(&mut self, env: &Env, record: &PartitionRecord) {
         let refilled = record.leader != Some(env.config.broker_id);
+        // After a restart or a failed attempt, nothing shows how the replica came back.
+        let has_just_joined = self.has_metadata() && !self.metadata.is_electable;
+        let is_redundant = refilled && has_just_joined && self.metadata.elections.outage.is_none();
         let Some(log) = self.log.as_mut() else { return };
-        let cleared = log.forget_damage(refilled && self.metadata.elections.outage.is_none());
+        let cleared = log.forget_damage(is_redundant);
         // On failure the next metadata update retries, because a leftover marker would flag the
         // replica as corrupt at the next startup.
         if cleared.is_ok() {
@@ -141,6 +145,11 @@ impl Partition {
         }
         if !refilled || !kept.is_empty() {
             error!(%topic, %partition, files = ?kept, "records may be lost, keeping the corrupt segment files");
+        }
+        if let Some(log) = self.log.as_deref()
+            && let Err(error) = self.disk.log_dir.set_aside_lost(log, &kept)
+        {
+            error!(%topic, %partition, %error, "the corrupt segment files stay in the partition directory");
         }
     }
 }

@@ -128,12 +128,13 @@ impl Partition {
                 self.on_confirmation_round(input.confirm);
                 self.apply_leader_marks(env, now, &input.header);
             }
+            FrameAction::Truncate { .. } | FrameAction::RestartAt { .. }
+                if self.waits_for_disk(now) => {}
             FrameAction::Truncate { to } => {
-                if self.prepare_truncation(env, now, input, to) && !self.waits_for_disk(now) {
+                if self.prepare_truncation(env, now, input, to) {
                     self.truncate(env, now, to);
                 }
             }
-            FrameAction::RestartAt { .. } if self.waits_for_disk(now) => {}
             FrameAction::RestartAt { offset } => {
                 if !self.needs_producers_at(offset) && self.prepare_restart(env, now) {
                     self.restart_at(env, now, offset);

@@ -1,10 +1,11 @@
 //! Copies the end of a log to a stray partition, before a follower truncates it.
 //!
 //! # Invariants
-//! * A stray with its final name is complete and durable.
+//! * A copy with its final name is complete and durable.
 //! * The name depends only on the records and the log directory, so a copy that is repeated after a
 //!   crash leaves one stray.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::ops::Range;
@@ -113,6 +114,45 @@ impl LogDir {
         Ok(name)
     }
 
+    /// Moves the files that [`Log::forget_damage`] has kept into strays. Segments with the same base
+    /// offset go into different ones.
+    ///
+    /// # Errors
+    /// The disk is full or has failed. Each file is then in a stray, or still in the partition.
+    pub fn set_aside_lost(&self, log: &Log, lost_files: &[String]) -> Result<(), DiskError> {
+        let mut by_suffix = BTreeMap::<&str, Vec<Offset>>::new();
+        for (base_offset, suffix) in lost_files
+            .iter()
+            .filter_map(|name| names::parse_segment_file(name))
+        {
+            by_suffix.entry(suffix).or_default().push(base_offset);
+        }
+        let (state, tail) = (&self.state, LogTail::of(log, Offset::ZERO));
+        let source = self.partition_path(&tail.topic, tail.id.partition);
+        for (suffix, base_offsets) in by_suffix {
+            let id = StrayKind::Truncated.id(state.files.new_id().as_u64_pair().1);
+            let stray = self.path().join(names::stray_dir(
+                &tail.topic,
+                tail.id.partition,
+                &id.simple().to_string(),
+            ));
+            let changing = self.strays.changing.lock();
+            state.check_read("create", &stray, state.files.create_dir(&stray))?;
+            self.write_tail_metadata(&tail, &stray)?;
+            state.sync_dir(self.path())?;
+            for base_offset in base_offsets {
+                let from = source.join(names::segment_file(base_offset, suffix));
+                let to = stray.join(names::segment_file(base_offset, names::LOG));
+                state.check_write("rename", &from, state.files.rename(&from, &to))?;
+            }
+            state.sync_dir(&stray)?;
+            state.sync_dir(&source)?;
+            drop(changing);
+            self.recount_strays()?;
+        }
+        Ok(())
+    }
+
     fn write_tail(&self, tail: &LogTail, dir: &Path) -> Result<(), SetAsideError> {
         let state = &self.state;
         state.check_read("create", dir, state.files.create_dir(dir))?;
@@ -120,6 +160,11 @@ impl LogDir {
         while next < tail.offsets.end {
             next = self.write_tail_segment(tail, next, dir)?;
         }
+        Ok(self.write_tail_metadata(tail, dir)?)
+    }
+
+    fn write_tail_metadata(&self, tail: &LogTail, dir: &Path) -> Result<(), DiskError> {
+        let state = &self.state;
         if tail.cleaner_marks.touched > tail.offsets.start {
             // Without these marks, the gaps that compaction has left would count as damage.
             let checkpoint = CleanerCheckpoint {
@@ -137,7 +182,7 @@ impl LogDir {
         state.replace_file(&dir.join(MARKS), &marks.encode())?;
         let owner = meta::encode_partition_metadata(tail.id.topic_id);
         state.replace_file(&dir.join(names::PARTITION_METADATA), &owner)?;
-        Ok(state.sync_dir(dir)?)
+        state.sync_dir(dir)
     }
 
     /// Writes one segment with the batches from offset `from` on. Returns the offset after them.
