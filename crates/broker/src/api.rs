@@ -80,6 +80,8 @@ pub struct Produced {
     /// Offset of the batch's first record. For a duplicate, this is the offset of the original
     /// batch.
     pub base_offset: Offset,
+    /// The epoch in which the leader accepted the request.
+    pub leader_epoch: LeaderEpoch,
     /// The timestamp that the broker assigned, if the topic uses LogAppendTime.
     pub log_append_time: Option<WallClockMs>,
     /// The first offset that is still readable.

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use tokio::{sync::oneshot, time::Instant};
 
+use ottla_replication::lineage;
 use ottla_types::{LeaderEpoch, PartitionId};
 
 use crate::{
-    api::{NotServed, ProduceError},
+    api::{NotServed, ProduceError, Produced},
     handle::BrokerHandle,
     mailbox::{Confirmation, Input},
 };
@@ -77,10 +78,23 @@ impl BrokerHandle {
         }
     }
 
-    /// Finds out whether this broker still leads the partition, in whichever epoch.
-    pub async fn check_leadership(&self, id: PartitionId, deadline: Instant) -> Leadership {
+    /// Finds out whether this broker still leads the partition with the `produced` batch in its log.
+    /// The epoch may have changed since, as it does when a replica is removed.
+    pub async fn check_leadership(
+        &self,
+        id: PartitionId,
+        produced: Produced,
+        deadline: Instant,
+    ) -> Leadership {
         let clock = &self.shared.clock;
         while let Ok(view) = self.leader_view(id, None) {
+            let stored_epoch = lineage::epoch_at(&view.epochs, produced.base_offset)
+                .filter(|_| produced.base_offset < view.log_end_offset);
+            if view.leader_epoch != produced.leader_epoch
+                && stored_epoch != Some(produced.leader_epoch)
+            {
+                break;
+            }
             if clock.instant() >= deadline {
                 return Leadership::Unknown;
             }

@@ -71,6 +71,8 @@ counters! {
     evicted_producers,
     /// Batches that were refused because their producer was forgotten (P-8).
     forgotten_producer_batches,
+    /// First batches that were accepted although the log has lost the ids of earlier producers.
+    unverified_batches,
     /// Checks that found a log with more segments than its share.
     held_rolls,
     /// Bytes appended for producers.

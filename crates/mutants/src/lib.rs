@@ -96,6 +96,8 @@ pub enum Mutant {
     ImportKeepsFullIsr,
     /// MU-44: an older copy of one of several log directories counts as current.
     OutdatedDiskTrusted,
+    /// MU-45: a deposed leader acknowledges a pending batch although its successor has replaced it.
+    ReplacedBatchAcknowledged,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 38] = [
+    pub const ALL: [Mutant; 39] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -59,6 +59,7 @@ impl Mutant {
         Mutant::UndeleteTrustsAnyLog,
         Mutant::ImportKeepsFullIsr,
         Mutant::OutdatedDiskTrusted,
+        Mutant::ReplacedBatchAcknowledged,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -102,6 +103,7 @@ impl Mutant {
             Mutant::UndeleteTrustsAnyLog => 42,
             Mutant::ImportKeepsFullIsr => 43,
             Mutant::OutdatedDiskTrusted => 44,
+            Mutant::ReplacedBatchAcknowledged => 45,
         }
     }
 }

@@ -56,6 +56,7 @@ MUTANTS = (
     Mutant("MU-42", "an undelete puts replicas that were out of sync into the ISR"),
     Mutant("MU-43", "the empty replicas of an imported partition start in the ISR"),
     Mutant("MU-44", "an older copy of one of several log directories counts as current"),
+    Mutant("MU-45", "a deposed leader acknowledges a pending batch although its successor has replaced it"),
 )
 
 

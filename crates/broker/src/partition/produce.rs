@@ -230,6 +230,7 @@ impl Partition {
             MarkerVerdict::Duplicate(base_offset) => {
                 let produced = Produced {
                     base_offset,
+                    leader_epoch: self.leader_epoch(),
                     log_append_time: None,
                     log_start_offset: self.first_offset(),
                 };
@@ -279,6 +280,9 @@ impl Partition {
                     return Err(rejected.gap_error(now.at, batch));
                 }
                 rejected.accepted(batch);
+                if header.base_sequence == 0 && log.may_have_lost_producer(header.producer_id) {
+                    self.report_unverified(env, header);
+                }
                 Ok(None)
             }
             (
@@ -291,6 +295,7 @@ impl Partition {
             ) => {
                 let produced = Produced {
                     base_offset,
+                    leader_epoch: self.leader_epoch(),
                     log_append_time: Some(WallClockMs(timestamp)),
                     log_start_offset,
                 };
@@ -315,6 +320,18 @@ impl Partition {
             }
             (SequenceVerdict::FencedEpoch { .. }, _) => Err(ProduceError::InvalidProducerEpoch),
             (SequenceVerdict::TransactionOpen, _) => Err(ProduceError::InvalidTxnState),
+        }
+    }
+
+    /// Reports a producer's first batch that may be a retry. To refuse it would close the partition
+    /// to every new producer (S-3).
+    fn report_unverified(&self, env: &Env, header: &BatchHeader) {
+        env.metrics.unverified_batches.inc();
+        let count = env.metrics.unverified_batches.get();
+        if count.is_power_of_two() {
+            tracing::warn!(topic = %self.handle.topic, partition = %self.id.partition,
+                producer_id = header.producer_id, count,
+                "accepted a first batch that may be a retry: the producers of deleted records are lost");
         }
     }
 
@@ -384,9 +401,11 @@ impl Partition {
         self.count_appended(env, &tickets, &appended);
         self.push_appended(env, &appended);
         let log_start_offset = self.first_offset();
+        let leader_epoch = self.leader_epoch();
         for ((ticket, _), appended) in tickets.into_iter().zip(&appended) {
             let produced = Produced {
                 base_offset: appended.base_offset,
+                leader_epoch,
                 log_append_time: appended.log_append_time,
                 log_start_offset,
             };

@@ -11,14 +11,9 @@ impl Partition {
     pub(super) fn on_leadership_ended(&mut self, now: Now) {
         let mut undecided = std::mem::take(&mut self.produces.undecided);
         for batch in std::mem::take(&mut self.produces.waiting) {
-            match (
-                batch.ticket.resend,
-                self.epoch_of_record(batch.produced.base_offset),
-            ) {
-                (Resend::Duplicates, Some(leader_epoch)) => {
-                    undecided.push(batch, leader_epoch, now.at)
-                }
-                _ => self.produces.waiting.push_back(batch),
+            match batch.ticket.resend {
+                Resend::Duplicates => undecided.push(batch, now.at),
+                Resend::Harmless => self.produces.waiting.push_back(batch),
             }
         }
         self.abort_requests(&ProduceError::OutcomeUnknown);

@@ -6,6 +6,7 @@
 //! # Invariants
 //! * A batch succeeds only if the high watermark passes it before any truncation has reached it (P-1).
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset};
 
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
 };
 
 /// The longest wait for an outcome. The producer's later requests wait behind this one.
-const WAIT_MS: u64 = 1_000;
+const WAIT_MS: u64 = 5_000;
 
 /// An appended acks=all batch that waits for the high watermark.
 pub(super) struct WaitingProduce {
@@ -29,8 +30,7 @@ pub(super) struct UndecidedBatches(Vec<Undecided>);
 
 struct Undecided {
     batch: WaitingProduce,
-    /// The epoch in which the batch was appended.
-    leader_epoch: LeaderEpoch,
+
     since: MonotonicMs,
 }
 
@@ -39,17 +39,8 @@ impl UndecidedBatches {
         self.0.is_empty()
     }
 
-    pub(super) fn push(
-        &mut self,
-        batch: WaitingProduce,
-        leader_epoch: LeaderEpoch,
-        since: MonotonicMs,
-    ) {
-        self.0.push(Undecided {
-            batch,
-            leader_epoch,
-            since,
-        });
+    pub(super) fn push(&mut self, batch: WaitingProduce, since: MonotonicMs) {
+        self.0.push(Undecided { batch, since });
     }
 
     /// Answers the batches that are committed, replaced or overdue. `epoch_at` returns the leader
@@ -62,7 +53,8 @@ impl UndecidedBatches {
     ) {
         for undecided in std::mem::take(&mut self.0) {
             let produced = undecided.batch.produced;
-            let is_in_log = epoch_at(produced.base_offset) == Some(undecided.leader_epoch);
+            let is_in_log = epoch_at(produced.base_offset) == Some(produced.leader_epoch)
+                || active(Mutant::ReplacedBatchAcknowledged);
             if is_in_log && undecided.batch.end_offset <= high_watermark {
                 undecided.batch.ticket.complete(Ok(produced));
             } else if is_in_log && now.ms_since(undecided.since) < WAIT_MS {

@@ -1,9 +1,9 @@
-//! Tests of followers that learn of a leader change before the new leader does.
+//! Tests of followers and leaders that learn of a leader change at different times.
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, partition, produce, wait_for};
-use ottla_broker::{Acks, ReplicaStatus};
+use crate::support::cluster::{Cluster, partition, produce, soon, wait_for};
+use ottla_broker::{Acks, Leadership, ReplicaStatus};
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, Reassignment};
 use ottla_storage::testing::Faults;
 use ottla_types::{BrokerId, PartitionId};
@@ -86,5 +86,49 @@ async fn r19_a_follower_flush_counts_even_if_the_new_leader_gets_metadata_late()
         status(&cluster, new, id).isr.len(),
         3,
         "the ISR must not shrink"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_has_returned_confirms_only_the_batches_that_it_still_has() {
+    let cluster = Cluster::start(3).await;
+    let id = partition(cluster.create_topic("returned", 1, 3, &[]).await, 0);
+    let kept = cluster.produce_all(id, "kept").await;
+    cluster.wait_in_sync(id, 3).await;
+    let leader = cluster.leader(id).await;
+    let order = cluster
+        .controller
+        .image()
+        .partition(id)
+        .unwrap()
+        .replicas
+        .clone();
+    cluster.controller.mute(Some(leader.broker_id()));
+    elect(&cluster, "returned", id, &[order[1], order[2], order[0]]);
+    wait_for("the new epoch", || {
+        order[1..]
+            .iter()
+            .all(|broker| status(&cluster, *broker, id).leader_epoch > kept.leader_epoch)
+    })
+    .await;
+    let truncated = produce(&leader, id, "truncated", Acks::Leader)
+        .await
+        .unwrap();
+    cluster.controller.mute(None);
+    assert_eq!(
+        cluster.produce_all(id, "other").await.base_offset,
+        truncated.base_offset
+    );
+    cluster.wait_in_sync(id, 3).await;
+    elect(&cluster, "returned", id, &order);
+    assert_eq!(cluster.leader(id).await.broker_id(), leader.broker_id());
+
+    assert_eq!(
+        leader.check_leadership(id, kept, soon()).await,
+        Leadership::Confirmed
+    );
+    assert_eq!(
+        leader.check_leadership(id, truncated, soon()).await,
+        Leadership::Lost
     );
 }

@@ -228,10 +228,12 @@ impl Produce {
             .queued_ids()
             .zip(results)
             .map(|(id, result)| async move {
-                if result.is_err() {
-                    return;
-                }
-                match cx.broker().check_leadership(id, limit.min(deadline)).await {
+                let Ok(produced) = *result else { return };
+                match cx
+                    .broker()
+                    .check_leadership(id, produced, limit.min(deadline))
+                    .await
+                {
                     Leadership::Lost => *result = Err(ProduceError::OutcomeUnknown),
                     Leadership::Unknown if deadline < limit => {
                         *result = Err(ProduceError::TimedOut)

@@ -122,6 +122,8 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
             "Truncations rejected because the leader lacked committed records (R-23).";
         counter "ottla_broker_forgotten_producer_batches_total" = counters.forgotten_producer_batches,
             "Batches refused because the partition had dropped their producer's state (P-8).";
+        counter "ottla_broker_unverified_batches_total" = counters.unverified_batches,
+            "First batches that may repeat a deleted one, because the partition's producer snapshots were lost (S-3).";
         counter "ottla_broker_stale_directories_total" = counters.stale_directories,
             "Log directories detected at startup as restored from an older copy (R-22).";
         counter "ottla_broker_replica_subscriptions_refused_total"

@@ -13,6 +13,11 @@ impl Log {
         !self.detached && self.lacks_producers_below == Some(self.log_end_offset())
     }
 
+    /// Returns whether a producer that looks new may have written batches of which this log has no trace.
+    pub fn may_have_lost_producer(&self, producer_id: i64) -> bool {
+        self.producers.forgotten.has_unknown_ids() && !self.knows_producer(producer_id)
+    }
+
     /// Encodes what a replica cannot learn about the producers from the batches of this log.
     pub fn producers_below_start(&self) -> Vec<u8> {
         let mut producers = self.producers.below(self.log_start_offset);

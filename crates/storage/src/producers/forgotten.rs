@@ -65,6 +65,10 @@ impl Forgotten {
             .extend(ranges.into_iter().map(|range| (range, None)));
     }
 
+    pub(crate) fn has_unknown_ids(&self) -> bool {
+        self.ranges.contains_key(&IdRange::UNKNOWN)
+    }
+
     pub(crate) fn contains(&self, id: i64) -> bool {
         self.ranges().any(|range| range.contains(id))
     }

@@ -104,6 +104,7 @@ fn p8_an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
     follower.log.truncate_fully_and_start_at(offset(1)).unwrap();
     let mut follower = follower.restart();
     assert!(follower.log.needs_producers());
+    assert!(follower.log.may_have_lost_producer(2));
     assert_eq!(verdict(&follower, 1, 0, 0), Forgotten);
 
     follower
@@ -113,6 +114,7 @@ fn p8_an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
     let follower = follower.power_cut(1);
     assert!(matches!(verdict(&follower, 1, 0, 0), Duplicate { .. }));
     assert_eq!(verdict(&follower, 2, 0, 7), New);
+    assert!(!follower.log.may_have_lost_producer(2));
 }
 
 #[test]

@@ -46,6 +46,7 @@ impl FakeBroker {
         }
         Ok(Produced {
             base_offset,
+            leader_epoch: Default::default(),
             log_append_time: None,
             log_start_offset: Offset::ZERO,
         })
