@@ -64,9 +64,7 @@ pub(super) async fn run(link: &Link) {
                 true
             }
         };
-        link.inner
-            .session
-            .send_modify(|state| state.connected = false);
+        link.on_session_closed();
         // Follow a hint without backing off: a new controller's elections wait for this broker.
         let active = link.inner.controllers.active().borrow().clone();
         accepted || active.is_some_and(|(_, address)| address != target.1)

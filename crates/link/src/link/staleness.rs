@@ -47,6 +47,13 @@ impl Link {
         })
     }
 
+    /// Notes that the heartbeat stream has broken, or has been silent for the session timeout.
+    pub fn on_session_closed(&self) {
+        self.inner
+            .session
+            .send_modify(|state| state.connected = false);
+    }
+
     /// Restarts the age of [`Link::staleness`], if the metadata is current.
     pub(super) fn note_if_current(&self) {
         if self.staleness().is_none() {

@@ -3,6 +3,7 @@
 mod deletions;
 mod final_read;
 mod late_retries;
+mod plain_batches;
 mod producer_ids;
 mod producers;
 mod readers;
@@ -92,6 +93,11 @@ impl World {
                         token: *token,
                         result,
                     });
+                }
+            }
+            PendingRequest::PlainProduce { batch, pending } => {
+                for produced in pending.now_or_never()?.into_iter().flatten() {
+                    self.plain_batch_acknowledged(node, *batch, produced);
                 }
             }
             PendingRequest::End {

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Broker session timeout. This and `GRACE` are near the defaults of `ControllerConfig`.
-const SESSION: Duration = Duration::from_secs(2);
+const SESSION: Duration = Duration::from_micros(crate::params::SESSION_TIMEOUT);
 const GRACE: Duration = Duration::from_millis(250);
 
 impl World {

@@ -12,7 +12,7 @@ use ottla_types::MonotonicMs;
 use crate::{
     event::{Event, Request, Response},
     net::Place,
-    params::{MS, Micros, SECOND},
+    params::{MS, Micros, SECOND, SESSION_TIMEOUT},
     world::World,
 };
 
@@ -65,9 +65,18 @@ impl World {
     /// Sends the broker's registration or heartbeat if one is due.
     pub(crate) fn poll_link(&mut self, node: usize) {
         let now = self.now;
+        let is_overdue = |accepted_at: &mut Micros| now > *accepted_at + SESSION_TIMEOUT;
+        let has_timed_out = self.nodes[node]
+            .link
+            .accepted_at
+            .take_if(is_overdue)
+            .is_some();
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
+        if has_timed_out {
+            broker.link().on_session_closed();
+        }
         if let Some(registration) = broker.link().pending_registration() {
             let link = &self.nodes[node].link;
             let waits = link.registering.is_some_and(|(_, incarnation_id, sent)| {
@@ -148,6 +157,7 @@ impl World {
                     link.on_clock_medians(medians);
                 }
                 self.nodes[node].link.term = state.term;
+                self.nodes[node].link.accepted_at = Some(self.now);
                 link.on_heartbeat_accepted(state);
             }
             Response::Stale { epoch } => {

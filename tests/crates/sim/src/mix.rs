@@ -98,6 +98,8 @@ impl Mix {
             // The bucket takes a recovered quorum for a copy of the controllers, until an operator
             // decides (P-64).
             recovers_quorum && self.has(Feature::Bucket),
+            // The history names a record by its producer id and sequence.
+            self.has(Feature::NoIdempotence) && self.has(Feature::History),
             // The checks of coordinators have no model of lost records.
             has_groups && (self.loses_unflushed() || self.has(FaultKind::RestoreSnapshot)),
         ];

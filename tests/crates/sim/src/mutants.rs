@@ -100,6 +100,7 @@ const EXPECTED: &[Expected] = &[
     caught(Mutant::UndeleteTrustsAnyLog, &["R-4", "R-5"]).with(&["undelete"]),
     caught(Mutant::ImportKeepsFullIsr, &["R-4", "R-5"]).with(&["import-strays"]),
     caught(Mutant::OutdatedDiskTrusted, &["R-4", "R-5"]).with(&["restore-backup", "several-disks"]),
+    caught(Mutant::ReplacedBatchAcknowledged, &["P-2"]).with(&["no-idempotence", "isolate"]),
 ];
 
 #[derive(Parser)]

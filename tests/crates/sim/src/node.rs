@@ -43,6 +43,8 @@ pub(crate) struct Link {
     /// Controller term of the last accepted heartbeat.
     pub(crate) term: u64,
     pub(crate) last_beat: Micros,
+    /// When the last heartbeat of the open stream was accepted.
+    pub(crate) accepted_at: Option<Micros>,
     /// Contents of the last heartbeat sent.
     pub(crate) last_status: Option<Beat>,
     pub(crate) commands: Commands,

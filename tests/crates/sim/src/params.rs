@@ -25,6 +25,8 @@ pub(crate) use self::{
 pub(crate) type Micros = u64;
 
 pub(crate) const SECOND: Micros = 1_000_000;
+/// `broker.session.timeout.ms`.
+pub(crate) const SESSION_TIMEOUT: Micros = 2 * SECOND;
 /// One millisecond.
 pub(crate) const MS: Micros = 1_000;
 

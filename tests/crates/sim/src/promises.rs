@@ -37,7 +37,15 @@ pub(crate) struct Promises {
     partitions: BTreeMap<PartitionId, Partition>,
 }
 
+/// Identifies a batch without a producer id. Two tombstones of a key can have the same CRC.
+pub(crate) fn plain_value(crc: u32, base_offset: i64) -> Value {
+    (base_offset, -1, crc.cast_signed())
+}
+
 fn value_of(batch: &BatchFacts) -> Value {
+    if batch.producer_id < 0 {
+        return plain_value(batch.crc, batch.base);
+    }
     (batch.producer_id, batch.producer_epoch, batch.sequence)
 }
 

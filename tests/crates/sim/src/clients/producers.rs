@@ -39,6 +39,7 @@ impl World {
         };
         if has_capacity {
             self.create_batch(client);
+            self.maybe_send_plain_batch(self.clients.producers[client].id);
         }
         self.send_batches(client);
         let pause = self.rng.between(1, self.params.pause_between_sends);

@@ -43,6 +43,8 @@ catalogue! {
     MinIsrInFile = "min-isr-in-file",
     /// One producer uses acks=1.
     AcksOne = "acks-one",
+    /// Some batches have acks=all and no producer id.
+    NoIdempotence = "no-idempotence",
     /// Retention is one hour, so nothing may expire even if clocks jump (P-22).
     TimeRetention = "time-retention",
     /// Retention keeps only a few segments.

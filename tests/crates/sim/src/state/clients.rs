@@ -45,11 +45,22 @@ impl Clients {
     }
 }
 
+/// A batch without a producer id, which is sent only once.
+#[derive(Clone, Copy)]
+pub(crate) struct PlainBatch {
+    pub(crate) id: PartitionId,
+    pub(crate) crc: u32,
+}
+
 /// A client request that a broker has not responded to yet.
 pub(crate) enum PendingRequest {
     Produce {
         client: usize,
         token: u64,
+        pending: BoxFuture<'static, Vec<Result<Produced, ProduceError>>>,
+    },
+    PlainProduce {
+        batch: PlainBatch,
         pending: BoxFuture<'static, Vec<Result<Produced, ProduceError>>>,
     },
     End {
