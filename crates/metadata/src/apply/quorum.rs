@@ -7,7 +7,7 @@
 //!   longest log, which holds every committed record that still exists.
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Level, PartitionEpoch};
 use uuid::Uuid;
 
 use super::Draft;
@@ -61,7 +61,7 @@ impl Draft<'_> {
             }));
         }
         let partitions = self.image.partitions();
-        let changed = partitions.map(|(id, record)| (id, recovered(record)));
+        let changed = partitions.map(|(id, record)| (id, recovered(record, self.image.level())));
         self.emit_partitions(changed.collect());
         // This skips the producer ids (C-19), and ends the survivor's history where its log ended, so
         // that a running broker that has seen more stops (C-18).
@@ -69,7 +69,7 @@ impl Draft<'_> {
     }
 }
 
-fn recovered(before: &PartitionRecord) -> PartitionRecord {
+fn recovered(before: &PartitionRecord, level: Level) -> PartitionRecord {
     let skip = |epoch: i32| epoch.saturating_add(MISSED_CHANGES_MAX);
     let mut record = PartitionRecord {
         leader: None,
@@ -86,6 +86,11 @@ fn recovered(before: &PartitionRecord) -> PartitionRecord {
             record.last_known_elr = vec![record.recovered_isr[0]];
         }
         record.absent_logs.clear();
+    } else if level >= Level::V2 {
+        // The survivor may have missed the return of these logs, and what was committed since (P-37).
+        for log in &mut record.absent_logs {
+            log.is_recovered = true;
+        }
     }
     record
 }
