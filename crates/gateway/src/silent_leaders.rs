@@ -26,6 +26,9 @@ use crate::context::RequestContext;
 /// Clients that use older versions may not just refresh their metadata: kafkajs, for example, does
 /// not take the error for a sign of stale metadata.
 const FETCH_VERSION_MIN: i16 = 13;
+/// The libraries that the prompt is known not to harm (KIP-511). librdkafka would read on while it
+/// cannot commit to a frozen coordinator, and get all those records again (ADR 54).
+const PROMPTED_CONSUMERS: [&str; 2] = ["apache-kafka-java", ottla_wire::CLIENT_SOFTWARE_NAME];
 /// The first version with leader hints (KIP-951).
 const PRODUCE_VERSION_MIN: i16 = 10;
 
@@ -39,6 +42,9 @@ pub(crate) fn prompt_consumer(
     let Some(leaders) = take_prompt(cx, image).filter(|_| cx.version() >= FETCH_VERSION_MIN) else {
         return;
     };
+    if !PROMPTED_CONSUMERS.contains(&cx.peer.client.software()[0]) {
+        return;
+    }
     let is_affected = |id: PartitionId| {
         still_fenced(&leaders, image).any(|leader| leader.topics.contains(&id.topic_id))
     };

@@ -45,6 +45,16 @@ def test_every_client_gets_through(binary: Path, target: str, workspace: Path, f
             assert outcome.has_leader_changed == (fault.effect is Effect.REDIRECT)
 
 
+@pytest.mark.alone
+def test_with_kafkas_session_timeout_a_short_freeze_harms_nobody(binary: Path, workspace: Path) -> None:
+    (fault,) = (fault for fault in FAULTS if fault.name == "short-freeze")
+    rig = Rig(binary, workspace, _SETTINGS | {"broker.session.timeout.ms": "9000"})
+    with rig.cluster:
+        outcome = trial.run(rig, fault, workspace)
+        assert not outcome.stuck and not outcome.has_leader_changed
+        assert not [cell.client.name for cell in outcome.cells if cell.harms and not cell.client.role.is_member]
+
+
 def _is_acceptable(cell: Cell, fault: Fault) -> bool:
     if fault.effect is Effect.REDIRECT and cell.stall_s >= fault.seconds:
         return False

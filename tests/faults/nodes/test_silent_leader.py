@@ -2,10 +2,9 @@
 
 import itertools
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 
 import pytest
-from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 from faults.nodes.cases import World
 from faults.nodes.flow import await_flow, warm_up
@@ -14,7 +13,7 @@ from harness import raw, requests, topics
 from harness.batches import valid_batch
 from harness.codec import Client, errors
 from harness.codes import Code
-from harness.load import SteadyLoad, number_in
+from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -28,24 +27,12 @@ _producer_ids = itertools.count(1 << 40)
 
 
 @pytest.mark.parametrize("is_controller", [False, True], ids=["broker", "controller"])
-def test_librdkafka_leaves_a_frozen_leader(world: World, is_controller: bool) -> None:
+def test_a_librdkafka_producer_leaves_a_frozen_leader(world: World, is_controller: bool) -> None:
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": TOPIC, "log_level": 2, **_NO_TIMEOUT})
-        consumer.assign([TopicPartition(TOPIC, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
-        received: list[list[int]] = [[] for _ in range(PARTITIONS)]
-
-        def has_received(first_record: int) -> bool:
-            for message in consumer.consume(100, 0.05):
-                assert not message.error()
-                assert message.offset() == len(received[message.partition()])
-                received[message.partition()].append(number_in(message.value()))
-            return all(numbers and numbers[-1] >= first_record for numbers in received)
-
         settings = _NO_TIMEOUT | {"message.timeout.ms": 300_000}
-        with closing(consumer), SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=settings) as load:
+        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=settings) as load:
             warm_up(load, PARTITIONS)
-            until("records from every partition", _LIMIT_S, lambda: has_received(0))
             active = until("an active controller", 30, cluster.active_controller)
             victim = next(node for node in cluster.node_ids if (node == active) == is_controller)
             assert victim in {partition.leader for partition in topics.wait_in_sync(cluster, TOPIC).values()}
@@ -53,9 +40,7 @@ def test_librdkafka_leaves_a_frozen_leader(world: World, is_controller: bool) ->
             try:
                 until("a stopped process", 5, lambda: cluster.is_paused(victim))
                 world.confirm_fault(f"node {victim} is paused")
-                first_record = len(load.acks)
                 world.measure("the producer resumed after", f"{await_flow(load, range(PARTITIONS), _LIMIT_S):.1f} s")
-                until("new records from every partition", _LIMIT_S, lambda: has_received(first_record))
             finally:
                 cluster.resume(victim)
         verify(world, cluster, TOPIC, load)
@@ -72,11 +57,12 @@ def test_who_is_prompted(world: World, fault: str) -> None:
         active = until("an active controller", 30, cluster.active_controller)
         victim = next(node for node in cluster.node_ids if node not in (survivor, active))
         address = ("127.0.0.1", cluster.nodes[survivor].kafka_port)
-        names = ("consumer", "unrelated", "old", "idempotent", "misdirected", "plain", "transactional")
+        names = ("consumer", "librdkafka", "unrelated", "old", "idempotent", "misdirected", "plain", "transactional")
         clients = {name: stack.enter_context(Client(address)) for name in names}
         ids = {name: _topic_id(cluster, survivor, name) for name in (TOPIC, "unrelated")}
-        for client in clients.values():
-            client.call("ApiVersions", 0)
+        for name, client in clients.items():
+            software = name if name == "librdkafka" else "apache-kafka-java"
+            client.succeed("ApiVersions", 3, ClientSoftwareName=software, ClientSoftwareVersion="1")
 
         def fetch(client: str, version: int = 13, topic: str = TOPIC) -> set[int]:
             request = requests.fetch(topic, ids[topic], led[survivor] if topic == TOPIC else 0)
@@ -101,11 +87,13 @@ def test_who_is_prompted(world: World, fault: str) -> None:
             (third,) = set(cluster.node_ids) - {survivor, victim}
             assert produce("misdirected", third) == [victim]
         assert not fetch("consumer") and not produce("idempotent")
+        assert not fetch("librdkafka")
         assert not produce("plain")
         assert not produce("transactional")
         assert not fetch("unrelated", topic="unrelated")
         assert not fetch("old", version=12)
         clients["new"] = stack.enter_context(Client(address))
+        clients["new"].succeed("ApiVersions", 3, ClientSoftwareName="apache-kafka-java", ClientSoftwareVersion="1")
         assert not fetch("new")
 
 
