@@ -122,3 +122,22 @@ def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenar
     until("a report", LIMIT_S, lambda: run.logged(2, "records may be lost"))
     until("a note", LIMIT_S, lambda: "ottla stray list" in ottla(run, "cluster", "health").stdout)
     assert any(NEWER[0] in file.read_bytes() for file in run.cluster.data_dir(2).glob("*-stray/*.log"))
+    imported = ottla(run, "stray", "import", TOPIC, "--as", "recovered", "--execute")
+    assert imported.returncode == 1 and "imported only up to offset 0" in imported.stderr, imported
+
+
+@pytest.mark.full
+def test_a_follower_truncates_nothing_until_it_has_room_for_a_copy(run: Scenario) -> None:
+    reserves = ("ottla.produce.free.bytes.min", "ottla.replication.free.bytes.min")
+    run.restore(1)
+    run.start(1)
+    run.produce([b"diverged"])
+    run.cluster.reconfigure(2, dict.fromkeys(reserves, str(1 << 60)))
+    run.cluster.start_node(2)
+    until("the failed copy", LIMIT_S, lambda: run.logged(2, "cannot keep a copy of records that the leader lacks"))
+    run.cluster.kill(2)
+    run.cluster.reconfigure(2, dict.fromkeys(reserves, "0"))
+    run.start(2, 3)
+    run.acknowledged[1:] = [b"diverged"]
+    run.assert_healed()
+    assert any(NEWER[-1] in path.read_bytes() for path in run.cluster.data_dir(2).glob("*-stray/*.log"))

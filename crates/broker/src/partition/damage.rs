@@ -9,12 +9,14 @@
 //! * The last copy of committed records is never truncated. Valid batches stay readable, and reads
 //!   of corrupt ones fail.
 
+use std::sync::Arc;
+
 use tracing::{error, info, warn};
 
 use ottla_link::Report;
 use ottla_metadata::PartitionRecord;
-use ottla_storage::{Damage, Log};
-use ottla_types::MonotonicMs;
+use ottla_storage::{Damage, Log, LogTail};
+use ottla_types::{MonotonicMs, Offset, StrayKind};
 
 use crate::env::Env;
 
@@ -146,10 +148,25 @@ impl Partition {
         if !refilled || !kept.is_empty() {
             error!(%topic, %partition, files = ?kept, "records may be lost, keeping the corrupt segment files");
         }
-        if let Some(log) = self.log.as_deref()
-            && let Err(error) = self.disk.log_dir.set_aside_lost(log, &kept)
-        {
-            error!(%topic, %partition, %error, "the corrupt segment files stay in the partition directory");
-        }
+        let Some(log) = self.log.as_deref().filter(|_| !kept.is_empty()) else {
+            return;
+        };
+        let kind = if refilled {
+            StrayKind::Truncated
+        } else {
+            StrayKind::PossibleLoss
+        };
+        let (log, log_dir, topic) = (
+            LogTail::of(log, Offset::ZERO),
+            Arc::clone(&self.disk.log_dir),
+            topic.clone(),
+        );
+        self.disk.io_pool.submit(move || {
+            for file in kept {
+                if let Err(error) = log_dir.set_aside_lost(&log, &file, kind) {
+                    error!(%topic, %partition, file, %error, "cannot make a stray of a corrupt segment");
+                }
+            }
+        });
     }
 }

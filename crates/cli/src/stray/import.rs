@@ -1,10 +1,14 @@
 //! `stray import`: the most complete copy of each partition becomes the log of a new partition.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use clap::Args;
-use ottla_client::{NewTopic, StrayPartition};
+use ottla_client::{BrokerId, NewTopic, StrayPartition, TopicPartition};
 use ottla_types::StrayKind;
+use tokio::time::{Instant, sleep};
 
 use super::{Selection, show};
 use crate::{
@@ -12,6 +16,8 @@ use crate::{
     items::{parse_config, unique_pairs},
     session::Session,
 };
+
+const OPEN_LIMIT: Duration = Duration::from_secs(30);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -90,12 +96,39 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
         .import_strays(&topic, existing == 0, &chosen)
         .await?;
     show(&chosen, session.format)?;
+    for stray in &chosen {
+        check_is_complete(session, name, stray).await?;
+    }
     if are_copies {
         eprintln!("imported into {name}; purge the other copies once all replicas are in sync");
     } else {
         eprintln!("imported into {name}; any remaining strays may have other records");
     }
     Ok(())
+}
+
+/// The broker checks the batches only as it opens the log, and ends it at the first corrupt one.
+async fn check_is_complete(session: &Session, topic: &str, stray: &StrayPartition) -> Outcome {
+    let (partition, broker) = (
+        TopicPartition::new(topic, stray.partition),
+        BrokerId(stray.broker),
+    );
+    let deadline = Instant::now() + OPEN_LIMIT;
+    loop {
+        let end = session
+            .admin
+            .replica_end_offsets(&partition, &[broker])
+            .await
+            .remove(&broker);
+        match end.and_then(Result::ok) {
+            Some(end) if end >= stray.log_end_offset => return Ok(()),
+            _ if Instant::now() < deadline => sleep(Duration::from_millis(200)).await,
+            Some(end) => return Err(Failure::failed(format!("{partition} was imported only up to offset {end} of {}", stray.log_end_offset))
+                .hint("the rest is in .cut files in its directory, which `ottla dump-log` reads: copy them before you delete the topic")),
+            None => return Err(Failure::failed(format!("the import has begun, but broker {broker} has not opened {partition} yet"))
+                .hint("check its end offset with `ottla topic offsets` before you purge other copies")),
+        }
+    }
 }
 
 /// Selects the best copy of each stray partition: a whole log before a truncated end, then the latest

@@ -1,11 +1,11 @@
-//! Copies the end of a log to a stray partition, before a follower truncates it.
+//! Copies the end of a log to a stray partition, before a follower truncates it, and makes
+//! strays of quarantined segments (S-2).
 //!
 //! # Invariants
 //! * A copy with its final name is complete and durable.
-//! * The name depends only on the records and the log directory, so a copy that is repeated after a
+//! * Its name depends only on the records and the log directory, so a copy that is repeated after a
 //!   crash leaves one stray.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::ops::Range;
@@ -114,43 +114,47 @@ impl LogDir {
         Ok(name)
     }
 
-    /// Moves the files that [`Log::forget_damage`] has kept into strays. Segments with the same base
-    /// offset go into different ones.
+    /// Moves a file that [`Log::forget_damage`] has kept in the directory of `log` to a stray of its
+    /// own, so that an import of one segment does not end at the corruption of another. Blocks.
     ///
     /// # Errors
-    /// The disk is full or has failed. Each file is then in a stray, or still in the partition.
-    pub fn set_aside_lost(&self, log: &Log, lost_files: &[String]) -> Result<(), DiskError> {
-        let mut by_suffix = BTreeMap::<&str, Vec<Offset>>::new();
-        for (base_offset, suffix) in lost_files
-            .iter()
-            .filter_map(|name| names::parse_segment_file(name))
-        {
-            by_suffix.entry(suffix).or_default().push(base_offset);
+    /// The disk is full or has failed. After that or a crash, the file may still be in the partition.
+    pub fn set_aside_lost(
+        &self,
+        log: &LogTail,
+        file_name: &str,
+        kind: StrayKind,
+    ) -> Result<(), DiskError> {
+        let Some((base_offset, _)) = names::parse_segment_file(file_name) else {
+            return Ok(());
+        };
+        let (state, source) = (
+            &self.state,
+            self.partition_path(&log.topic, log.id.partition),
+        );
+        let unique = kind
+            .id(state.files.new_id().as_u64_pair().1)
+            .simple()
+            .to_string();
+        let stray = self
+            .path()
+            .join(names::stray_dir(&log.topic, log.id.partition, &unique));
+        let (from, to) = (
+            source.join(file_name),
+            stray.join(names::segment_file(base_offset, names::LOG)),
+        );
+        let changing = self.strays.changing.lock();
+        state.check_read("create", &stray, state.files.create_dir(&stray))?;
+        if let Err(error) = self.write_tail_metadata(log, base_offset, &stray) {
+            let _ = state.files.remove_dir_all(&stray);
+            return Err(error);
         }
-        let (state, tail) = (&self.state, LogTail::of(log, Offset::ZERO));
-        let source = self.partition_path(&tail.topic, tail.id.partition);
-        for (suffix, base_offsets) in by_suffix {
-            let id = StrayKind::Truncated.id(state.files.new_id().as_u64_pair().1);
-            let stray = self.path().join(names::stray_dir(
-                &tail.topic,
-                tail.id.partition,
-                &id.simple().to_string(),
-            ));
-            let changing = self.strays.changing.lock();
-            state.check_read("create", &stray, state.files.create_dir(&stray))?;
-            self.write_tail_metadata(&tail, &stray)?;
-            state.sync_dir(self.path())?;
-            for base_offset in base_offsets {
-                let from = source.join(names::segment_file(base_offset, suffix));
-                let to = stray.join(names::segment_file(base_offset, names::LOG));
-                state.check_write("rename", &from, state.files.rename(&from, &to))?;
-            }
-            state.sync_dir(&stray)?;
-            state.sync_dir(&source)?;
-            drop(changing);
-            self.recount_strays()?;
-        }
-        Ok(())
+        state.sync_dir(self.path())?;
+        // The partition may have been deleted or moved since, which is no fault of the disk.
+        check_partition_read("rename", &from, state.files.rename(&from, &to))?;
+        state.sync_dir(&stray)?;
+        drop(changing);
+        self.recount_strays().map(drop)
     }
 
     fn write_tail(&self, tail: &LogTail, dir: &Path) -> Result<(), SetAsideError> {
@@ -160,12 +164,17 @@ impl LogDir {
         while next < tail.offsets.end {
             next = self.write_tail_segment(tail, next, dir)?;
         }
-        Ok(self.write_tail_metadata(tail, dir)?)
+        Ok(self.write_tail_metadata(tail, tail.offsets.start, dir)?)
     }
 
-    fn write_tail_metadata(&self, tail: &LogTail, dir: &Path) -> Result<(), DiskError> {
+    fn write_tail_metadata(
+        &self,
+        tail: &LogTail,
+        start: Offset,
+        dir: &Path,
+    ) -> Result<(), DiskError> {
         let state = &self.state;
-        if tail.cleaner_marks.touched > tail.offsets.start {
+        if tail.cleaner_marks.touched > start {
             // Without these marks, the gaps that compaction has left would count as damage.
             let checkpoint = CleanerCheckpoint {
                 marks: tail.cleaner_marks,
@@ -175,7 +184,7 @@ impl LogDir {
         }
         let marks = Marks {
             topic: tail.topic.clone(),
-            log_start_offset: tail.offsets.start,
+            log_start_offset: start,
             recovery_point: None,
             retained: None,
         };
