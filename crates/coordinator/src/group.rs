@@ -28,6 +28,8 @@ pub(crate) struct Group {
     writes: Writes,
     /// When a client that is not a member last committed offsets.
     pub(crate) outside_commit_at: Option<MonotonicMs>,
+    /// When a member's commit that moved an offset back was last reported.
+    pub(crate) rewind_reported_at: Option<MonotonicMs>,
 }
 
 #[derive(Debug)]
@@ -64,6 +66,7 @@ impl Group {
             pending_offsets: BTreeMap::new(),
             writes: Writes::default(),
             outside_commit_at: None,
+            rewind_reported_at: None,
         }
     }
 

@@ -38,6 +38,8 @@ pub(super) struct Produces {
     pub(super) waiting: VecDeque<WaitingProduce>,
     pub(super) undecided: UndecidedBatches,
     pub(super) rejected: RejectedBatches,
+    /// The number of first batches that may have been retries.
+    unverified: u64,
 }
 
 impl Produces {
@@ -325,12 +327,12 @@ impl Partition {
 
     /// Reports a producer's first batch that may be a retry. To refuse it would close the partition
     /// to every new producer (S-3).
-    fn report_unverified(&self, env: &Env, header: &BatchHeader) {
+    fn report_unverified(&mut self, env: &Env, header: &BatchHeader) {
         env.metrics.unverified_batches.inc();
-        let count = env.metrics.unverified_batches.get();
-        if count.is_power_of_two() {
+        self.produces.unverified += 1;
+        if self.produces.unverified.is_power_of_two() {
             tracing::warn!(topic = %self.handle.topic, partition = %self.id.partition,
-                producer_id = header.producer_id, count,
+                producer_id = header.producer_id, count = self.produces.unverified,
                 "accepted a first batch that may be a retry: the producers of deleted records are lost");
         }
     }

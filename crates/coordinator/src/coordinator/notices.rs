@@ -49,7 +49,16 @@ impl Coordinator {
         };
         let rewound = records.iter().filter(|record| rewinds(record)).count();
         let change = if request.generation.is_some() {
-            (rewound > 0).then_some(GroupChange::OffsetsRewound(rewound))?
+            if rewound == 0 {
+                return None;
+            }
+            // A consumer that seeks back for each retry must not flood the history.
+            let reported_at = &mut self.groups.get_mut(&request.group_id)?.rewind_reported_at;
+            if reported_at.is_some_and(|at| now.monotonic.ms_since(at) < RESET_PAUSE_MS) {
+                return None;
+            }
+            *reported_at = Some(now.monotonic);
+            GroupChange::OffsetsRewound(rewound)
         } else {
             let group = self.groups.get_mut(&request.group_id)?;
             let last = group.outside_commit_at.replace(now.monotonic);
