@@ -312,4 +312,18 @@ mod tests {
         files.corrupt(segment, |bytes| bytes.truncate(2 * bytes.len() / 3));
         assert_eq!((start(&config), start(&config)), (1, 1));
     }
+
+    #[test]
+    fn recovery_retries_a_log_after_running_out_of_descriptors() {
+        let config = config(&MemFiles::new(), FlushMode::Ack);
+        write_log(&config, Offset::saturating(3));
+        let (log_dir, is_first) = (open(&config), std::cell::Cell::new(true));
+        let id = log_dir.list_partitions().unwrap()[0].1;
+        let open = || match is_first.replace(false) {
+            true => Err(LogError::Disk(ottla_storage::DiskError::TooManyFiles)),
+            false => log_dir.open_log(TOPIC, id, Default::default(), WallClockMs(1)),
+        };
+        let (log, _) = open_with_retries(open, TOPIC, id, &CancellationToken::new()).unwrap();
+        assert_eq!(log.log_end_offset().get(), 3);
+    }
 }

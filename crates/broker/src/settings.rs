@@ -439,4 +439,13 @@ mod tests {
         assert!(!settings.of("state").log.cleanup_delete);
         assert!(settings.of("other").log.cleanup_delete);
     }
+
+    #[test]
+    fn a_stored_retention_that_cannot_be_parsed_deletes_nothing() {
+        let broker = Arc::new(BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]));
+        let stored = set(ConfigResource::Topic("a".to_owned()), "retention.ms", "1y");
+        let settings = after(&Settings::new(&broker), stored);
+        assert_eq!(settings.of("a").log.retention_ms, None);
+        assert!(settings.of("b").log.retention_ms.is_some());
+    }
 }

@@ -15,6 +15,8 @@ mod new_segments;
 mod opening;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;
 mod threads;
 mod ticks;
 

@@ -181,3 +181,16 @@ def test_a_restore_without_a_point_is_refused(rig: Rig) -> None:
     assert rig.store.names("owners/") == owners
     rig.store.delete(*owners)
     assert "no owners/" in rig.refusal(rig.restoring())
+
+
+def test_a_restore_skips_newer_points_that_are_incomplete(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    written = _populate(rig, site)
+    rig.next_point(1)
+    site.destroy()
+    newest = rig.points()[-1].name
+    rig.store.put(newest.replace("-complete", "-incomplete"), rig.store.get(newest))
+    rig.store.delete(newest)
+    site = rig.start(rig.restoring())
+    assert "skipping newer points that are incomplete" in site.logs()
+    _check(site, written)

@@ -1,6 +1,6 @@
 //! Tests of checkpoint scheduling.
 
-use ottla_coordinator::Coordinator;
+use ottla_coordinator::{Coordinator, OffsetCommitValue, OffsetsRecord};
 use ottla_storage::OsFiles;
 use ottla_types::{PartitionIndex, TopicId, WallClockMs};
 
@@ -79,4 +79,32 @@ fn removing_a_partition_during_its_checkpoint_is_not_taken_for_a_stall() {
     runtime.step(now, Event::Time);
     // A wake-up time in the past would wrongly extend the members' sessions.
     assert!(runtime.next_wake() >= now.monotonic);
+}
+
+#[test]
+fn a_state_that_is_too_large_to_encode_gets_no_checkpoint() {
+    for (name_bytes, checkpoints) in [(1, 1), (1 << 15, 0)] {
+        let mut runtime = runtime();
+        let mut partition = Partition::new(id(), &runtime.env);
+        let record = OffsetsRecord::Offset {
+            group_id: "g".repeat(name_bytes),
+            topic: "t".to_owned(),
+            partition: PartitionIndex(0),
+            value: Some(OffsetCommitValue {
+                offset: 9,
+                leader_epoch: None,
+                metadata: String::new(),
+                commit_timestamp: WallClockMs(1),
+                expire_timestamp: None,
+                is_mirrored: false,
+                topic_id: None,
+            }),
+        };
+        let state = &mut partition.state;
+        state.restore(at(1), &ReplicaStatus::default(), None);
+        state.machine.apply(at(1), record);
+        runtime.partitions.insert(id(), partition);
+        apply_many_records(&mut runtime, at(1));
+        assert_eq!(runtime.shut_down().count(), checkpoints);
+    }
 }

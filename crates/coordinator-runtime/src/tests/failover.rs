@@ -443,3 +443,22 @@ async fn l3_a_standby_that_missed_a_purged_tombstone_forgets_the_deleted_offset(
         standby.stop().await;
     }
 }
+
+#[tokio::test]
+async fn p28_a_coordinator_does_not_load_past_a_corrupt_batch() {
+    let brokers = two().await;
+    let mut builder = BatchBuilder::new(1);
+    builder.push(1, None, None, &[]);
+    let mut corrupt = builder.build();
+    *corrupt.last_mut().unwrap() ^= 1;
+    brokers.cluster.take_read_batches();
+    brokers.cluster.append_foreign(BROKERS[0], &corrupt).await;
+    brokers.cluster.lead(BROKERS[1]);
+    let loaded = eventually(|| fetch(&brokers.handles[1], "t", 0));
+    let loaded = timeout(Duration::from_secs(1), loaded).await;
+    assert!(loaded.is_err(), "{loaded:?}");
+    assert!(brokers.cluster.take_read_batches() > 0);
+    for groups in brokers.groups {
+        groups.stop().await;
+    }
+}

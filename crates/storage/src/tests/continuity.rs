@@ -267,3 +267,33 @@ fn r17_a_persisted_log_start_survives_a_power_loss_even_if_renames_fail() {
         assert_eq!(rig.log.damage(), None);
     }
 }
+
+#[test]
+fn s3_damaged_checkpoints_lose_no_records() {
+    for name in CHECKPOINTS {
+        let (stopped, path) = (Stopped::new(false), root().join(name));
+        assert!(stopped.files.content(&path).is_some(), "{name}");
+        stopped.files.corrupt(&path, |bytes| bytes.fill(b'x'));
+        let rig = stopped.open();
+        assert!(!rig.recovery.damaged_below_durable, "{name}");
+        assert_eq!(rig.contents(), stopped.batches, "{name}");
+    }
+}
+
+#[test]
+fn p13_a_corrupt_list_of_page_logs_does_not_turn_a_lost_tail_into_damage() {
+    let mut rig = TestLog::new(LogConfig {
+        flush_messages: u64::MAX,
+        ..config()
+    });
+    fill(&mut rig, 40);
+    rig.dir.write_checkpoints(&[rig.marks(offset(80))]).unwrap();
+    let path = root().join("ottla-page-logs");
+    assert!(rig.files.content(&path).is_some());
+    rig.files
+        .corrupt(&path, |bytes| *bytes.last_mut().unwrap() ^= 1);
+    let reopen = |seed| TestLog::open(rig.files.after_power_cut(seed), config()).recovery;
+    let found = Vec::from_iter((0..20).map(reopen));
+    assert!(found.iter().any(|it| it.checkpoint_ahead));
+    assert!(found.iter().all(|it| !it.damaged_below_durable));
+}

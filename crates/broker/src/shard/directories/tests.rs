@@ -209,3 +209,16 @@ fn p39_a_topic_that_is_deleted_before_its_directories_exist_can_be_undeleted() {
     assert!((0..MANY).all(|at| log_dir.is_retained_intact(id(1, at))));
     assert_eq!(hosted(&rig, 3), ALL);
 }
+
+#[test]
+fn p39_an_undeleted_partition_without_its_log_is_not_served() {
+    let mut rig = Rig::new(|_| {});
+    let undeleted = PartitionRecord {
+        undeleted: true,
+        ..on(1)
+    };
+    rig.apply(&topic(1, "t", 1, &undeleted));
+    rig.settle();
+    assert!(rig.shard.incomplete.contains(&id(1, 0)));
+    assert_eq!((hosted(&rig, 1), rig.directories("")), (0, 0));
+}

@@ -47,6 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) retention_check_interval_ms: Option<u64>,
     /// High watermark checkpoint interval, for brokers started later.
     pub(crate) checkpoint_interval_ms: u64,
+    /// Shutdown timeout, for brokers started later.
+    pub(crate) shutdown_timeout_ms: u64,
     dirs: BTreeMap<i32, PathBuf>,
     _root: tempfile::TempDir,
 }
@@ -75,6 +77,7 @@ impl Cluster {
             admission_entries_max: None,
             retention_check_interval_ms: None,
             checkpoint_interval_ms: 200,
+            shutdown_timeout_ms: 30_000,
             dirs: BTreeMap::new(),
             _root: root,
         };
@@ -121,6 +124,7 @@ impl Cluster {
             config.log_dirs = disks.iter().map(log_dir).collect();
             config.server.threads.shards = 1;
         }
+        config.server.cluster.shutdown_timeout_ms = self.shutdown_timeout_ms;
         config.moved_segments_max = 100;
         config.journal.file_bytes = 256 << 10;
         config.server.threads.flush_threads = 4;

@@ -1,0 +1,138 @@
+//! Tests of replication after a failed append or read.
+
+use std::sync::Arc;
+
+use ottla_metadata::PartitionRecord;
+use ottla_replication::{FollowerReport, FrameHeader, FrameKind};
+use ottla_storage::testing::{FailedReads, Faults};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
+
+use super::testing::{Rig, batch, id, offsets, on, topic};
+use crate::{
+    lane::{CreditGuard, Lane},
+    mailbox::{FrameInput, Input, SubscribeInput},
+};
+
+const PEER: BrokerId = BrokerId(2);
+const ENOMEM: i32 = 12;
+
+/// Returns a rig that shares a partition with `PEER`. Every batch needs a segment.
+fn led_by(leader: i32) -> Rig {
+    let mut rig = Rig::new(|config| {
+        config.tune_log = Some(Arc::new(|_, _, log| log.segment_bytes = 100));
+    });
+    let state = PartitionRecord {
+        replicas: vec![BrokerId(1), PEER],
+        ..on(leader)
+    };
+    rig.apply(&topic(1, "t", 1, &state));
+    rig.shard.env.mailbox.post(Input::LinkUp { leader: PEER });
+    rig.settle();
+    rig
+}
+
+/// Sends the follower one record, and returns its log end offset.
+fn replicate(rig: &mut Rig, offset: i32, is_corrupt: bool) -> i64 {
+    let (id, base_offset) = (id(1, 0), Offset::saturating(i64::from(offset)));
+    let mut bytes = batch(id, (7, offset)).batch;
+    ottla_records::stamp(&mut bytes, base_offset, LeaderEpoch::ZERO);
+    *bytes.last_mut().unwrap() ^= u8::from(is_corrupt);
+    let frame = FrameInput {
+        id,
+        leader: PEER,
+        header: FrameHeader {
+            leader_epoch: LeaderEpoch::ZERO,
+            subscription: rig.shard.partitions[&id].last_subscription(),
+            high_watermark: Offset::ZERO,
+            log_start_offset: Offset::ZERO,
+            kind: FrameKind::Data {
+                base_offset,
+                next_offset: base_offset.next(),
+                batch_epoch: LeaderEpoch::ZERO,
+            },
+        },
+        records: vec![bytes.freeze()],
+        cleaner_marks: Default::default(),
+        confirm: 0,
+        leader_log: None,
+        producers: Default::default(),
+        credit: CreditGuard {
+            bytes: 0,
+            out: Default::default(),
+        },
+    };
+    rig.shard.env.mailbox.post(Input::Frames(vec![frame]));
+    rig.settle();
+    let status = rig.parts.handle().replica_status(id).unwrap();
+    status.log_end_offset.get()
+}
+
+#[test]
+fn a_follower_resumes_after_running_out_of_descriptors() {
+    let mut rig = led_by(2);
+    assert_eq!(replicate(&mut rig, 0, false), 1);
+    rig.files.set_faults(Faults {
+        fail_opens: true,
+        ..Faults::default()
+    });
+    assert_eq!(replicate(&mut rig, 1, false), 1);
+    rig.files.set_faults(Faults::default());
+    rig.tick(10);
+    assert_eq!(replicate(&mut rig, 1, false), 2);
+}
+
+#[test]
+fn p28_a_follower_rejects_a_corrupt_batch_and_subscribes_again() {
+    let mut rig = led_by(2);
+    assert_eq!(replicate(&mut rig, 0, true), 0);
+    assert_eq!(rig.shard.env.metrics.corrupt_batches.get(), 1);
+    rig.tick(10);
+    assert_eq!(replicate(&mut rig, 0, false), 1);
+}
+
+/// Subscribes an empty follower, and returns the bytes that the leader has sent so far.
+fn subscribe(rig: &mut Rig, subscription: u64) -> u64 {
+    let input = SubscribeInput {
+        id: id(1, 0),
+        subscription,
+        report: FollowerReport {
+            broker_id: PEER,
+            incarnation: BrokerEpoch::ZERO,
+            leader_epoch: LeaderEpoch::ZERO,
+            log_end_offset: Offset::ZERO,
+            flushed_offset: Offset::ZERO,
+            log_start_offset: Some(Offset::ZERO),
+            no_space: false,
+            stalled: false,
+        },
+        last_epoch: None,
+        needs_producers: false,
+        lane: Arc::new(Lane::new(1, PEER, BrokerEpoch::ZERO, 1 << 20)),
+    };
+    rig.shard.env.mailbox.post(Input::Subscribe(input));
+    rig.settle();
+    while let Some(job) = rig.parts.disks[0].io_pool.take() {
+        job();
+    }
+    rig.settle();
+    rig.shard.env.metrics.replication_bytes_out.get()
+}
+
+#[test]
+fn a_failed_read_for_a_follower_ends_only_its_subscription() {
+    let mut rig = led_by(1);
+    let request = rig.produce([batch(id(1, 0), (7, 0))]);
+    rig.settle();
+    assert_eq!(offsets(request), [0]);
+    rig.files.set_faults(Faults {
+        fail_reads: Some(FailedReads {
+            path: "/data".into(),
+            errno: ENOMEM,
+        }),
+        ..Faults::default()
+    });
+    assert_eq!(subscribe(&mut rig, 1), 0);
+    rig.files.set_faults(Faults::default());
+    assert!(subscribe(&mut rig, 2) > 0);
+    assert_eq!(rig.shard.env.metrics.corrupt_batches.get(), 0);
+}
