@@ -90,11 +90,11 @@ step_sim-known() {
     "$built/ottla-sim" seeds tests/crates/sim/seeds.txt
 }
 
-# 500 seeds derived from the content of crates/, so that every change gets new ones and a run can be repeated.
+# At least 500 seeds derived from crates/, so that every change gets new ones and a run can be repeated.
 step_sim-fresh() {
     local tree
     tree=$(git rev-parse HEAD:crates) || tree=0
-    "$built/ottla-sim" hunt 9 --from $((16#${tree:0:7} + 1)) --seeds 500 --keep-going --demand-coverage
+    "$built/ottla-sim" hunt 20 --from $((16#${tree:0:7} + 1)) --seeds 500 --keep-going --demand-coverage
 }
 
 # Each planted bug must violate the guarantee that docs/internals/mutants.md names.

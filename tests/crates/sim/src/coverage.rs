@@ -29,16 +29,23 @@ impl Coverage {
         }
     }
 
+    /// Returns the expected points that no seed has reached.
+    pub(crate) fn missed(&self) -> Vec<&'static str> {
+        let listed = EXPECTED
+            .lines()
+            .filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let expected = listed.chain(Factor::all().map(Factor::name));
+        expected
+            .filter(|point| !self.seeds.contains_key(*point))
+            .collect()
+    }
+
     /// Prints how many seeds reached each point. Returns whether all expected ones were reached.
     pub(crate) fn print_points(&self) -> bool {
         for (point, seeds) in &self.seeds {
             println!("{seeds:>10}  {point}");
         }
-        let listed = EXPECTED
-            .lines()
-            .filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let expected = listed.chain(Factor::all().map(Factor::name));
-        let missed = Vec::from_iter(expected.filter(|point| !self.seeds.contains_key(*point)));
+        let missed = self.missed();
         for point in &missed {
             println!("     NEVER  {point}");
         }

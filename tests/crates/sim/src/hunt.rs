@@ -70,7 +70,13 @@ pub(crate) fn hunt(search: &Search) -> bool {
     let work = || {
         while !stop.load(Ordering::Relaxed) && began.elapsed() < limit {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= end {
+            // A point that one seed in 150 reaches is missed by 500 seeds once in thirty searches.
+            let lacks_coverage = || {
+                totals
+                    .lock()
+                    .is_ok_and(|totals| !totals.coverage.missed().is_empty())
+            };
+            if seed >= end && !(search.demand_coverage && lacks_coverage()) {
                 return;
             }
             let params = Params::of(seed);
@@ -101,7 +107,9 @@ pub(crate) fn hunt(search: &Search) -> bool {
         return false;
     };
     let passed = report(&totals, began.elapsed(), search.demand_coverage);
-    let missing = search.seeds.map_or(0, |seeds| seeds - totals.seeds);
+    let missing = search
+        .seeds
+        .map_or(0, |seeds| seeds.saturating_sub(totals.seeds));
     if missing > 0 && totals.failed.is_empty() {
         println!("time limit reached with {missing} seeds left to run");
         return false;

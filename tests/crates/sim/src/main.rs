@@ -48,7 +48,7 @@ enum Command {
         /// Continue after a seed fails
         #[arg(long)]
         keep_going: bool,
-        /// Fail if an expected coverage point is never reached
+        /// Go on beyond --seeds until every expected coverage point is reached, and fail if one never is
         #[arg(long)]
         demand_coverage: bool,
     },

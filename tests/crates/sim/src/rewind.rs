@@ -99,11 +99,12 @@ impl World {
             .image()
             .remote_log(id)
             .map_or(0, |log| log.end.get());
-        let start = self
+        // Any other replaces what the bucket has at its offsets.
+        let local = self
             .seen
             .get(&(leader, id))
-            .map_or(0, |seen| seen.log_start)
-            .max(uploaded);
+            .filter(|seen| seen.log_end >= uploaded);
+        let start = local.map_or(uploaded, |seen| seen.log_start);
         let committed = self.committed.batches(id).iter();
         let lacking = Vec::from_iter(
             committed

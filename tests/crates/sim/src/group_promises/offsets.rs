@@ -28,6 +28,15 @@ impl Groups {
         stored.promised.filter(|_| !self.is_hidden(stored))
     }
 
+    /// Returns whether an offset is stored for a topic that exists or can be undeleted.
+    pub(crate) fn has_offset(&self, group: &str, partition: i32) -> bool {
+        let stored = self
+            .groups
+            .get(group)
+            .and_then(|known| known.offsets.get(&partition));
+        stored.is_some_and(|stored| !self.is_deleted(stored))
+    }
+
     /// Records a topic deletion, which invalidates the topic's committed offsets.
     pub(crate) fn topic_deleted(&mut self, topic: TopicId) {
         self.deleted.insert(topic);

@@ -173,7 +173,10 @@ impl World {
             if before.is_some() {
                 self.trace.reach("a member resumed from a committed offset");
             }
-            if let Some(position) = at.owned.get_mut(&partition) {
+            // A consumer finds no position to reset to while its topic is deleted, and asks again.
+            if (offset.is_some() || !promises.has_offset(&at.group, partition))
+                && let Some(position) = at.owned.get_mut(&partition)
+            {
                 *position = Some(offset.unwrap_or(0));
             }
         }

@@ -9,6 +9,20 @@ use crate::{
     world::World,
 };
 
+/// The ends of the names of files that a broker can do without (S-3, S-4).
+const DERIVED_FILES: [&str; 6] = [
+    ".index",
+    ".timeindex",
+    ".txnindex",
+    ".snapshot",
+    ".checkpoint",
+    "leader-epoch-checkpoint",
+];
+const TEXT_CHECKPOINTS: [&str; 2] = [
+    "recovery-point-offset-checkpoint",
+    "replication-offset-checkpoint",
+];
+
 impl World {
     /// Returns the disk that a fault hits. It is the same one when the fault heals.
     pub(super) fn disk_of(&mut self, fault: Fault, node: usize) -> &mut Disk {
@@ -133,25 +147,27 @@ impl World {
             return;
         }
         let (files, paths) = (&disks[number].files, disks[number].paths());
-        // Corrupt only files that can be rebuilt from the log segments (S-3).
-        let derived = ["index", "timeindex", "snapshot", "batches"];
-        let derived: Vec<_> = paths
-            .iter()
-            .filter(|path| {
-                let name = path.extension().and_then(|name| name.to_str());
-                name.is_some_and(|name| derived.contains(&name))
-                    || path.ends_with("leader-epoch-checkpoint")
-            })
-            .collect();
-        if derived.is_empty() {
-            return;
+        // One file of each of several kinds, because most files are indexes.
+        for suffix in DERIVED_FILES.iter().chain(&TEXT_CHECKPOINTS) {
+            let of_kind = Vec::from_iter(
+                paths
+                    .iter()
+                    .filter(|path| path.to_string_lossy().ends_with(suffix)),
+            );
+            let Some(path) = rng.pick(&of_kind).filter(|_| rng.chance(300)) else {
+                continue;
+            };
+            files.corrupt(path, |bytes| {
+                // No checksum would show a changed digit.
+                let at = if TEXT_CHECKPOINTS.contains(suffix) {
+                    0
+                } else {
+                    rng.index(bytes.len().max(1))
+                };
+                if let Some(byte) = bytes.get_mut(at) {
+                    *byte ^= if at == 0 { 0x40 } else { 1 << rng.below(8) };
+                }
+            });
         }
-        let path = derived[rng.index(derived.len())];
-        files.corrupt(path, |bytes| {
-            if !bytes.is_empty() {
-                let at = rng.index(bytes.len());
-                bytes[at] ^= 1 << rng.below(8);
-            }
-        });
     }
 }

@@ -37,6 +37,10 @@ impl Params {
                 fault.at = other.at + rng.between(1, window);
                 fault.choice = other.choice;
             }
+            // A disk counts as stalled only after 5 s (P-24).
+            if kind == FaultKind::SyncStall && rng.chance(400) {
+                fault.lasts += 5 * SECOND;
+            }
             plan.push(fault);
             match kind {
                 FaultKind::Wipe if rng.chance(700) => {
