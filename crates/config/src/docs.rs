@@ -14,7 +14,8 @@ const INTRODUCTION: &str = "# Configuration
 
 `ottla server --config server.properties` reads a file in Java's properties format, with Kafka's
 keys and their meanings. The order of precedence is: `--override key=value`, then the
-environment, then the file, then the default.
+environment, then the file, then the default. For keys that affect durability or deletion,
+[the safer value applies](../operations/running.md#when-nodes-disagree) where nodes disagree.
 
 - In the environment a key is written as in Kafka's official image: `KAFKA_NODE_ID` is `node.id`,
   `__` stands for `_` and `___` for `-`; `CLUSTER_ID` is `cluster.id`. Bitnami's `KAFKA_CFG_…`
