@@ -85,6 +85,10 @@ class OttlaContainers(Cluster):
         for node in self.node_ids:
             self.wait_ready(node)
 
+    def add_services(self, file: Path) -> None:
+        """Starts the services of a further compose file in the cluster's project."""
+        self._compose("--file", str(file), "up", "--detach", "--no-recreate")
+
     def start_node(self, node: int) -> None:
         _run(["docker", "start", self._containers[node]])
 
@@ -150,7 +154,7 @@ class OttlaContainers(Cluster):
                 for node in self.node_ids:
                     (kept / f"node-{node}.log").write_text(self.log_tail(node, 1_000_000))
                 print(f"---- logs kept in {kept}", file=sys.stderr)
-            self._compose("down", "--volumes", "--timeout", "1" if failed else "30", limit_s=180)
+            self._compose("down", "--volumes", "--remove-orphans", "--timeout", "1" if failed else "30", limit_s=180)
         finally:
             fcntl.flock(_lock_file(), fcntl.LOCK_UN)
 

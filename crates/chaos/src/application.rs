@@ -6,7 +6,7 @@
 //!   it left that group within the last [`SURVEY_INTERVAL`].
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     fs,
     io::{self, IsTerminal, PipeWriter, Write},
@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, getpgid, kill_process_group};
 use tokio::{
     process::{Child, Command},
     time::{sleep, timeout},
@@ -24,9 +24,12 @@ use tokio::{
 use crate::error::{ChaosError, Context, Result};
 
 const POLL: Duration = Duration::from_millis(50);
-const SURVEY_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_millis(500);
 /// SIGKILL does not end a process at once if it waits for a disk.
 const KILL_WAIT: Duration = Duration::from_secs(5);
+
+/// Environment variables, by name.
+pub(crate) type Environment = BTreeMap<&'static str, String>;
 
 /// A running command.
 pub(crate) struct Application {
@@ -51,10 +54,10 @@ pub(crate) enum Ending {
 }
 
 impl Application {
-    /// Starts `command` with `KAFKA_BOOTSTRAP_SERVERS` and `OTTLA_BOOTSTRAP` set to `bootstrap`.
+    /// Starts `command` with these further environment variables.
     pub(crate) fn start(
         command: &[OsString],
-        bootstrap: &str,
+        environment: &Environment,
         stdout: Stdio,
         stderr: Stdio,
     ) -> Result<Application> {
@@ -67,9 +70,7 @@ impl Application {
         };
         let child = Command::new(program)
             .args(arguments)
-            .env("KAFKA_BOOTSTRAP_SERVERS", bootstrap)
-            // Otherwise an `ottla` command in a test script would act on the user's own cluster.
-            .env("OTTLA_BOOTSTRAP", bootstrap)
+            .envs(environment)
             .stdin(stdin)
             .stdout(stdout)
             .stderr(stderr)
@@ -97,6 +98,32 @@ impl Application {
         }
     }
 
+    /// Returns how the command has ended, if it has. Call it every [`SURVEY_INTERVAL`].
+    pub(crate) fn poll(&mut self) -> Option<Ending> {
+        self.find_groups();
+        self.child
+            .try_wait()
+            .transpose()
+            .map(|status| ending(status, ""))
+    }
+
+    /// Returns whether a shell has exited because its command is missing or not executable (POSIX).
+    pub(crate) fn could_not_run(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(Some(status)) if matches!(status.code(), Some(126 | 127)))
+    }
+
+    /// Returns whether the process is one of the command's.
+    pub(crate) fn owns(&self, pid: u32) -> bool {
+        let group = Pid::from_raw(pid.cast_signed()).and_then(|pid| getpgid(Some(pid)).ok());
+        group.is_some_and(|group| self.groups.contains(&group.as_raw_nonzero().get()))
+    }
+
+    /// Sends SIGKILL to all of the command's processes, and waits until they have ended.
+    pub(crate) async fn kill(mut self) {
+        self.signal(Signal::KILL);
+        let _ = timeout(KILL_WAIT, self.all_ended()).await;
+    }
+
     /// Sends SIGTERM to all of the command's processes, and SIGKILL to those left after `grace`.
     pub(crate) async fn stop(mut self, grace: Duration) -> Ending {
         let earlier = self.child.try_wait().transpose();
@@ -117,7 +144,7 @@ impl Application {
         }
     }
 
-    fn signal(&mut self, signal: Signal) {
+    pub(crate) fn signal(&mut self, signal: Signal) {
         self.find_groups();
         for group in self.groups.iter().copied().filter_map(Pid::from_raw) {
             let _ = kill_process_group(group, signal);
@@ -201,6 +228,14 @@ fn ending(status: io::Result<ExitStatus>, when: &str) -> Ending {
     })
 }
 
+/// Returns whether the process exists, and is no zombie.
+pub(crate) fn is_alive(pid: u32) -> bool {
+    let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+    String::from_utf8_lossy(&stat)
+        .rsplit_once(") ")
+        .is_some_and(|(_, fields)| !fields.starts_with('Z'))
+}
+
 /// Returns `[pid, parent, process group]` of each process that is not a zombie (proc_pid_stat(5)).
 fn live_processes() -> io::Result<Vec<[i32; 3]>> {
     let parse = |entry: fs::DirEntry| {
@@ -229,7 +264,12 @@ mod tests {
     /// Runs a script, and returns once it has printed its first line.
     async fn shell(script: &str) -> (Application, String) {
         let command = ["sh", "-c", script].map(OsString::from);
-        let started = Application::start(&command, "a:1", Stdio::piped(), Stdio::null());
+        let started = Application::start(
+            &command,
+            &[("KAFKA_BOOTSTRAP_SERVERS", "a:1".to_owned())].into(),
+            Stdio::piped(),
+            Stdio::null(),
+        );
         let mut application = started.unwrap();
         let mut lines = BufReader::new(application.child.stdout.take().unwrap()).lines();
         (application, lines.next_line().await.unwrap().unwrap())
@@ -245,13 +285,13 @@ mod tests {
         let (obeying, _) = shell("echo; exec sleep 600").await;
         assert_eq!(obeying.stop(LONG).await, Ending::Stopped);
 
-        let missing = Application::start(&["/missing".into()], "", Stdio::null(), Stdio::null());
+        let missing = Application::start(
+            &["/missing".into()],
+            &Environment::new(),
+            Stdio::null(),
+            Stdio::null(),
+        );
         assert!(missing.err().unwrap().0.contains("`/missing`"));
-    }
-
-    #[tokio::test]
-    async fn an_ottla_command_gets_the_cluster_of_the_run() {
-        assert_eq!(shell("echo $OTTLA_BOOTSTRAP").await.1, "a:1");
     }
 
     #[tokio::test]

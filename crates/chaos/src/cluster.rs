@@ -14,7 +14,11 @@ use ottla_client::BrokerId;
 use serde::Deserialize;
 
 pub use self::rig::Rig;
-pub(crate) use self::{compose::Compose, processes::Processes};
+pub(crate) use self::{
+    compose::{Compose, ComposeService},
+    layout::Setup,
+    processes::Processes,
+};
 use crate::error::{ChaosError, Result};
 pub(crate) use crate::{fault::Halt, link::Link};
 

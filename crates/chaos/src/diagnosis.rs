@@ -7,8 +7,11 @@
 mod library;
 pub(crate) mod log;
 mod problem;
+pub(crate) mod progress;
 mod reads;
 mod report;
+mod signs;
+pub(crate) mod story;
 #[cfg(test)]
 mod tests;
 pub(crate) mod trace;
@@ -23,7 +26,7 @@ use self::{
     report::Report,
     trace::{Peer, Trace, Traffic},
 };
-use crate::observed::{Observed, Window};
+use crate::observed::{Observed, Series, Window};
 
 /// Returns the lowest offset that [`diagnose`] looks up in a partition's log. It also looks for
 /// the batches whose offset no response gave.
@@ -47,6 +50,7 @@ pub(crate) fn diagnose(
         reads::judge(trace, partition, traffic, log, &mut reports);
     }
     writes::count_abandoned(trace, &mut reports);
+    signs::judge(trace, &mut reports);
     reports.retain(|report| report.peer.active.is_some());
 
     let mut gaps = Vec::from_iter(trace.gaps.iter().cloned());
@@ -54,18 +58,54 @@ pub(crate) fn diagnose(
     if is_complete {
         gaps.extend(untested(trace, &reports, faults).map(str::to_owned));
     }
-    let mut namesakes = BTreeMap::<&str, usize>::new();
-    for report in &reports {
-        *namesakes.entry(&report.peer.id).or_default() += 1;
+    let mut merged: Vec<Report<'_>> = Vec::new();
+    for report in reports {
+        let Peer {
+            id,
+            software,
+            groups,
+            ..
+        } = report.peer;
+        let is_same = |known: &&mut Report<'_>| {
+            known.peer.id == *id && known.peer.software == *software && known.peer.groups == *groups
+        };
+        match merged.iter_mut().find(is_same) {
+            Some(known) => known.absorb(report),
+            None => merged.push(report),
+        }
     }
-    let clients = reports.into_iter().map(|report| {
-        let name = name(report.peer, namesakes[&*report.peer.id] > 1);
-        report.finish(name, is_complete)
-    });
     Observed {
-        clients: clients.collect(),
+        clients: merged
+            .into_iter()
+            .map(|report| report.finish(is_complete))
+            .collect(),
         gaps,
+        throughput: throughput(trace),
     }
+}
+
+fn throughput(trace: &Trace) -> Vec<Series> {
+    let (mut written, mut delivered) = (BTreeMap::<u64, u64>::new(), BTreeMap::new());
+    for traffic in trace.partitions.values() {
+        for sent in traffic
+            .attempts
+            .iter()
+            .filter(|sent| sent.is_acknowledged() || sent.acks == 0)
+        {
+            *written.entry(sent.ended_ms / 1000).or_default() += sent.count;
+        }
+        for delivery in &traffic.deliveries {
+            *delivered.entry(delivery.at_ms / 1000).or_default() += delivery.count;
+        }
+    }
+    let series = |name: &str, counts: BTreeMap<u64, u64>| Series {
+        name: name.to_owned(),
+        points: counts
+            .into_iter()
+            .map(|(second, count)| (second * 1000 + 500, count))
+            .collect(),
+    };
+    vec![series("written", written), series("delivered", delivered)]
 }
 
 /// Returns why a run without findings would prove nothing.
@@ -93,16 +133,5 @@ fn untested(trace: &Trace, reports: &[Report<'_>], faults: &[Window]) -> Option<
         )
     } else {
         None
-    }
-}
-
-fn name(peer: &Peer, has_namesake: bool) -> String {
-    let id = match peer.id.is_empty() {
-        true => "(no client.id)".to_owned(),
-        false => peer.id.replace(char::is_control, "?"),
-    };
-    match peer.pid.filter(|_| has_namesake) {
-        Some(pid) => format!("{id} (pid {pid})"),
-        None => id,
     }
 }

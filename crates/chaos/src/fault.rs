@@ -21,6 +21,8 @@ pub enum Scope {
     One,
     OneOrAll,
     All,
+    /// No node, but the application.
+    Application,
 }
 
 /// The data that a fault destroys on its node.
@@ -56,6 +58,28 @@ pub enum Action {
     Delay,
     /// The cluster injects and probes this kind itself.
     Offered,
+    Disturb(Disturbance),
+}
+
+/// What a healthy cluster can do to an application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    LostAck,
+    RetriableError,
+    AbortableError,
+    Rebalance,
+    Poison,
+}
+
+/// When a fault hits an instance of the application. Without a group, a write takes the commit's place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// It has sent a record, which has not reached the leader.
+    BeforeWrite,
+    /// It has done its work, and its commit has not reached the coordinator.
+    BeforeCommit,
+    /// Its commit is accepted, and it does nothing more.
+    AfterCommit,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +127,17 @@ pub(crate) const IO_ERROR: Kind = Kind {
     loss: Loss::Nothing,
     expects_fencing: false,
     action: Action::Offered,
+};
+
+const LOST_ACK: Kind = Kind {
+    name: "lost-ack",
+    help: "a write and a commit succeed, but the connection closes in place of the response",
+    resources: &[Resource::Network],
+    scope: Scope::Application,
+    seconds: (1, 2),
+    loss: Loss::Nothing,
+    expects_fencing: false,
+    action: Action::Disturb(Disturbance::LostAck),
 };
 
 pub const KINDS: &[Kind] = &[
@@ -169,6 +204,31 @@ pub const KINDS: &[Kind] = &[
         resources: &[Resource::Disk],
         ..IO_ERROR
     },
+    LOST_ACK,
+    Kind {
+        name: "error",
+        help: "a write and a commit succeed, but get the retriable error of a timeout",
+        action: Action::Disturb(Disturbance::RetriableError),
+        ..LOST_ACK
+    },
+    Kind {
+        name: "abort",
+        help: "a transactional write is rejected as invalid, so its transaction must abort",
+        action: Action::Disturb(Disturbance::AbortableError),
+        ..LOST_ACK
+    },
+    Kind {
+        name: "rebalance",
+        help: "a consumer is removed from its group just before it commits",
+        action: Action::Disturb(Disturbance::Rebalance),
+        ..LOST_ACK
+    },
+    Kind {
+        name: "poison",
+        help: "each topic of --feed gets a record that is neither text nor in a registry format",
+        action: Action::Disturb(Disturbance::Poison),
+        ..LOST_ACK
+    },
 ];
 
 /// The latency of a `delay` in each direction, unless a scenario sets it.
@@ -188,11 +248,18 @@ impl Kind {
 
     /// Parses a target that this kind can hit.
     pub fn target(&self, text: &str) -> Result<Target, String> {
-        let target = text.parse()?;
-        match (self.scope, target == Target::All) {
-            (Scope::One, true) => Err(format!("{} hits one node, not all", self.name)),
-            (Scope::All, false) => Err(format!("{} hits all nodes", self.name)),
-            _ => Ok(target),
+        let (name, target) = (self.name, text.parse()?);
+        match (self.scope, &target) {
+            (Scope::Application, Target::Application(None)) => Ok(target),
+            (Scope::Application, _) => Err(format!("the only target of {name} is app")),
+            (_, Target::Application(moment)) => match (self.action, moment) {
+                (Action::Halt(Halt::Kill) | Action::Freeze, _)
+                | (Action::Halt(Halt::Stop), None) => Ok(target),
+                _ => Err(format!("{name} cannot hit {text}")),
+            },
+            (Scope::One, Target::All) => Err(format!("{name} hits one node, not all")),
+            (Scope::One | Scope::OneOrAll, _) | (Scope::All, Target::All) => Ok(target),
+            (Scope::All, _) => Err(format!("{name} hits all nodes")),
         }
     }
 
@@ -216,6 +283,14 @@ pub enum Target {
     /// Without a name, the coordinator of a group or transactional id that the clients use.
     Coordinator(Option<String>),
     All,
+    /// One instance. Without a moment, successive faults take each in turn.
+    Application(Option<Moment>),
+}
+
+impl Target {
+    pub(crate) fn is_application(&self) -> bool {
+        matches!(self, Target::Application(_))
+    }
 }
 
 impl FromStr for Target {
@@ -226,12 +301,16 @@ impl FromStr for Target {
         let target = match text.split_once(':') {
             None => match text {
                 "all" => Some(Target::All),
+                "app" => Some(Target::Application(None)),
                 "controller" => Some(Target::Controller),
                 "leader" => Some(Target::Leader(None, None)),
                 "coordinator" => Some(Target::Coordinator(None)),
                 id => number(id).map(|id| Target::Node(BrokerId(id))),
             },
             Some((_, "")) => None,
+            Some(("app", "before-write")) => Some(Target::Application(Some(Moment::BeforeWrite))),
+            Some(("app", "before-commit")) => Some(Target::Application(Some(Moment::BeforeCommit))),
+            Some(("app", "after-commit")) => Some(Target::Application(Some(Moment::AfterCommit))),
             Some(("coordinator", group)) => Some(Target::Coordinator(Some(group.to_owned()))),
             Some(("leader", rest)) => match rest.split_once(':') {
                 None => Some(Target::Leader(Some(rest.to_owned()), None)),
@@ -245,7 +324,7 @@ impl FromStr for Target {
         target.ok_or_else(|| {
             format!(
                 "invalid target {text:?}; use a node id, controller, leader[:TOPIC[:PARTITION]], \
-                 coordinator[:GROUP] or all"
+                 coordinator[:GROUP], all or app[:before-write|:before-commit|:after-commit]"
             )
         })
     }
@@ -262,6 +341,10 @@ impl fmt::Display for Target {
             Target::Coordinator(None) => f.write_str("coordinator"),
             Target::Coordinator(Some(group)) => write!(f, "coordinator:{group}"),
             Target::All => f.write_str("all"),
+            Target::Application(None) => f.write_str("app"),
+            Target::Application(Some(Moment::BeforeWrite)) => f.write_str("app:before-write"),
+            Target::Application(Some(Moment::BeforeCommit)) => f.write_str("app:before-commit"),
+            Target::Application(Some(Moment::AfterCommit)) => f.write_str("app:after-commit"),
         }
     }
 }
@@ -282,5 +365,15 @@ pub struct Fault {
 pub struct Round {
     /// The time without faults before the round.
     pub wait: Duration,
+    /// Empty if a scenario ends with a `wait`.
     pub faults: Vec<Fault>,
+}
+
+impl Round {
+    /// Returns the fault of the application, which is always alone in its round.
+    pub(crate) fn application_fault(&self) -> Option<&Fault> {
+        self.faults
+            .iter()
+            .find(|fault| fault.target.is_application())
+    }
 }

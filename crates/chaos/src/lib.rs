@@ -12,11 +12,15 @@
 //! Start with [`Plan`], then [`run()`].
 
 mod application;
+mod audit;
 mod clock;
 mod cluster;
 mod diagnosis;
 mod error;
 mod fault;
+mod feed;
+mod finding;
+mod instances;
 mod link;
 mod observed;
 mod outcome;
@@ -26,14 +30,23 @@ mod run;
 mod safety;
 mod scenario;
 mod schedule;
+mod schemas;
+mod security;
 mod socket_owner;
+mod starvation;
 mod workload;
 
+pub use audit::Expectation;
 pub use cluster::Rig;
+pub use error::ChaosError;
 pub use fault::KINDS;
+pub use feed::Feed;
+pub use finding::{Finding, FindingKind, Policy, Ruling};
+pub use instances::{Command, Program};
 pub use observed::Client;
 pub use outcome::{Outcome, Verdict, seconds};
-pub use report::html;
-pub use run::{Command, Faults, Hooks, Nodes, Plan, ReplicaCheck, run};
+pub use report::{html, junit};
+pub use run::{Call, Checks, Faults, Hooks, Nodes, Plan, Registry, ReplicaCheck, Service, run};
 pub use scenario::{DURATION_MAX, parse as parse_scenario};
 pub use schedule::Choice;
+pub use schemas::Schemas;

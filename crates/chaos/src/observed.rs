@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::clock::RunMs;
+use crate::{clock::RunMs, finding::Finding};
 
 /// The traffic of all clients of a run.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -10,12 +10,14 @@ pub(crate) struct Observed {
     pub clients: Vec<Client>,
     /// Why there can be no verdict, such as "no client produced or fetched during a fault".
     pub gaps: Vec<String>,
+    /// The records that were acknowledged, and those that were delivered, in each second.
+    pub throughput: Vec<Series>,
 }
 
-/// The connections of one process that share a `client.id`.
+/// The connections that share a `client.id` and a library, in any instance of the application.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Client {
-    /// Unique within the run.
+    /// The `client.id`.
     pub name: String,
     /// Name and version of the client library, if it reported them (KIP-511).
     pub software: Option<String>,
@@ -33,19 +35,12 @@ pub struct Client {
     pub latencies: Vec<(RunMs, u64)>,
 }
 
+/// One line of a chart.
 #[derive(Clone, Debug, Serialize)]
-pub struct Finding {
-    /// A stable name for scripts, such as `lost`, `duplicated` or `reordered`.
-    pub kind: &'static str,
-    /// Whether the run fails. Otherwise Kafka's guarantees allow it, as with redelivery.
-    pub is_failure: bool,
-    pub count: u64,
-    /// What happened and why, with the count and one example (partition, offset).
-    pub description: String,
-    /// The settings that prevent it, spelled as this client's library does.
-    pub fix: String,
-    /// When it first happened.
-    pub at_ms: RunMs,
+pub struct Series {
+    pub name: String,
+    /// (time, value), about once a second. A second without a value has no point.
+    pub points: Vec<(RunMs, u64)>,
 }
 
 /// From the start of a fault until the cluster had recovered.

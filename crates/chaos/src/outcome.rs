@@ -1,10 +1,16 @@
 //! The result of a run, which is also its JSON report.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use serde::Serialize;
 
-use crate::{clock::RunMs, observed::Client};
+use crate::{
+    clock::RunMs,
+    error::ChaosError,
+    finding::{Finding, Policy, Ruling},
+    observed::{Client, Series},
+    starvation::Load,
+};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -25,8 +31,19 @@ pub struct Outcome {
     pub cluster: String,
     pub workload: String,
     pub duration_ms: RunMs,
-    /// What failed, apart from the findings of each client.
+    /// What the cluster did wrong.
     pub failures: Vec<String>,
+    /// The time limits that the cluster exceeded, until `decide` makes them failures or gaps.
+    #[serde(skip)]
+    pub(crate) timeouts: Vec<String>,
+    #[serde(skip)]
+    pub(crate) load: Load,
+    /// What the application did wrong, apart from the findings of each client.
+    pub findings: Vec<Finding>,
+    /// What the verdict covers.
+    pub checked: Vec<String>,
+    /// What it does not cover, each with the option that would.
+    pub unchecked: Vec<String>,
     /// Why the run cannot pass.
     pub gaps: Vec<String>,
     /// The checks that passed, and other remarks that do not affect the verdict.
@@ -34,6 +51,10 @@ pub struct Outcome {
     pub faults: Vec<Injected>,
     pub clients: Vec<Client>,
     pub leaders: Vec<Leaders>,
+    /// In records per second.
+    pub throughput: Vec<Series>,
+    /// For each group, the offsets between its commits and the ends of its partitions.
+    pub lag: Vec<Series>,
     /// The rounds that were started, in the format of `--scenario`.
     pub scenario: String,
     /// The nodes' logs and data and the workload's history, if they were kept.
@@ -46,6 +67,7 @@ pub struct Injected {
     pub kind: &'static str,
     /// The nodes and their role, such as "node 2 (controller)".
     pub target: String,
+    /// Empty for a fault of the application.
     pub nodes: Vec<i32>,
     pub start_ms: RunMs,
     pub end_ms: RunMs,
@@ -64,8 +86,47 @@ pub struct Leaders {
 }
 
 impl Outcome {
-    /// Sets the verdict. A failure stands even if the run is incomplete.
-    pub(crate) fn decide(&mut self) {
+    /// Returns the outcome of a seed whose run could not begin.
+    pub fn not_run(seed: u64, error: ChaosError) -> Outcome {
+        Outcome {
+            seed: Some(seed),
+            gaps: vec![error.0],
+            ..Outcome::default()
+        }
+    }
+
+    /// Returns the findings of the run and of all its clients.
+    pub fn all_findings(&self) -> impl Iterator<Item = &Finding> {
+        self.clients
+            .iter()
+            .flat_map(|client| &client.findings)
+            .chain(&self.findings)
+    }
+
+    /// Sets the verdict. A failure stands even if the run is incomplete, unless starvation explains it.
+    pub(crate) fn decide(&mut self, policy: &Policy) {
+        let mut is_late = !self.timeouts.is_empty();
+        let of_clients = self
+            .clients
+            .iter_mut()
+            .flat_map(|client| &mut client.findings);
+        for finding in of_clients.chain(&mut self.findings) {
+            if let Some(ruling) = policy.get(&finding.kind) {
+                finding.is_failure = *ruling == Ruling::Deny;
+            }
+            if finding.kind.depends_on_time() && !matches!(self.load, Load::Normal) {
+                is_late |= std::mem::take(&mut finding.is_failure);
+            }
+        }
+        match &self.load {
+            Load::Busy(_) if !is_late => {}
+            Load::Busy(evidence) | Load::Starved(evidence) => {
+                self.gaps
+                    .push(format!("the machine was starved: {evidence}"));
+                self.gaps.append(&mut self.timeouts);
+            }
+            Load::Normal => self.failures.append(&mut self.timeouts),
+        }
         for fault in self.faults.iter().filter(|fault| fault.evidence.is_none()) {
             let (kind, target) = (fault.kind, &fault.target);
             let gap = format!("nothing shows that {kind} of {target} took effect");
@@ -74,14 +135,15 @@ impl Outcome {
         if self.faults.is_empty() && self.gaps.is_empty() {
             self.gaps.push("no fault was injected".to_owned());
         }
-        let mut findings = self.clients.iter().flat_map(|client| &client.findings);
-        self.verdict = if !self.failures.is_empty() || findings.any(|found| found.is_failure) {
-            Verdict::Failed
-        } else if self.gaps.is_empty() {
-            Verdict::Passed
-        } else {
-            Verdict::Inconclusive
-        };
+
+        self.verdict =
+            if !self.failures.is_empty() || self.all_findings().any(|found| found.is_failure) {
+                Verdict::Failed
+            } else if self.gaps.is_empty() {
+                Verdict::Passed
+            } else {
+                Verdict::Inconclusive
+            };
     }
 
     /// Returns the verdict in one line, such as "PASSED: 7 faults in 64.2 s, seed 5".
@@ -95,7 +157,15 @@ impl Outcome {
         let plural = if count == 1 { "" } else { "s" };
         let seed = self.seed.map(|seed| format!(", seed {seed}"));
         let (time, seed) = (seconds(self.duration_ms), seed.unwrap_or_default());
-        format!("{word}: {count} fault{plural} in {time}{seed}")
+        let failed = self.all_findings().filter(|found| found.is_failure);
+        let kinds =
+            Vec::from_iter(BTreeSet::from_iter(failed.map(|found| found.kind.name()))).join(", ");
+        let kinds = if kinds.is_empty() {
+            kinds
+        } else {
+            format!(" ({kinds})")
+        };
+        format!("{word}{kinds}: {count} fault{plural} in {time}{seed}")
     }
 }
 
@@ -119,17 +189,14 @@ pub fn seconds(millis: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::Finding;
+    use crate::finding::FindingKind;
+
+    fn found(kind: FindingKind) -> Finding {
+        Finding::new(kind, 0, String::new(), "")
+    }
 
     fn verdict(change: impl FnOnce(&mut Outcome)) -> Verdict {
-        let finding = Finding {
-            kind: "redelivered",
-            is_failure: false,
-            count: 1,
-            description: String::new(),
-            fix: String::new(),
-            at_ms: 0,
-        };
+        let finding = found(FindingKind::Redelivered);
         let mut outcome = Outcome {
             faults: vec![Injected {
                 evidence: Some("the process had exited".to_owned()),
@@ -142,7 +209,13 @@ mod tests {
             ..Outcome::default()
         };
         change(&mut outcome);
-        outcome.decide();
+        outcome.decide(
+            &[
+                (FindingKind::Reordered, Ruling::Allow),
+                (FindingKind::Resent, Ruling::Deny),
+            ]
+            .into(),
+        );
         outcome.verdict
     }
 
@@ -155,6 +228,36 @@ mod tests {
             Verdict::Inconclusive
         );
         assert_eq!(verdict(|o| o.gaps.push("x".into())), Verdict::Inconclusive);
+    }
+
+    #[test]
+    fn the_policy_moves_the_line() {
+        assert_eq!(
+            verdict(|o| o.findings.push(found(FindingKind::Reordered))),
+            Verdict::Passed
+        );
+        assert_eq!(
+            verdict(|o| o.findings.push(found(FindingKind::Resent))),
+            Verdict::Failed
+        );
+    }
+
+    #[test]
+    fn starvation_excuses_a_time_limit_and_no_loss() {
+        let starved = |kind| {
+            verdict(|outcome| {
+                outcome.load = Load::Busy(String::new());
+                outcome.findings.push(found(kind));
+            })
+        };
+        assert_eq!(starved(FindingKind::Behind), Verdict::Inconclusive);
+        assert_eq!(starved(FindingKind::Lost), Verdict::Failed);
+        assert_eq!(starved(FindingKind::Stalled), Verdict::Passed);
+        assert_eq!(
+            verdict(|o| o.load = Load::Starved(String::new())),
+            Verdict::Inconclusive
+        );
+        assert_eq!(verdict(|o| o.timeouts.push("x".into())), Verdict::Failed);
     }
 
     #[test]

@@ -2,12 +2,13 @@
 //! was sent, acknowledged, delivered and committed, and that record survives the death of any node.
 //!
 //! # Invariants
-//! * Frames pass unchanged, except that broker addresses become the proxy's.
+//! * Frames pass unchanged unless a trap is set, except that broker addresses become the proxy's.
 //! * A client cannot tell the proxy from the node: it refuses, hangs and closes when the node does.
 //! * Traffic that could not be recorded is reported as a gap.
 
 mod addresses;
 mod connection;
+mod error_codes;
 mod listener;
 mod recorder;
 mod requests;
@@ -15,28 +16,34 @@ mod reread;
 mod responses;
 #[cfg(test)]
 mod tests;
+mod trap;
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+    ops::Deref,
     sync::Arc,
     time::Duration,
 };
 
 use ottla_client::{BrokerId, ClientConfig, TopicPartition};
+use ottla_security::ListenerSecurity;
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::{sync::DropGuard, task::TaskTracker};
 
+pub(crate) use self::trap::{Bait, Catch, Release};
 use self::{
     connection::Shared,
     listener::{Listener, Port},
     recorder::Recorder,
+    trap::Trap,
 };
 use crate::{
-    clock::{Clock, RunMs},
+    clock::Clock,
     cluster::Node,
-    diagnosis::diagnose,
+    diagnosis::{diagnose, trace::Trace},
     error::{Context, Result},
     link::{Link, Route},
     observed::{Observed, Window},
@@ -45,7 +52,7 @@ use crate::{
 /// Time for the requests of clients that have exited to reach the nodes.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// One loopback listener per broker. Dropping it closes all connections.
+/// One listener per broker. Dropping it closes all connections.
 pub(crate) struct Proxy {
     shared: Arc<Shared>,
     links: BTreeMap<BrokerId, watch::Sender<Link>>,
@@ -60,15 +67,55 @@ pub(crate) struct InUse {
     pub partitions: Vec<TopicPartition>,
     pub groups: Vec<String>,
     pub transactional_ids: Vec<String>,
+    pub has_acknowledgement: bool,
+    /// Whether a client has produced without acks=all.
+    pub has_weak_acks: bool,
+}
+
+/// How clients reach the proxy. The default is plaintext on loopback.
+#[derive(Clone)]
+pub(crate) struct Entrance {
+    pub host: Ipv4Addr,
+    pub security: Arc<ListenerSecurity>,
+}
+
+impl Default for Entrance {
+    fn default() -> Entrance {
+        Entrance {
+            host: Ipv4Addr::LOCALHOST,
+            security: Arc::default(),
+        }
+    }
+}
+
+/// The proxy's one trap. Dropping it releases all that it holds.
+pub(crate) struct SetTrap<'a> {
+    shared: &'a Shared,
+    trap: Arc<Trap>,
+}
+
+impl Deref for SetTrap<'_> {
+    type Target = Trap;
+
+    fn deref(&self) -> &Trap {
+        &self.trap
+    }
+}
+
+impl Drop for SetTrap<'_> {
+    fn drop(&mut self) {
+        *self.shared.trap.lock() = None;
+        self.trap.release(Release::All);
+    }
 }
 
 impl Proxy {
     /// Listens for each of `nodes` that is a broker. The nodes need not be up.
-    pub(crate) async fn start(nodes: &[Node], clock: Clock) -> Result<Proxy> {
+    pub(crate) async fn start(nodes: &[Node], clock: Clock, entrance: Entrance) -> Result<Proxy> {
         let mut brokers = Vec::new();
         for node in nodes {
             if let Some(address) = node.address.clone() {
-                let port = Port::reserve().context("open a port for the proxy")?;
+                let port = Port::reserve(entrance.host).context("open a port for the proxy")?;
                 brokers.push((node.id, address, port));
             }
         }
@@ -77,6 +124,10 @@ impl Proxy {
             ports: (brokers.iter().map(|(id, _, port)| (id.0, port.number()))).collect(),
             recorder: Mutex::new(Recorder::new(clock)),
             owners: Default::default(),
+            host: entrance.host,
+            security: entrance.security,
+            trap: Mutex::default(),
+            containers: watch::Sender::default(),
             connections: TaskTracker::new(),
             stop: Default::default(),
         });
@@ -103,7 +154,7 @@ impl Proxy {
     /// Returns the value for `bootstrap.servers`.
     pub(crate) fn bootstrap(&self) -> String {
         let ports = self.shared.ports.values();
-        Vec::from_iter(ports.map(|port| format!("{}:{port}", addresses::HOST))).join(",")
+        Vec::from_iter(ports.map(|port| format!("{}:{port}", self.shared.host))).join(",")
     }
 
     /// Changes the network between the clients and `node`.
@@ -113,8 +164,29 @@ impl Proxy {
         }
     }
 
+    /// Sets a trap. The previous one must have been dropped.
+    pub(crate) fn set_trap(&self, bait: Bait) -> SetTrap<'_> {
+        let trap = Arc::new(Trap::new(bait));
+        *self.shared.trap.lock() = Some(trap.clone());
+        SetTrap {
+            shared: &self.shared,
+            trap,
+        }
+    }
+
+    /// Returns the table by which connections from containers are attributed to a process.
+    pub(crate) fn containers(&self) -> watch::Sender<BTreeMap<IpAddr, u32>> {
+        self.shared.containers.clone()
+    }
+
+    /// Looks at the trace so far. All traffic waits meanwhile.
+    pub(crate) fn inspect<T>(&self, look: impl FnOnce(&Trace) -> T) -> T {
+        look(&self.shared.recorder.lock().trace)
+    }
+
     pub(crate) fn in_use(&self) -> InUse {
-        let trace = &self.shared.recorder.lock().trace;
+        let recorder = self.shared.recorder.lock();
+        let trace = &recorder.trace;
         let mut partitions = Vec::from_iter(trace.partitions.iter().filter(|(_, traffic)| {
             !traffic.is_deleted && (traffic.is_used() || !traffic.first_positions.is_empty())
         }));
@@ -128,6 +200,8 @@ impl Proxy {
             partitions: partitions.into_iter().map(|(key, _)| key.clone()).collect(),
             groups: Vec::from_iter(groups),
             transactional_ids: Vec::from_iter(ids),
+            has_acknowledgement: recorder.has_acknowledgement,
+            has_weak_acks: recorder.has_weak_acks,
         }
     }
 
@@ -139,14 +213,6 @@ impl Proxy {
     /// Returns whether a broker has acknowledged a record.
     pub(crate) fn has_acknowledgement(&self) -> bool {
         self.shared.recorder.lock().has_acknowledgement
-    }
-
-    /// Returns whether no client has written or read a record since that time. An incomplete trace
-    /// cannot show that.
-    pub(crate) fn is_idle_since(&self, since_ms: RunMs) -> bool {
-        let trace = &self.shared.recorder.lock().trace;
-        let mut clients = trace.clients.iter();
-        trace.gaps.is_empty() && clients.all(|peer| peer.last_record_ms < Some(since_ms))
     }
 
     /// Closes the proxy, rereads what the clients wrote, and judges each client. Call it when the

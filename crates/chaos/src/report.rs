@@ -37,6 +37,27 @@ impl Page<'_> {
     }
 }
 
+#[derive(Template)]
+#[template(path = "junit.xml")]
+struct Suite<'a> {
+    runs: &'a [(Outcome, String)],
+}
+
+impl Suite<'_> {
+    fn count(&self, verdict: Verdict) -> usize {
+        self.runs
+            .iter()
+            .filter(|(outcome, _)| outcome.verdict == verdict)
+            .count()
+    }
+}
+
+/// Renders JUnit XML with a test case for each outcome and its summary. A run without a verdict is an error.
+pub fn junit(runs: &[(Outcome, String)]) -> Result<String> {
+    Suite { runs }.render().context("write the report")
+}
+
+/// Renders the report of one run.
 pub fn html(outcome: &Outcome) -> Result<String> {
     let chart = Chart::of(outcome);
     Page { outcome, chart }.render().context("write the report")
@@ -72,5 +93,6 @@ mod tests {
         let page = html(&outcome).unwrap();
         assert!(page.contains("script") && !page.contains("<script"));
         assert!(!page.contains("NaN"));
+        assert_eq!(page.matches("<polyline").count(), 2, "an outage is a gap");
     }
 }

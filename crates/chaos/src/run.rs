@@ -4,40 +4,58 @@
 //! * The cluster is closed, which undoes every fault, however the run ends.
 //! * Once the clients have started, an error is part of the outcome, so there is a report.
 
+mod aim;
+mod drain;
+mod engine;
 mod health;
 mod inject;
+mod on_call;
 mod plan;
 mod rounds;
+mod site;
+mod supervise;
 mod survey;
+mod trial;
 
-use std::{future::pending, io, path::Path, process::Stdio, time::Duration};
+use std::{
+    cell::RefCell, fs, future::pending, os::unix::fs::PermissionsExt, path::Path, time::Duration,
+};
 
 use futures::future::LocalBoxFuture;
 use ottla_client::{Admin, AdminError, ClientConfig, ErrorCode, NewTopic};
+use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub use self::plan::{Command, Faults, Nodes, Plan};
 use self::{
+    engine::Engine,
     health::Unhealthy,
-    rounds::{Engine, RECOVERY_LIMIT},
+    rounds::RECOVERY_LIMIT,
+    site::Site,
     survey::Survey,
+    trial::{Course, Trial},
+};
+pub use self::{
+    on_call::{Call, Service},
+    plan::{Checks, Faults, Nodes, Plan, Registry},
 };
 use crate::{
-    application::{Application, Ending},
+    application::Environment,
+    audit::{self, Tally},
     clock::Clock,
-    cluster::{Cluster, Compose, Processes},
-    error::{Context, Result},
+    cluster::Cluster,
+    error::{ChaosError, Context, Result},
+    instances::{Instances, Program},
     observed::Window,
     outcome::{Outcome, Verdict},
-    proxy::Proxy,
-    workload::{self, Names, Workload},
+    proxy::{Entrance, Proxy},
+    schemas::Schemas,
+    starvation::LoadMeter,
+    workload::{Names, Workload},
 };
 
 /// The time that a running cluster gets to show that it is healthy.
 const ATTACH_LIMIT: Duration = Duration::from_secs(5);
-/// The time that the application gets after SIGTERM, to flush and commit.
-const GRACE: Duration = Duration::from_secs(30);
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What a run needs from the program around it.
@@ -48,6 +66,10 @@ pub struct Hooks {
     pub check_replicas: fn(ClientConfig, Vec<String>) -> LocalBoxFuture<'static, ReplicaCheck>,
     /// The number of interrupts so far. The first ends the faults, the second skips the checks.
     pub interrupts: watch::Receiver<u32>,
+    /// Creates a client of the schema registry at these URLs.
+    pub schemas: fn(&str) -> Box<dyn Schemas>,
+    /// Set for [`Faults::OnCall`].
+    pub service: Option<Service>,
 }
 
 /// The replicas are consistent if both lists are empty.
@@ -58,6 +80,10 @@ pub struct ReplicaCheck {
 }
 
 impl Hooks {
+    fn is_interrupted(&self) -> bool {
+        *self.interrupts.borrow() > 0
+    }
+
     async fn interrupted(&self, times: u32) {
         let mut interrupts = self.interrupts.clone();
         if interrupts.wait_for(|count| *count >= times).await.is_err() {
@@ -67,64 +93,127 @@ impl Hooks {
 }
 
 /// Runs `plan`, which has passed [`Plan::check`]. An error means that no fault was injected.
-pub fn run(plan: Plan, hooks: Hooks) -> LocalBoxFuture<'static, Result<Outcome>> {
+pub fn run<'a>(plan: &'a Plan, hooks: &'a Hooks) -> LocalBoxFuture<'a, Result<Outcome>> {
     Box::pin(async move {
-        let directory = tempfile::Builder::new().prefix("ottla-chaos-").tempdir();
-        let directory = directory.context("create a temporary directory")?;
-        let cluster = open(&plan, &hooks, directory.path()).await?;
-        let mut outcome = Outcome {
-            cluster: cluster.description(),
-            workload: plan.command.as_ref().map_or("built-in".to_owned(), |it| {
-                it.words.join(" ".as_ref()).to_string_lossy().into_owned()
-            }),
-            ..Outcome::default()
+        let nonce = rand::random();
+        let expected = match plan.checks.has_baseline {
+            true => Some(baseline(plan, hooks, nonce).await?),
+            false => None,
         };
-        let addresses = cluster.nodes().iter().filter_map(|it| it.address.clone());
-        let mut direct = ClientConfig::new(addresses);
-        direct.client_id = "ottla-chaos".to_owned();
-        let run = Run {
-            admin: (Admin::new(direct.clone()).context("find the brokers")?).timeout(ADMIN_TIMEOUT),
-            plan: &plan,
-            hooks: &hooks,
-            cluster: &*cluster,
-            directory: directory.path(),
-            direct,
-            names: Names::random(),
-        };
-        run.execute(&mut outcome).await?;
-        outcome.decide();
-        let has_files = !plan.has_user_data() || plan.command.is_none();
-        if outcome.verdict == Verdict::Failed && has_files {
+        let Finished {
+            mut outcome,
+            outputs,
+            directory,
+        } = run_once(plan, hooks, nonce, Purpose::Test).await?;
+        if let Some((expected, outputs)) = expected.zip(outputs) {
+            let compared = audit::compare_with_baseline(
+                &expected,
+                &outputs,
+                baseline(plan, hooks, nonce),
+                &mut outcome,
+            )
+            .await;
+            outcome.gaps.extend(compared.err().map(|error| error.0));
+        }
+        outcome.decide(&plan.policy());
+        if outcome.verdict == Verdict::Failed {
             outcome.directory = Some(directory.keep());
         }
         Ok(outcome)
     })
 }
 
-async fn open(plan: &Plan, hooks: &Hooks, directory: &Path) -> Result<Box<dyn Cluster>> {
-    Ok(match &plan.nodes {
-        Nodes::Compose { file, project } => {
-            Box::new(Compose::attach(file, project.as_deref(), hooks.progress).await?)
-        }
-        Nodes::Processes {
-            binary,
-            overrides,
-            log_dirs,
-        } => {
-            let own = workload::OVERRIDES
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Test,
+    Baseline,
+}
+
+/// A run whose verdict is not decided yet.
+struct Finished {
+    outcome: Outcome,
+    /// What the application wrote, if the plan has a baseline.
+    outputs: Option<Tally>,
+    directory: TempDir,
+}
+
+/// Returns what the application writes without faults.
+async fn baseline(plan: &Plan, hooks: &Hooks, nonce: u16) -> Result<Tally> {
+    let Finished {
+        outcome, outputs, ..
+    } = run_once(plan, hooks, nonce, Purpose::Baseline).await?;
+    let problem = outcome
+        .findings
+        .iter()
+        .filter(|found| found.is_failure && !plan.allows(found.kind))
+        .map(|found| &found.description)
+        .chain(&outcome.gaps)
+        .next();
+    outputs.filter(|_| problem.is_none()).ok_or_else(|| {
+        ChaosError(format!(
+            "the run without faults gives no baseline: {}",
+            problem.map_or("", String::as_str)
+        ))
+    })
+}
+
+fn run_once<'a>(
+    plan: &'a Plan,
+    hooks: &'a Hooks,
+    nonce: u16,
+    purpose: Purpose,
+) -> LocalBoxFuture<'a, Result<Finished>> {
+    Box::pin(async move {
+        let directory = tempfile::Builder::new()
+            .prefix("ottla-chaos-")
+            .permissions(PermissionsExt::from_mode(0o700))
+            .tempdir();
+        let directory = directory.context("create a temporary directory")?;
+        let site = site::open(plan, hooks.progress, directory.path()).await?;
+        let mut outcome = Outcome {
+            cluster: site.cluster.description(),
+            workload: match plan.command.as_ref().map(|command| &command.program) {
+                Some(Program::Words(words)) => {
+                    words.join(" ".as_ref()).to_string_lossy().into_owned()
+                }
+                Some(Program::Service(name)) => format!("the service {name}"),
+                None if plan.is_built_in() => "built-in".to_owned(),
+                None => "the clients of a test".to_owned(),
+            },
+            ..Outcome::default()
+        };
+        let mut direct = ClientConfig::new(
+            site.cluster
+                .nodes()
                 .iter()
-                .filter(|_| plan.command.is_none());
-            let own = own.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-            let overrides: Vec<_> = own.chain(overrides.iter().cloned()).collect();
-            let processes = Processes::start(binary, directory, 3, *log_dirs, &overrides).await?;
-            (hooks.progress)(&format!("the console is at {}", processes.console_url()));
-            Box::new(processes)
-        }
-        Nodes::Rig(rig) => Box::new(rig.clone()),
+                .filter_map(|node| node.address.clone()),
+        );
+        direct.client_id = "ottla-chaos".to_owned();
+        let run = Run {
+            admin: (Admin::new(direct.clone()).context("find the brokers")?).timeout(ADMIN_TIMEOUT),
+            plan,
+            hooks,
+            nonce,
+            purpose,
+            cluster: &*site.cluster,
+            site: &site,
+            directory: directory.path(),
+            direct,
+            names: Names::random(),
+        };
+        let outputs = run.execute(&mut outcome).await?;
+        Ok(Finished {
+            outcome,
+            outputs,
+            directory,
+        })
     })
 }
 
 struct Run<'a> {
+    nonce: u16,
+    purpose: Purpose,
+    site: &'a Site,
     plan: &'a Plan,
     hooks: &'a Hooks,
     cluster: &'a dyn Cluster,
@@ -136,27 +225,32 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn execute(&self, outcome: &mut Outcome) -> Result {
-        let mut has_topics = false;
+    async fn execute(&self, outcome: &mut Outcome) -> Result<Option<Tally>> {
+        let (mut has_topics, mut outputs) = (false, None);
         let prepared = tokio::select! {
             prepared = self.prepare(&mut has_topics) => prepared,
             () = self.hooks.interrupted(1) => Ok(()),
         };
-        if prepared.is_ok() && *self.hooks.interrupts.borrow() == 0 {
-            let tested = self.test(outcome).await;
+        if prepared.is_ok() && !self.hooks.is_interrupted() {
+            let tested = self.test(outcome, &mut outputs).await;
             outcome.gaps.extend(tested.err().map(|error| error.0));
             outcome.failures.extend(self.cluster.panics().await);
         }
-        if *self.hooks.interrupts.borrow() > 0 {
+        if self.hooks.is_interrupted() {
             outcome.gaps.insert(0, "the run was interrupted".to_owned());
         }
         let closed = self.cluster.close().await.context("undo the faults");
         outcome.gaps.extend(closed.err().map(|error| error.0));
+        if let Some(service) = &self.site.service {
+            outcome
+                .gaps
+                .extend(service.restore().await.err().map(|error| error.0));
+        }
         if has_topics && self.plan.has_user_data() {
             let deleted = self.names.delete(&self.admin).await;
             outcome.notes.extend(deleted.err().map(|error| error.0));
         }
-        prepared
+        prepared.map(|()| outputs)
     }
 
     /// Waits for a healthy cluster, creates the topics, and refuses faults that it cannot take.
@@ -171,10 +265,13 @@ impl Run<'_> {
         let health = health.map_err(Unhealthy::at_start)?;
         self.plan
             .check_safety(&health::facts(&self.admin, &health).await?)?;
-        for topic in &self.plan.topics {
-            self.create(topic.clone()).await?;
+        for topic in self.plan.all_topics() {
+            self.create(topic).await?;
         }
-        if self.plan.command.is_none() {
+        if let Some(service) = &self.site.service {
+            service.suspend().await?;
+        }
+        if self.plan.is_built_in() {
             *has_topics = true;
             for topic in self.names.new_topics(health.brokers.len()) {
                 self.create(topic).await?;
@@ -191,10 +288,55 @@ impl Run<'_> {
         }
     }
 
+    /// Starts the proxy, and returns the variables by which an application finds it and `state`.
+    async fn start_proxy(&self, clock: Clock, state: &Path) -> Result<(Proxy, Environment)> {
+        let (site, mut environment) = (self.site, Environment::new());
+        let mut entrance = Entrance {
+            security: site
+                .credentials
+                .install(&self.admin, self.directory, &mut environment)
+                .await?,
+            ..Entrance::default()
+        };
+        match &site.service {
+            Some(service) => entrance.host = service.gateway,
+            None => environment.extend(
+                site.registry_urls
+                    .clone()
+                    .map(|urls| ("SCHEMA_REGISTRY_URL", urls)),
+            ),
+        }
+        let proxy = Proxy::start(&site.upstream, clock, entrance).await?;
+        // A container may run as any user. Others on this host cannot pass the parent directory.
+        fs::create_dir(state)
+            .and_then(|()| fs::set_permissions(state, PermissionsExt::from_mode(0o777)))
+            .context("create a directory")?;
+        environment.extend([
+            ("KAFKA_BOOTSTRAP_SERVERS", proxy.bootstrap()),
+            // Otherwise an `ottla` command in a test script would act on the user's own cluster.
+            ("OTTLA_BOOTSTRAP", proxy.bootstrap()),
+            ("OTTLA_CHAOS_STATE", state.display().to_string()),
+        ]);
+        Ok((proxy, environment))
+    }
+
     /// Runs the clients under faults, and judges them.
-    async fn test(&self, outcome: &mut Outcome) -> Result {
-        let (clock, nodes) = (Clock::start(), self.cluster.nodes());
-        let proxy = Proxy::start(nodes, clock).await?;
+    async fn test(&self, outcome: &mut Outcome, outputs: &mut Option<Tally>) -> Result {
+        let (clock, nodes, state) = (
+            Clock::start(),
+            self.cluster.nodes(),
+            self.directory.join("state"),
+        );
+        let (proxy, environment) = self.start_proxy(clock, &state).await?;
+        let instances = Instances {
+            command: self.plan.command.as_ref(),
+            service: self.site.service.as_ref(),
+            environment,
+            state: &state,
+            containers: proxy.containers(),
+            running: RefCell::default(),
+        };
+        let (findings, load) = (RefCell::default(), LoadMeter::default());
         let survey = Survey::new(&self.direct, nodes, clock)?;
         let engine = Engine {
             plan: self.plan,
@@ -205,6 +347,9 @@ impl Run<'_> {
             admin: &self.admin,
             clock,
             print: self.hooks.progress,
+            instances: &instances,
+            findings: &findings,
+            begun: watch::Sender::default(),
             stop: CancellationToken::new(),
         };
         let signals = async {
@@ -215,13 +360,19 @@ impl Run<'_> {
             self.hooks.interrupted(2).await;
         };
         let ran = tokio::select! {
-            ran = self.run_clients(&engine, outcome) => ran,
+            ran = self.run_clients(&engine, outcome) => ran.map(|written| *outputs = written),
+            never = load.track() => match never {},
             never = survey.track(&proxy) => match never {},
             () = signals => Ok(()),
         };
         (outcome.duration_ms, outcome.leaders) = (clock.now(), survey.history());
         outcome.gaps.extend(ran.err().map(|error| error.0));
-        outcome.notes.extend(self.plan.missed(&outcome.faults));
+        outcome.unchecked.extend(self.plan.missed(&outcome.faults));
+        outcome.findings.extend(findings.take());
+        // A rig overloads its machine on purpose.
+        if !matches!(self.plan.nodes, Nodes::Rig(_)) {
+            outcome.load = load.load();
+        }
         tokio::select! {
             biased;
             () = self.hooks.interrupted(2) => Ok(()),
@@ -229,58 +380,47 @@ impl Run<'_> {
         }
     }
 
-    async fn run_clients(&self, engine: &Engine<'_>, outcome: &mut Outcome) -> Result {
+    async fn run_clients(
+        &self,
+        engine: &Engine<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<Option<Tally>> {
         let (seed, rounds) = self.plan.rounds(self.cluster, &mut outcome.notes);
         outcome.seed = seed;
+        let (course, source) = match (self.purpose, &self.hooks.service) {
+            (Purpose::Baseline, _) => (Course::Baseline, "no faults, for the baseline".to_owned()),
+            (Purpose::Test, Some(service)) => {
+                (Course::OnCall(service), "faults on call".to_owned())
+            }
+            (Purpose::Test, None) => (
+                Course::Rounds(rounds),
+                seed.map_or("scenario".to_owned(), |seed| format!("seed {seed}")),
+            ),
+        };
         let bootstrap = engine.proxy.bootstrap();
-        let source = seed.map_or("scenario".to_owned(), |seed| format!("seed {seed}"));
         engine.progress(&format!("{} at {bootstrap}; {source}", outcome.cluster));
-        let Some(command) = &self.plan.command else {
-            let (names, length) = (self.names.clone(), self.plan.duration());
-            let workload = Workload::start(names, bootstrap, self.directory, engine.clock, length)?;
-            if engine.play(rounds, outcome).await {
-                engine.progress("checking the records");
-                workload.finish(&self.direct, outcome).await?;
-                self.check_replicas(outcome).await;
+        match course {
+            Course::Rounds(rounds) if self.plan.is_built_in() => {
+                let (names, length) = (self.names.clone(), self.plan.duration());
+                let workload =
+                    Workload::start(names, bootstrap, self.directory, engine.clock, length)?;
+                if engine.play(rounds, outcome).await {
+                    engine.progress("checking the records");
+                    workload.finish(&self.direct, outcome).await?;
+                    self.check_replicas(outcome).await;
+                }
+                Ok(None)
             }
-            return Ok(());
-        };
-        let stdout = match command.stdout_to_stderr {
-            true => io::stderr().into(),
-            false => Stdio::inherit(),
-        };
-        let mut application =
-            Application::start(&command.words, &bootstrap, stdout, Stdio::inherit())?;
-        let exit = async {
-            application.exited().await;
-            engine.stop.cancel();
-            pending().await
-        };
-        let play = async {
-            let is_healthy = engine.play(rounds, outcome).await;
-            if is_healthy && !command.waits_for_exit {
-                engine.wait_for_resumption(outcome).await;
+            course => {
+                let trial = Trial {
+                    engine,
+                    nonce: self.nonce,
+                    schemas: &|| self.site.registry_urls.as_deref().map(self.hooks.schemas),
+                    is_interrupted: &|| self.hooks.is_interrupted(),
+                };
+                Box::pin(trial.run(course, outcome)).await
             }
-            is_healthy
-        };
-        let is_healthy = tokio::select! {
-            is_healthy = play => is_healthy,
-            never = exit => never,
-        };
-        let has_traffic = engine.proxy.has_traffic();
-        if command.waits_for_exit && is_healthy && has_traffic && !engine.stop.is_cancelled() {
-            engine.progress("waiting for the application to exit");
-            engine.stop.run_until_cancelled(application.exited()).await;
         }
-        match application.stop(GRACE).await {
-            Ending::Finished | Ending::Stopped => {}
-            Ending::Killed => outcome.notes.push(format!(
-                "the application was killed, because it still ran {} s after SIGTERM",
-                GRACE.as_secs()
-            )),
-            Ending::Failed(how) => outcome.failures.push(format!("the application {how}")),
-        }
-        Ok(())
     }
 
     async fn check_replicas(&self, outcome: &mut Outcome) {
@@ -303,11 +443,19 @@ impl Run<'_> {
         let windows: Vec<Window> = windows.collect();
         let observed = proxy.finish(&self.direct, &windows).await?;
         outcome.clients = observed.clients;
+        outcome.throughput = observed.throughput;
+        if observed.gaps.is_empty() {
+            outcome.checked.insert(
+                0,
+                "whether acknowledged records are stored once and in order, and groups skip none"
+                    .to_owned(),
+            );
+        }
         // Without faults the reason is already known.
         if !windows.is_empty() {
             outcome.gaps.extend(observed.gaps);
         }
-        if self.plan.command.is_none() {
+        if self.plan.is_built_in() {
             // The history shows what the requests cannot.
             (outcome.clients.iter_mut()).for_each(|client| client.unknowns.clear());
         }

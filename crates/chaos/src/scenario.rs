@@ -37,11 +37,19 @@ pub fn parse(text: &str, kinds: &'static [Kind]) -> Result<Vec<(usize, Round)>, 
             }
         }
     }
-    match wait {
-        _ if rounds.is_empty() => Err(format!("there is no fault; {SYNTAX}")),
-        Some((number, _)) => Err(format!("line {number}: no fault follows this `wait`")),
-        None => Ok(rounds),
+    if rounds.is_empty() {
+        return Err(format!("there is no fault; {SYNTAX}"));
     }
+    rounds.extend(wait.map(|(number, wait)| {
+        (
+            number,
+            Round {
+                wait,
+                faults: Vec::new(),
+            },
+        )
+    }));
+    Ok(rounds)
 }
 
 fn faults(words: &[&str], kinds: &'static [Kind]) -> Result<Vec<Fault>, String> {
@@ -59,6 +67,9 @@ fn faults(words: &[&str], kinds: &'static [Kind]) -> Result<Vec<Fault>, String> 
             return Err(format!("{first} and {second} cannot hit one node together"));
         }
         faults.push(fault);
+    }
+    if faults.len() > 1 && faults.iter().any(|fault| fault.target.is_application()) {
+        return Err("a fault of the application needs a line of its own".to_owned());
     }
     Ok(faults)
 }
@@ -159,12 +170,20 @@ mod tests {
             ("kill 1 for 1s and freeze 1 for 1s", "cannot hit one node"),
             ("kill all for 1s and stop leader for 1s", "cannot hit one"),
             ("wait", "expected `wait DURATION`"),
-            ("wait 1s", "no fault follows"),
+            ("wipe app for 1s", "cannot hit app"),
+            ("poison 1 for 1s", "only target"),
+            ("kill app for 1s and kill 1 for 1s", "a line of its own"),
         ] {
             let error = parse(&format!("kill 1 for 1s\n{line}"), KINDS).unwrap_err();
             assert!(error.starts_with("line 2: "), "{line}: {error}");
             assert!(error.contains(cause), "{line}: {error}");
         }
         assert!(parse("# nothing", KINDS).is_err());
+        assert_eq!(
+            parse("kill app:after-commit for 1s\nwait 9s", KINDS)
+                .unwrap()
+                .len(),
+            2
+        );
     }
 }

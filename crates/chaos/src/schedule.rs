@@ -6,11 +6,14 @@
 //! * A fault that destroys a disk or hits all nodes is alone in its round, unless the schedule is
 //!   harsh. Even then a round destroys at most one disk.
 
+mod opening;
+
 use std::time::Duration;
 
 use ottla_client::BrokerId;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom, seq::SliceRandom};
 
+pub(crate) use self::opening::Opening;
 use crate::fault::{Fault, Kind, LATENCY, Loss, Round, Scope, Target};
 
 /// A fault that a seeded schedule may deal.
@@ -61,12 +64,19 @@ impl Choice {
     fn target_or(&self, drawn: Target) -> Target {
         match self.kind.scope {
             Scope::All => Target::All,
+            Scope::Application => Target::Application(None),
             Scope::One | Scope::OneOrAll => self.target.clone().unwrap_or(drawn),
         }
     }
 
     fn may_overlap(&self, other: &Choice, is_harsh: bool) -> bool {
         let both = [self, other];
+        if both
+            .iter()
+            .any(|choice| choice.target_or(Target::All).is_application())
+        {
+            return false;
+        }
         let wipes = both.iter().filter(|it| it.kind.loss == Loss::Disk).count();
         let has_all = (both.iter()).any(|it| it.target_or(Target::Controller) == Target::All);
         let shares = self.kind.shares_resource(other.kind);

@@ -200,7 +200,7 @@ impl Workload {
         self.readers.shutdown().await;
         match drained {
             Ok(result) => result?,
-            Err(_) => outcome.failures.push(format!(
+            Err(_) => outcome.timeouts.push(format!(
                 "{} s after the cluster had recovered, {step} (F-6)",
                 CATCH_UP_LIMIT.as_secs()
             )),

@@ -1,6 +1,6 @@
 //! `ottla consume`: prints records, starting at a given position or at a group's committed offsets.
 
-mod decode;
+pub(crate) mod decode;
 mod format;
 mod progress;
 mod start;

@@ -73,6 +73,12 @@ pub(crate) struct Registered {
     pub(crate) definition: Definition,
 }
 
+fn split_urls(list: &str) -> Vec<String> {
+    list.split(',')
+        .map(|url| url.trim().trim_end_matches('/').to_owned())
+        .collect()
+}
+
 impl Registry {
     pub(crate) fn new(urls: &RegistryUrls, connection: &Connection) -> Outcome<Registry> {
         let (properties, security) = connection.config.load()?;
@@ -81,10 +87,7 @@ impl Registry {
             .as_deref()
             .or(properties.get("schema.registry.url"))
         {
-            Some(list) => list
-                .split(',')
-                .map(|url| url.trim().trim_end_matches('/').to_owned())
-                .collect(),
+            Some(list) => split_urls(list),
             None => {
                 let brokers = client_config(connection)?.bootstrap;
                 let hosts = brokers.iter().filter_map(|broker| broker.rsplit_once(':'));
@@ -107,6 +110,16 @@ impl Registry {
             authorization,
             timeout: connection.timeout,
         })
+    }
+
+    /// Returns a client without credentials for these comma-separated URLs.
+    pub(crate) fn at(urls: &str, timeout: Duration) -> Registry {
+        Registry {
+            urls: split_urls(urls),
+            security: ClientSecurity::default(),
+            authorization: None,
+            timeout,
+        }
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {

@@ -1,6 +1,6 @@
 // Produces and consumes orders until SIGTERM, correctly or with one common mistake.
 //
-//   ottla chaos --topic orders -- java -cp "$KAFKA_HOME/libs/*" Orders.java [correct|acks-1|no-idempotence|commit-first]
+//   ottla chaos --topic orders -- java -cp "$KAFKA_HOME/libs/*" Orders.java [correct|acks-1|no-idempotence]
 
 import java.time.Duration;
 import java.util.HashMap;
@@ -22,7 +22,7 @@ public class Orders {
     public static void main(String[] arguments) throws InterruptedException {
         String mode = arguments.length > 0 ? arguments[0] : "correct";
         Map<String, Object> producer = switch (mode) {
-            case "correct", "commit-first" -> Map.of(); // The defaults are acks=all and idempotence.
+            case "correct" -> Map.of(); // The defaults are acks=all and idempotence.
             case "acks-1" -> Map.of("acks", "1"); // Loses what a leader acknowledged but had not replicated.
             case "no-idempotence" -> Map.of("enable.idempotence", false); // A retry can duplicate or reorder records.
             default -> throw new IllegalArgumentException("unknown mode " + mode);
@@ -38,7 +38,7 @@ public class Orders {
         var producing = new Thread(() -> produce(producer));
         producing.start();
         try {
-            consume(mode.equals("commit-first"));
+            consume();
         } finally {
             stopped = true;
             producing.join();
@@ -67,7 +67,7 @@ public class Orders {
         }
     }
 
-    static void consume(boolean commitsFirst) {
+    static void consume() {
         var text = new StringDeserializer();
         Map<String, Object> settings = Map.of(
             "group.id", "billing", "auto.offset.reset", "earliest",
@@ -77,9 +77,8 @@ public class Orders {
             while (!stopped) {
                 var orders = consumer.poll(Duration.ofMillis(100));
                 if (orders.isEmpty()) continue;
-                if (commitsFirst) commit(consumer); // A crash from here on skips these orders.
                 orders.forEach(Orders::process);
-                if (!commitsFirst) commit(consumer);
+                commit(consumer);
             }
         }
     }

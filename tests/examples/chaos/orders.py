@@ -1,6 +1,6 @@
 """Produces and consumes orders until SIGTERM, correctly or with one common mistake.
 
-    ottla chaos --topic orders -- python3 orders.py [correct|acks-1|no-idempotence|commit-first]
+    ottla chaos --topic orders -- python3 orders.py [correct|acks-1|no-idempotence]
 """
 
 import itertools
@@ -17,7 +17,6 @@ PRODUCER = {
     "correct": {"enable.idempotence": True},
     "acks-1": {"acks": 1},  # Loses what a leader acknowledged but had not replicated.
     "no-idempotence": {"acks": "all"},  # The default: a retry can duplicate or reorder records.
-    "commit-first": {"enable.idempotence": True},
 }[MODE]
 # The default timeout makes the client wait 60 s for a frozen leader.
 COMMON = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "socket.timeout.ms": 5000}
@@ -46,11 +45,9 @@ def consume() -> None:
     consumer.subscribe(["orders"])
     while not stopped.is_set():
         orders = [order for order in consumer.consume(500, timeout=0.1) if not order.error()]
-        if orders and MODE == "commit-first":
-            commit(consumer)  # A crash from here on skips these orders.
         for order in orders:
             process(order)
-        if orders and MODE != "commit-first":
+        if orders:
             commit(consumer)
     consumer.close()
 

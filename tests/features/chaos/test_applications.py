@@ -74,16 +74,6 @@ def test_retries_without_idempotence_store_records_twice(binary: Path, workspace
     assert "enable.idempotence=true" in failures["duplicated"] and "lost" not in failures
 
 
-@_LANGUAGES
-def test_the_report_says_that_it_cannot_see_a_commit_before_processing(
-    binary: Path, workspace: Path, language: str
-) -> None:
-    clients = _run(binary, workspace, "wait 10s\nkill leader for 1s\n", _sample(language, "commit-first"), 0)
-    (unknown,) = clients["billing"]["unknowns"]
-    assert "cannot see whether a record was processed before its offset was committed" in unknown
-    assert ("enable.auto.offset.store=false" if language == "python" else "commitSync()") in unknown
-
-
 def test_a_commit_past_undelivered_records_fails_the_run(binary: Path, workspace: Path) -> None:
     clients = _run(binary, workspace, "delay leader:orders:0 for 3s by 20ms\n", [*_MISTAKES, "skip"], 1)
     assert list(_failures(clients["app"])) == ["skipped"]
@@ -96,9 +86,3 @@ def test_an_open_transaction_fails_the_run_only_if_it_hangs(
     clients = _run(binary, workspace, "wait 5s\nkill leader:orders:0 for 1s\n", [*_MISTAKES, mode], len(failures))
     found = [(finding["kind"], finding["count"]) for finding in clients["app"]["findings"]]
     assert found == [(kind, 1) for kind in (*failures, "open-transaction")]
-
-
-@pytest.mark.timeout(300)
-def test_an_application_that_never_resumes_does_not_pass(binary: Path, workspace: Path) -> None:
-    clients = _run(binary, workspace, "kill all for 6s\nkill 1 for 1s\n", [*_MISTAKES, "give-up"], 2)
-    assert "It wrote and read no record after" in clients["app"]["unknowns"][0]

@@ -130,7 +130,7 @@ def test_a_run_under_nohup_outlives_its_terminal_and_names_the_faults_it_missed(
         process.send_signal(signal.SIGHUP)
         outcome = _outcome(process, 0)
     (missed,) = {"kill", "stop"} - {fault["kind"] for fault in outcome["faults"]}
-    assert f"the run ended without testing {missed}" in outcome["notes"]
+    assert f"{missed} (a longer --duration)" in outcome["unchecked"]
 
 
 @pytest.mark.full
@@ -211,7 +211,7 @@ def test_the_exit_code_survives_closed_outputs(binary: Path, workspace: Path) ->
 @pytest.mark.full
 @pytest.mark.parametrize(("status", "code"), [(0, 2), (3, 1)])
 def test_a_command_without_traffic_does_not_pass(binary: Path, workspace: Path, status: int, code: int) -> None:
-    with _chaos(binary, workspace, "--", "sh", "-c", f"echo not JSON; exit {status}") as process:
+    with _chaos(binary, workspace, "--", "sh", "-c", f"echo ${{OTTLA_BOOTSTRAP:?}}; exit {status}") as process:
         outcome = _outcome(process, code)
     assert "no client produced or fetched" in outcome["gaps"][0]
-    assert outcome["failures"] == (["the application exited with code 3"] if status else [])
+    assert [finding["kind"] for finding in outcome["findings"]] == (["crashed"] if status else [])

@@ -4,12 +4,13 @@
 //! publishes its ports on the host. Delays would need `tc` in the image, so there are none.
 //!
 //! # Invariants
-//! * Only containers that run `ottla server` are touched.
+//! * Only containers that run `ottla server` are touched, and those of the service under test.
 //! * A node's network exists for as long as the node may have a fault, and its label holds the networks
 //!   that the node belongs to. So the next run can undo the faults of one that was killed.
 
 mod discovery;
 mod docker;
+mod service;
 mod wipe;
 
 use std::{
@@ -24,6 +25,7 @@ use std::{
 use async_trait::async_trait;
 use ottla_client::BrokerId;
 
+pub(crate) use self::service::ComposeService;
 use self::{
     discovery::Configured,
     docker::{Container, Docker, Networks},
@@ -90,6 +92,27 @@ impl Compose {
             return Err(error);
         }
         Ok(compose)
+    }
+
+    /// Finds a service of the project, to test it as the application.
+    pub(crate) async fn service(&self, name: &str) -> Result<ComposeService> {
+        let addresses = self.members.iter().flat_map(|member| {
+            let ports = member
+                .configured
+                .server
+                .listeners
+                .clients
+                .iter()
+                .map(|listener| listener.port);
+            ports.flat_map(|port| {
+                member
+                    .container
+                    .network_names()
+                    .into_iter()
+                    .map(move |host| format!("{host}:{port}"))
+            })
+        });
+        ComposeService::find(&self.project, name, addresses.collect()).await
     }
 
     /// Otherwise the faults would hit one cluster, and the health checks another on this host.

@@ -13,12 +13,12 @@ use crate::error::{ChaosError, Context, Result};
 
 /// Below the ephemeral ports, which the kernel may give away while a node is down.
 const FIRST_PORTS: Range<u16> = 20_000..28_000;
-const PORTS_PER_NODE: u16 = 6;
+const PORTS_PER_NODE: u16 = 8;
 pub(super) const NODES_MAX: u16 = 9;
 const ATTEMPTS: usize = 20;
 
 /// With another value for one of these, nodes would collide, or escape the faults or the run's directory.
-const FIXED_KEYS: [&str; 14] = [
+const FIXED_KEYS: [&str; 15] = [
     "advertised.listeners",
     "broker.id",
     "controller.listener.names",
@@ -32,8 +32,19 @@ const FIXED_KEYS: [&str; 14] = [
     "log.dirs",
     "metadata.log.dir",
     "node.id",
+    "ottla.schema.registry.listener",
     "process.roles",
 ];
+
+/// What a run asks of its nodes.
+pub(crate) struct Setup {
+    pub(crate) overrides: Vec<(String, String)>,
+    /// The number of log directories of each.
+    pub(crate) log_dirs: u8,
+    /// Whether they have a further client listener, `SASL`.
+    pub(crate) has_sasl: bool,
+    pub(crate) has_registry: bool,
+}
 
 /// A block of ports on a loopback address that no other run uses.
 pub(super) struct Layout {
@@ -46,6 +57,8 @@ pub(super) struct Layout {
 pub(super) struct Addresses {
     pub(super) client: SocketAddr,
     pub(super) http: SocketAddr,
+    pub(super) sasl: SocketAddr,
+    pub(super) registry: SocketAddr,
     pub(super) inter_broker: Forward,
     pub(super) controller: Forward,
 }
@@ -88,16 +101,14 @@ impl Layout {
             http: at(1),
             inter_broker: forward(2),
             controller: forward(4),
+            sasl: at(6),
+            registry: at(7),
         }
     }
 
     /// Returns the node's settings as `KEY=VALUE`. Of two values for a key, the later one applies.
-    pub(super) fn settings(
-        &self,
-        id: u16,
-        log_dirs: &str,
-        overrides: &[(String, String)],
-    ) -> Result<Vec<String>> {
+    pub(super) fn settings(&self, id: u16, log_dirs: &str, setup: &Setup) -> Result<Vec<String>> {
+        let overrides = &setup.overrides;
         let is_fixed = |(key, _): &&(String, String)| FIXED_KEYS.contains(&key.trim());
         if let Some((key, _)) = overrides.iter().find(is_fixed) {
             return Err(ChaosError(format!(
@@ -109,17 +120,24 @@ impl Layout {
         let Addresses {
             client,
             http,
+            sasl,
+            registry,
             inter_broker: Forward { advertised, bound },
             controller,
         } = self.addresses(id);
         let controller = controller.bound;
+        let sasl = if setup.has_sasl {
+            format!(",SASL://{sasl}")
+        } else {
+            String::new()
+        };
         let mut settings = vec![
             "process.roles=broker,controller".to_owned(),
             format!("node.id={id}"),
             format!("controller.quorum.voters={}", voters.join(",")),
-            format!("listeners=PLAINTEXT://{client},INTERNAL://{bound},CONTROLLER://{controller}"),
-            format!("advertised.listeners=PLAINTEXT://{client},INTERNAL://{advertised}"),
-            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"
+            format!("listeners=PLAINTEXT://{client}{sasl},INTERNAL://{bound},CONTROLLER://{controller}"),
+            format!("advertised.listeners=PLAINTEXT://{client}{sasl},INTERNAL://{advertised}"),
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"
                 .to_owned(),
             "inter.broker.listener.name=INTERNAL".to_owned(),
             "controller.listener.names=CONTROLLER".to_owned(),
@@ -129,6 +147,9 @@ impl Layout {
             format!("min.insync.replicas={}", if self.count < 3 { 1 } else { 2 }),
             "group.initial.rebalance.delay.ms=0".to_owned(),
         ];
+        if setup.has_registry {
+            settings.push(format!("ottla.schema.registry.listener={registry}"));
+        }
         settings.extend(
             overrides
                 .iter()

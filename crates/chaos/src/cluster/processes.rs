@@ -27,7 +27,7 @@ use tokio::{
 
 use super::{
     Cluster, Halt, Link, Node, State,
-    layout::{Layout, NODES_MAX},
+    layout::{Layout, NODES_MAX, Setup},
     node_log,
     relay::Relay,
 };
@@ -81,9 +81,9 @@ impl Processes {
         binary: &Path,
         directory: &Path,
         count: usize,
-        log_dirs: u8,
-        overrides: &[(String, String)],
+        setup: &Setup,
     ) -> Result<Processes> {
+        let log_dirs = setup.log_dirs;
         let count = (u16::try_from(count).ok())
             .filter(|count| (1..=NODES_MAX).contains(count))
             .ok_or_else(|| ChaosError(format!("a run has 1 to {NODES_MAX} nodes, not {count}")))?;
@@ -108,7 +108,7 @@ impl Processes {
                 Vec::from_iter((1..=log_dirs).map(|it| directory.join(format!("data-{it}"))));
             let names = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
             children.push(Child {
-                settings: layout.settings(id, &names.join(","), overrides)?,
+                settings: layout.settings(id, &names.join(","), setup)?,
                 log_dirs: paths,
                 directory,
                 status: watch::Sender::default(),
@@ -133,6 +133,23 @@ impl Processes {
     /// Returns the address of the first node's console.
     pub(crate) fn console_url(&self) -> String {
         format!("http://{}/", self.layout.addresses(1).http)
+    }
+
+    /// Returns the nodes with the addresses of their SASL listeners.
+    pub(crate) fn sasl_nodes(&self) -> Vec<Node> {
+        let with_sasl = |(id, node): (u16, &Node)| Node {
+            address: Some(self.layout.addresses(id).sasl.to_string()),
+            ..node.clone()
+        };
+        (1..).zip(&self.nodes).map(with_sasl).collect()
+    }
+
+    /// Returns the comma-separated URLs of the nodes' schema registries.
+    pub(crate) fn registry_urls(&self) -> String {
+        let urls = (1..)
+            .take(self.nodes.len())
+            .map(|id| format!("http://{}", self.layout.addresses(id).registry));
+        Vec::from_iter(urls).join(",")
     }
 
     fn child(&self, node: BrokerId) -> Result<(usize, &Child)> {

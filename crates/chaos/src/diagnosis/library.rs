@@ -11,7 +11,6 @@ pub(super) struct Settings {
     pub session_timeout: &'static str,
     pub read_committed: &'static str,
     pub reset_earliest: &'static str,
-    pub commit_after_processing: &'static str,
 }
 
 pub(super) const JAVA: Settings = Settings {
@@ -22,12 +21,10 @@ pub(super) const JAVA: Settings = Settings {
     session_timeout: "session.timeout.ms",
     read_committed: "isolation.level=read_committed",
     reset_earliest: "auto.offset.reset=earliest",
-    commit_after_processing: "set enable.auto.commit=false, and call commitSync() after processing",
 };
 
 const LIBRDKAFKA: Settings = Settings {
     request_timeout: "socket.timeout.ms, for example to 5000",
-    commit_after_processing: "set enable.auto.offset.store=false, and store or commit each offset after processing",
     ..JAVA
 };
 
@@ -39,7 +36,6 @@ const KAFKA_PYTHON: Settings = Settings {
     session_timeout: "session_timeout_ms",
     read_committed: "isolation_level='read_committed'",
     reset_earliest: "auto_offset_reset='earliest'",
-    commit_after_processing: "set enable_auto_commit=False, and call commit() after processing",
 };
 
 const AIOKAFKA: Settings = Settings {
@@ -56,7 +52,6 @@ const SARAMA: Settings = Settings {
     session_timeout: "Consumer.Group.Session.Timeout",
     read_committed: "Consumer.IsolationLevel = sarama.ReadCommitted",
     reset_earliest: "Consumer.Offsets.Initial = sarama.OffsetOldest",
-    commit_after_processing: "call MarkMessage after processing",
 };
 
 const FRANZ_GO: Settings = Settings {
@@ -67,7 +62,6 @@ const FRANZ_GO: Settings = Settings {
     session_timeout: "kgo.SessionTimeout",
     read_committed: "kgo.FetchIsolationLevel(kgo.ReadCommitted())",
     reset_earliest: "kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())",
-    commit_after_processing: "use kgo.DisableAutoCommit(), and call CommitRecords after processing",
 };
 
 const KAFKAJS: Settings = Settings {
@@ -78,7 +72,6 @@ const KAFKAJS: Settings = Settings {
     session_timeout: "sessionTimeout",
     read_committed: "readUncommitted: false",
     reset_earliest: "fromBeginning: true in subscribe()",
-    commit_after_processing: "await the processing in eachMessage",
 };
 
 /// Parts of the name that a library reports (KIP-511), or else of its default `client.id`.

@@ -1,7 +1,10 @@
 //! What can go wrong for a client, in the words of the report.
 
 use super::{library::Settings, log::Durability, trace::Peer};
-use crate::{clock::RunMs, observed::Finding};
+use crate::{
+    clock::RunMs,
+    finding::{Finding, FindingKind},
+};
 
 const CLUSTER_FAULT: &str = "No client setting prevents this. Unless the faults exceeded what the \
     cluster promises to survive, it is a bug in Ottla: please report it with this run's files.";
@@ -22,6 +25,9 @@ pub(super) enum Problem {
     StalledOnGroup,
     RiskyAcks,
     RiskyRetries,
+    Resent,
+    WriteGap,
+    OffsetsOutsideTransaction,
 }
 
 /// The occurrences of one problem.
@@ -34,19 +40,27 @@ pub(super) struct Tally {
 
 impl Problem {
     pub(super) fn explain(self, tally: &Tally, peer: &Peer, settings: &Settings) -> Finding {
-        let (kind, is_failure) = match self {
-            Problem::Lost { .. } => ("lost", true),
-            Problem::Duplicated { .. } | Problem::DuplicatedInNewEpoch => ("duplicated", true),
-            Problem::Reordered { .. } => ("reordered", true),
-            Problem::Skipped { is_before_faults } => ("skipped", !is_before_faults),
-            Problem::AbortedDelivered => ("aborted-delivered", true),
-            Problem::HangingTransaction => ("hanging-transaction", true),
-            Problem::OpenTransaction => ("open-transaction", false),
-            Problem::Abandoned => ("abandoned", false),
-            Problem::Redelivered => ("redelivered", false),
-            Problem::StalledOnLeader | Problem::StalledOnGroup => ("stalled", false),
-            Problem::RiskyAcks | Problem::RiskyRetries => ("risky-setting", false),
+        let kind = match self {
+            Problem::Lost { .. } => FindingKind::Lost,
+            Problem::Duplicated { .. } | Problem::DuplicatedInNewEpoch => FindingKind::Duplicated,
+            Problem::Reordered { .. } => FindingKind::Reordered,
+            Problem::Skipped { .. } => FindingKind::Skipped,
+            Problem::AbortedDelivered => FindingKind::AbortedDelivered,
+            Problem::HangingTransaction => FindingKind::HangingTransaction,
+            Problem::OpenTransaction => FindingKind::OpenTransaction,
+            Problem::Abandoned => FindingKind::Abandoned,
+            Problem::Redelivered => FindingKind::Redelivered,
+            Problem::StalledOnLeader | Problem::StalledOnGroup => FindingKind::Stalled,
+            Problem::RiskyAcks | Problem::RiskyRetries => FindingKind::RiskySetting,
+            Problem::Resent => FindingKind::Resent,
+            Problem::WriteGap => FindingKind::WriteGap,
+            Problem::OffsetsOutsideTransaction => FindingKind::OffsetsOutsideTransaction,
         };
+        let is_failure = kind.fails_by_default()
+            && self
+                != Problem::Skipped {
+                    is_before_faults: true,
+                };
         Finding {
             kind,
             is_failure,
@@ -54,6 +68,7 @@ impl Problem {
             description: self.description(tally),
             fix: self.fix(peer, settings),
             at_ms: tally.at_ms,
+            story: Vec::new(),
         }
     }
 
@@ -125,6 +140,21 @@ impl Problem {
                 format!("Up to {records} delivered to the group again"),
                 "A group resumes at its committed offset. The count includes prefetched records that the application never saw.",
             ),
+            Problem::Resent => (
+                format!(
+                    "{records} equal to an earlier one, among records that are otherwise unique"
+                ),
+                "The application sent them again itself, which idempotence does not recognize.",
+            ),
+            Problem::WriteGap => (
+                "The client wrote steadily, but the log has none of its records from some time"
+                    .to_owned(),
+                "Either the application waited, or its records of that time were dropped before they were sent.",
+            ),
+            Problem::OffsetsOutsideTransaction => (
+                "The process writes in transactions, but commits offsets outside them".to_owned(),
+                "A crash between the two commits repeats or loses the results.",
+            ),
             Problem::StalledOnLeader => {
                 return format!(
                     "The client waited {example} for a node that did not answer, and then went on with another leader. \
@@ -180,7 +210,11 @@ impl Problem {
             Problem::OpenTransaction => {
                 "Commit or abort on SIGTERM. A lower transaction timeout shortens the block after a crash.".to_owned()
             }
-            Problem::Abandoned => format!(
+            Problem::Resent => "Leave retries to the client library, or let the readers drop repeats.".to_owned(),
+            Problem::OffsetsOutsideTransaction => {
+                "Turn automatic commits off, and send the offsets to the transaction.".to_owned()
+            }
+            Problem::Abandoned | Problem::WriteGap => format!(
                 "Check the result of every send, flush before exiting, and raise {} to outlast a failover.",
                 settings.delivery_timeout
             ),

@@ -43,9 +43,7 @@ pub(super) fn judge(
         reports[*client].has_fetched = true;
     }
     follow_deliveries(trace, partition, traffic, reports);
-    for commit in traffic.groups.values().flat_map(|group| &group.commits) {
-        reports[commit.client].has_committed = true;
-    }
+
     let Some(log) = log else {
         return;
     };

@@ -8,14 +8,13 @@ use std::{
 use ottla_client::{BrokerId, TopicPartition};
 
 use super::{
-    library::{self, JAVA, Settings},
+    library::{self, JAVA},
     problem::{Problem, Tally, records},
     trace::{Attempt, Peer, Wait},
 };
 use crate::{
     clock::RunMs,
     observed::{Client, Window},
-    outcome::seconds,
 };
 
 /// A stall of this length is far longer than a failover, and is explained if a wait shows why.
@@ -27,7 +26,7 @@ pub(super) struct Report<'a> {
     pub acknowledged: u64,
     pub delivered: u64,
     pub has_fetched: bool,
-    pub has_committed: bool,
+
     /// Records whose fate the log no longer shows: acknowledged ones, and others.
     pub unchecked_acknowledged: u64,
     pub unchecked_others: u64,
@@ -53,7 +52,7 @@ impl<'a> Report<'a> {
             acknowledged: 0,
             delivered: peer.share_records,
             has_fetched: false,
-            has_committed: false,
+
             unchecked_acknowledged: 0,
             unchecked_others: 0,
             stored_unacknowledged: 0,
@@ -130,8 +129,31 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Adds the evidence about the same client in another process.
+    pub(super) fn absorb(&mut self, other: Report<'a>) {
+        self.acknowledged += other.acknowledged;
+        self.delivered += other.delivered;
+        self.has_fetched |= other.has_fetched;
+        self.unchecked_acknowledged += other.unchecked_acknowledged;
+        self.unchecked_others += other.unchecked_others;
+        self.stored_unacknowledged += other.stored_unacknowledged;
+        self.long_waits.extend(other.long_waits);
+        for (key, (first_ms, count)) in other.producers {
+            self.producers.entry(key).or_insert((first_ms, 0)).1 += count;
+        }
+        for (problem, tally) in other.tallies {
+            self.add(problem, tally.count, tally.at_ms, &|| tally.example.clone());
+        }
+        for (own, stall) in self.stalls_ms.iter_mut().zip(other.stalls_ms) {
+            *own = stall.max(*own);
+        }
+        for (at_ms, latency) in other.latencies.into_values() {
+            self.latency(at_ms - latency..at_ms);
+        }
+    }
+
     /// Without `is_complete` the evidence may mislead, so only the counts are kept.
-    pub(super) fn finish(mut self, name: String, is_complete: bool) -> Client {
+    pub(super) fn finish(mut self, is_complete: bool) -> Client {
         self.add_long_waits();
         self.add_risks();
         let (peer, settings) = (self.peer, library::settings(self.peer).unwrap_or(&JAVA));
@@ -140,14 +162,14 @@ impl<'a> Report<'a> {
             Vec::from_iter(findings.map(|(problem, tally)| problem.explain(tally, peer, settings)));
         findings.sort_by_key(|finding| !finding.is_failure);
         Client {
-            name,
+            name: peer.name(),
             software: (peer.software.as_ref()).map(|(name, version)| format!("{name} {version}")),
             roles: self.roles(),
             records_acknowledged: self.acknowledged,
             records_delivered: self.delivered,
             findings,
             unknowns: if is_complete {
-                self.unknowns(settings)
+                self.unknowns()
             } else {
                 Vec::new()
             },
@@ -217,28 +239,8 @@ impl<'a> Report<'a> {
         roles
     }
 
-    fn unknowns(&self, settings: &Settings) -> Vec<String> {
+    fn unknowns(&self) -> Vec<String> {
         let mut unknowns = Vec::new();
-        if let Some(last_ms) = self.peer.last_record_ms
-            && let count @ 1.. = self
-                .faults
-                .iter()
-                .filter(|it| it.start_ms > last_ms)
-                .count()
-        {
-            unknowns.push(format!(
-                "It wrote and read no record after {}, when {count} of the faults had yet to begin. If it had \
-                 more to do, it has not recovered.",
-                seconds(last_ms)
-            ));
-        }
-        if !self.producers.is_empty() {
-            unknowns.push(
-                "Brokers cannot see records that the client never sent, delivery errors that the application \
-                 ignores, or whether equal records are the application's own retries."
-                    .to_owned(),
-            );
-        }
         if self.stored_unacknowledged > 0 {
             unknowns.push(format!(
                 "{} stored, but not acknowledged to the client. If the application sends one again, the \
@@ -250,16 +252,6 @@ impl<'a> Report<'a> {
             unknowns.push(format!(
                 "{} not checked, because retention, compaction or a deletion has removed that part of the log.",
                 records(count)
-            ));
-        }
-        if self.has_committed {
-            let fix = match self.peer.transactional_ids.is_empty() {
-                true => settings.commit_after_processing,
-                false => "write all results in the transaction that commits the offsets",
-            };
-            unknowns.push(format!(
-                "Brokers cannot see whether a record was processed before its offset was committed. If \
-                 processing ends later, a crash of the application skips records. To be safe, {fix}."
             ));
         }
         if self.peer.groups.len() > 1 && self.has_fetched {

@@ -43,7 +43,7 @@ fn batch(values: &str) -> Vec<u8> {
 impl Run {
     fn new(acks: i16) -> Run {
         let peer = |pid| Peer {
-            id: "rdkafka".to_owned(),
+            id: format!("rdkafka-{pid}"),
             pid: Some(pid),
             groups: ["group".to_owned()].into(),
             active: Some((0, 1)),
@@ -74,6 +74,7 @@ impl Run {
             count: records.len() as u64,
             timestamp: 1,
             created_ms: 0,
+            last_created_ms: 0,
             sent_ms: self.now_ms,
             ended_ms: self.now_ms + 1,
             outcome,
@@ -133,6 +134,7 @@ impl Run {
             client,
             offset,
             is_standalone: false,
+            is_transactional: false,
             sent_ms: self.now_ms,
         });
         group.commits.last_mut().unwrap()
@@ -153,7 +155,7 @@ impl Run {
             .clients
             .into_iter()
             .flat_map(|client| client.findings);
-        all.filter(|finding| finding.kind != "risky-setting")
+        all.filter(|finding| finding.kind.name() != "risky-setting")
             .map(|found| {
                 format!(
                     "{} {}{}",
@@ -190,7 +192,10 @@ fn a_loss_names_its_cause_in_the_librarys_spelling() {
         run.send(2, "f", acked(3));
         run.store(&["a", "de"]);
         let lost = &run.observe().clients[0].findings[0];
-        assert_eq!((lost.kind, lost.count, lost.is_failure), ("lost", 3, true));
+        assert_eq!(
+            (lost.kind.name(), lost.count, lost.is_failure),
+            ("lost", 3, true)
+        );
         assert!(
             lost.description.contains("orders-0 at offset 1") && lost.fix.contains(fix),
             "{lost:?}"

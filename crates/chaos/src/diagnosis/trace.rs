@@ -49,9 +49,48 @@ pub(crate) struct Peer {
     /// Its first and last request as a consumer.
     pub first_read_ms: Option<RunMs>,
     pub last_read_ms: Option<RunMs>,
-    /// When it last got a record or an acknowledgement, or sent a record with `acks=0`.
-    pub last_record_ms: Option<RunMs>,
+    /// Its first and last acknowledgement, or record with `acks=0`.
+    pub wrote: Option<Range<RunMs>>,
+    /// The number of seconds in which it had one.
+    pub writing_seconds: u64,
+    /// Its first and last successful fetch, with or without records.
+    pub fetched: Option<Range<RunMs>>,
+    /// When it last got a record.
+    pub last_delivery_ms: Option<RunMs>,
+    /// Whether its last write ended without an acknowledgement.
+    pub has_failed_write: bool,
+    pub presence: Presence,
+    /// Its member id in each classic or KIP-848 group.
+    pub member_ids: BTreeMap<String, String>,
+    /// The groups whose membership protocol it has used.
+    pub joined: BTreeSet<String>,
     pub waits: Vec<Wait>,
+    /// Since when it has tried to commit offsets or a transaction without success.
+    pub committing_since: Option<RunMs>,
+    /// The commits that took long, with their retries.
+    pub commit_waits: Vec<Range<RunMs>>,
+    pub resends: Resends,
+}
+
+/// Whether a client is connected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// With the number of connections.
+    Connected(usize),
+    /// It has closed its last connection itself.
+    #[default]
+    Closed,
+    /// A node has closed its last connection.
+    Dropped,
+}
+
+/// Counts the acknowledged records that equal a recent one of the same client and topic.
+#[derive(Default)]
+pub(crate) struct Resends {
+    pub examined: u64,
+    pub count: u64,
+    /// The time and place of the first.
+    pub first: Option<(RunMs, String)>,
 }
 
 /// A request that stayed unanswered for seconds.
@@ -88,6 +127,8 @@ pub(crate) struct Attempt {
     pub timestamp: i64,
     /// That timestamp on the run's axis, or 0 if it is earlier. Applications may set any.
     pub created_ms: RunMs,
+    /// The same for its newest record.
+    pub last_created_ms: RunMs,
     pub sent_ms: RunMs,
     /// When the client got the response, or the connection closed.
     pub ended_ms: RunMs,
@@ -147,6 +188,8 @@ pub(crate) struct GroupOffsets {
     pub commits: Vec<Commit>,
     /// The committed offsets that OffsetFetch returned.
     pub fetched: BTreeSet<i64>,
+    /// Whether a member has asked for the offset, or a reader has committed one.
+    pub is_consumed: bool,
 }
 
 /// An offset that a client asked to commit. The response does not matter: a correct client never
@@ -156,7 +199,52 @@ pub(crate) struct Commit {
     pub offset: i64,
     /// Whether it came from outside the group's membership, like an admin tool's.
     pub is_standalone: bool,
+    pub is_transactional: bool,
     pub sent_ms: RunMs,
+}
+
+/// Makes `span` end at `now`, and begin there if it is new.
+pub(crate) fn extend(span: &mut Option<Range<RunMs>>, now: RunMs) {
+    span.get_or_insert(now..now).end = now;
+}
+
+impl Peer {
+    /// Returns the `client.id` for a report.
+    pub(crate) fn name(&self) -> String {
+        match self.id.is_empty() {
+            true => "(no client.id)".to_owned(),
+            false => self.id.replace(char::is_control, "?"),
+        }
+    }
+
+    pub(crate) fn on_write(&mut self, now: RunMs) {
+        self.writing_seconds += u64::from(
+            self.wrote
+                .as_ref()
+                .is_none_or(|span| span.end / 1000 != now / 1000),
+        );
+        extend(&mut self.wrote, now);
+    }
+}
+
+impl Trace {
+    /// Returns when any client last wrote or got a record.
+    pub(crate) fn last_record_ms(&self) -> Option<RunMs> {
+        self.clients
+            .iter()
+            .filter_map(|peer| {
+                peer.wrote
+                    .as_ref()
+                    .map(|span| span.end)
+                    .max(peer.last_delivery_ms)
+            })
+            .max()
+    }
+
+    /// Returns the clients of one process.
+    pub(crate) fn clients_of(&self, pid: Option<u32>) -> impl Iterator<Item = &Peer> + Clone {
+        self.clients.iter().filter(move |peer| peer.pid == pid)
+    }
 }
 
 impl Attempt {

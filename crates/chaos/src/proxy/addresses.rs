@@ -1,6 +1,6 @@
 //! Replaces the broker addresses in responses with the proxy's, so that no client bypasses it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use bytes::Bytes;
 use ottla_wire::{
@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 
 use super::recorder::{Pending, Recorder};
 
-pub(super) const HOST: &str = "127.0.0.1";
 /// DescribeCluster's `EndpointType` for brokers. Clients send no records to controllers.
 const BROKER_ENDPOINTS: i8 = 1;
 
@@ -25,12 +24,14 @@ type Redirect<'a> = &'a mut dyn FnMut(BrokerId, &mut StrBytes, &mut i32);
 pub(super) fn rewrite(
     request: &Pending,
     body: &Bytes,
+    host: Ipv4Addr,
     ports: &BTreeMap<i32, u16>,
     recorder: &Mutex<Recorder>,
 ) -> Option<Bytes> {
     let rewriter = Rewriter {
         request,
         body,
+        host,
         ports,
     };
     macro_rules! node_endpoints {
@@ -78,6 +79,7 @@ pub(super) fn rewrite(
 struct Rewriter<'a> {
     request: &'a Pending,
     body: &'a Bytes,
+    host: Ipv4Addr,
     ports: &'a BTreeMap<i32, u16>,
 }
 
@@ -94,7 +96,9 @@ impl Rewriter<'_> {
             match self.ports.get(&id.0) {
                 // An error, a field that this version lacks, or a fenced broker (ADR 41).
                 _ if host.is_empty() || *port == 0 => {}
-                Some(own) => (*host, *port, is_changed) = (HOST.into(), (*own).into(), true),
+                Some(own) => {
+                    (*host, *port, is_changed) = (self.host.to_string().into(), (*own).into(), true)
+                }
                 None => stranger = Some(id.0),
             }
         });

@@ -9,29 +9,36 @@ use std::{
     collections::{BTreeMap, VecDeque},
     fs,
     future::pending,
+    net::{IpAddr, Ipv4Addr},
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_client::BrokerId;
-use ottla_wire::{Frame, FrameError, next_frame};
+use ottla_security::ListenerSecurity;
+use ottla_wire::{Api, Frame, FrameError, next_frame};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex},
     net::TcpStream,
+    sync::watch,
+    time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     addresses,
     recorder::{Pending, Recorder, Session},
+    trap::{Tampering, Trap},
 };
-use crate::{clock::Clock, link::Route, socket_owner::socket_owner};
+use crate::{clock::Clock, diagnosis::trace::Presence, link::Route, socket_owner::socket_owner};
 
 /// Above the default of `socket.request.max.bytes`, and above what clients accept by default.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 const PIPE_BYTES: usize = 256 << 10;
 const OWNERS_MAX: usize = 16;
+const CONTAINER_WAIT: Duration = Duration::from_secs(5);
 
 type Reader<'a> = &'a mut (dyn AsyncRead + Send + Unpin);
 type Writer<'a> = &'a mut (dyn AsyncWrite + Send + Unpin);
@@ -42,6 +49,12 @@ pub(super) struct Shared {
     /// The proxy's port for each broker id.
     pub ports: BTreeMap<i32, u16>,
     pub recorder: Mutex<Recorder>,
+    pub host: Ipv4Addr,
+    /// Ends the clients' TLS, if they use it.
+    pub security: Arc<ListenerSecurity>,
+    pub trap: Mutex<Option<Arc<Trap>>>,
+    /// The first process of each container of the application, by the container's address.
+    pub containers: watch::Sender<BTreeMap<IpAddr, u32>>,
     /// The processes that connected last, which are the likeliest to connect again. The lock is
     /// held during a search, so that a burst of connections does not start a thread for each.
     pub owners: tokio::sync::Mutex<VecDeque<u32>>,
@@ -51,6 +64,7 @@ pub(super) struct Shared {
 
 struct Connection<'a> {
     shared: &'a Shared,
+    pid: Option<u32>,
     state: Mutex<State>,
 }
 
@@ -65,14 +79,24 @@ struct State {
 pub(super) async fn serve(
     shared: &Arc<Shared>,
     node_id: BrokerId,
-    mut client: TcpStream,
+    client: TcpStream,
     mut node: TcpStream,
     route: &Route,
 ) {
     let _ = (client.set_nodelay(true), node.set_nodelay(true));
     let pid = owner(shared, &client).await;
+    let client = match shared.security.accept(client).await {
+        Ok((client, _)) => client,
+        Err(error) => {
+            return shared
+                .recorder
+                .lock()
+                .on_foreign_protocol(format!("a TLS handshake failed: {error}"));
+        }
+    };
     let connection = Connection {
         shared,
+        pid,
         state: Mutex::new(State {
             session: shared.recorder.lock().session(node_id, pid),
             pending: VecDeque::new(),
@@ -80,7 +104,7 @@ pub(super) async fn serve(
         }),
     };
     let ((mut from_client, mut to_client), (mut from_node, mut to_node)) =
-        (client.split(), node.split());
+        (tokio::io::split(client), node.split());
     let ((mut requests, mut sent), (mut received, mut responses)) =
         (duplex(PIPE_BYTES), duplex(PIPE_BYTES));
     let others = async {
@@ -106,11 +130,15 @@ impl Connection<'_> {
     async fn requests(&self, client: Reader<'_>, node: Writer<'_>) {
         let (mut buffer, mut is_first) = (BytesMut::new(), true);
         loop {
-            let frame = match read_frame(client, &mut buffer).await {
+            let mut frame = match read_frame(client, &mut buffer).await {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(_) if is_first => {
-                    self.shared.recorder.lock().has_foreign_protocol = true;
+                    let reason = "a client used TLS (see --security-protocol), or another protocol than Kafka's";
+                    self.shared
+                        .recorder
+                        .lock()
+                        .on_foreign_protocol(reason.to_owned());
                     break;
                 }
                 Err(error) => {
@@ -121,6 +149,13 @@ impl Connection<'_> {
             };
             is_first = false;
             let now = self.shared.clock.now();
+            if let Some(trap) = self.trap()
+                && !trap
+                    .admit(&mut frame, self.pid, &self.shared.recorder)
+                    .await
+            {
+                break;
+            }
             if write_frame(node, &frame).await.is_err() {
                 break;
             }
@@ -129,13 +164,17 @@ impl Connection<'_> {
             let mut recorder = self.shared.recorder.lock();
             (state.pending).extend(recorder.request(&mut state.session, frame, now));
         }
-        self.close();
+        self.close(Presence::Closed);
+    }
+
+    fn trap(&self) -> Option<Arc<Trap>> {
+        self.shared.trap.lock().clone()
     }
 
     async fn responses(&self, node: Reader<'_>, client: Writer<'_>) {
         let mut buffer = BytesMut::new();
         loop {
-            let frame = match read_frame(node, &mut buffer).await {
+            let mut frame = match read_frame(node, &mut buffer).await {
                 Ok(Some(frame)) => frame.freeze(),
                 Ok(None) => return,
                 Err(error) => {
@@ -144,9 +183,29 @@ impl Connection<'_> {
                 }
             };
             let request = self.request_of(&frame);
+            if let (Some(trap), Some(request)) = (self.trap(), &request) {
+                match trap.tamper(request, &frame.slice(4..), self.pid) {
+                    Tampering::None => {}
+                    Tampering::Replace(replacement) => frame = replacement,
+                    Tampering::Close => {
+                        let state = self.state.lock();
+                        return self.shared.recorder.lock().unanswered(
+                            &state.session,
+                            request,
+                            self.shared.clock.now(),
+                        );
+                    }
+                }
+            }
             let body = frame.slice(frame.len().min(4)..);
             let rewritten = request.as_ref().and_then(|request| {
-                addresses::rewrite(request, &body, &self.shared.ports, &self.shared.recorder)
+                addresses::rewrite(
+                    request,
+                    &body,
+                    self.shared.host,
+                    &self.shared.ports,
+                    &self.shared.recorder,
+                )
             });
             let written = write_frame(client, rewritten.as_ref().unwrap_or(&frame)).await;
             let state = &mut *self.state.lock();
@@ -172,10 +231,23 @@ impl Connection<'_> {
         pending.drain(..=index).next_back()
     }
 
-    fn close(&self) {
+    fn close(&self, afterwards: Presence) {
         let state = &mut *self.state.lock();
         if !std::mem::replace(&mut state.is_closed, true) {
             let (mut recorder, now) = (self.shared.recorder.lock(), self.shared.clock.now());
+            // A client that closes a connection with a write in flight has given up on it.
+            let has_write = state
+                .pending
+                .iter()
+                .any(|request| request.api == Some(Api::Produce));
+            recorder.disconnected(
+                &state.session,
+                if has_write {
+                    Presence::Dropped
+                } else {
+                    afterwards
+                },
+            );
             for request in &state.pending {
                 recorder.unanswered(&state.session, request, now);
             }
@@ -185,7 +257,7 @@ impl Connection<'_> {
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
-        self.close();
+        self.close(Presence::Dropped);
     }
 }
 
@@ -209,12 +281,22 @@ async fn write_frame(mut to: Writer<'_>, frame: &[u8]) -> std::io::Result<()> {
     let length = u32::try_from(frame.len()).unwrap_or(u32::MAX).to_be_bytes();
     (&mut to)
         .write_all_buf(&mut Buf::chain(&length[..], frame))
-        .await
+        .await?;
+    to.flush().await
 }
 
 /// Returns the process that opened the connection.
 async fn owner(shared: &Arc<Shared>, client: &TcpStream) -> Option<u32> {
     let (peer, local) = (client.peer_addr().ok()?, client.local_addr().ok()?);
+    if peer.ip() != local.ip() {
+        // A container can connect before Docker has reported its address.
+        let mut containers = shared.containers.subscribe();
+        let known = timeout(
+            CONTAINER_WAIT,
+            containers.wait_for(|known| known.contains_key(&peer.ip())),
+        );
+        return known.await.ok()?.ok()?.get(&peer.ip()).copied();
+    }
     let mut owners = shared.owners.lock().await;
     let recent = owners.clone();
     let search = move || {

@@ -24,7 +24,7 @@ use crate::link::Route;
 const PROBE_PAUSE: Duration = Duration::from_millis(25);
 const BACKLOG: u32 = 1024;
 
-/// A loopback port that stays reserved while nothing listens on it.
+/// A port that stays reserved while nothing listens on it.
 pub(super) struct Port {
     address: SocketAddr,
     listener: Option<TcpListener>,
@@ -32,8 +32,8 @@ pub(super) struct Port {
 }
 
 impl Port {
-    pub(super) fn reserve() -> io::Result<Port> {
-        let reservation = bind((Ipv4Addr::LOCALHOST, 0).into())?;
+    pub(super) fn reserve(host: Ipv4Addr) -> io::Result<Port> {
+        let reservation = bind((host, 0).into())?;
         let address = reservation.local_addr()?;
         Ok(Port {
             address,

@@ -1,7 +1,7 @@
 //! The state that turns requests (`requests.rs`) and responses (`responses.rs`) into the trace.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -12,7 +12,7 @@ use ottla_wire::{Api, messages::MetadataResponse};
 
 use crate::{
     clock::{Clock, RunMs},
-    diagnosis::trace::{BatchId, ClientIndex, Peer, Trace, Traffic},
+    diagnosis::trace::{BatchId, ClientIndex, Peer, Presence, Trace, Traffic},
 };
 
 /// Enough for about 15 million records without idempotence, or 2 million batches.
@@ -26,8 +26,12 @@ pub(super) struct Recorder {
     pub trace: Trace,
     pub has_traffic: bool,
     pub has_acknowledgement: bool,
-    /// Whether a connection began with something else than a Kafka frame.
-    pub has_foreign_protocol: bool,
+    /// Whether a client has produced without acks=all.
+    pub has_weak_acks: bool,
+    /// The client and a hash of the topic and content of recently acknowledged records.
+    pub recent_records: HashSet<(ClientIndex, u64)>,
+    /// Why a connection did not get as far as a Kafka frame.
+    foreign_protocol: Option<String>,
     /// Each client's idempotent batches that have failed and were not acknowledged since.
     pub unresolved: BTreeMap<ClientIndex, BTreeSet<BatchId>>,
     /// Since when each client has waited for its first assignment (KIP-848).
@@ -46,6 +50,8 @@ pub(super) struct Session {
     pub number: u64,
     pub node: BrokerId,
     pub pid: Option<u32>,
+    /// The client of its first request.
+    pub client: Option<ClientIndex>,
     /// An incremental fetch names only the partitions whose offset has changed (KIP-227).
     pub fetch_offsets: BTreeMap<TopicPartition, i64>,
 }
@@ -76,8 +82,10 @@ pub(super) enum Detail {
     ShareFetch,
     /// With the group, which the response lacks before version 8.
     OffsetFetch(String),
-    Join,
+    Join(String),
     ConsumerHeartbeat,
+    /// Of offsets or of a transaction.
+    Commit,
 }
 
 impl Recorder {
@@ -97,13 +105,20 @@ impl Recorder {
             number: self.connections,
             node,
             pid,
+            client: None,
             fetch_offsets: BTreeMap::new(),
         }
     }
 
+    pub(super) fn on_foreign_protocol(&mut self, reason: String) {
+        self.foreign_protocol = Some(reason);
+    }
+
     pub(super) fn finish(&mut self) -> Trace {
-        if self.has_foreign_protocol && !self.has_traffic {
-            self.gap("a client used TLS, or another protocol than Kafka's".to_owned());
+        if !self.has_traffic
+            && let Some(reason) = self.foreign_protocol.take()
+        {
+            self.gap(reason);
         }
         std::mem::take(&mut self.trace)
     }
@@ -142,6 +157,31 @@ impl Recorder {
         });
         self.clients.insert(key, next);
         next
+    }
+
+    /// Counts the connection as one of `client`'s, unless it has a client already.
+    pub(super) fn connected(&mut self, session: &mut Session, client: ClientIndex) {
+        if session.client.is_none() {
+            session.client = Some(client);
+            let presence = &mut self.trace.clients[client].presence;
+            *presence = match *presence {
+                Presence::Connected(count) => Presence::Connected(count + 1),
+                Presence::Closed | Presence::Dropped => Presence::Connected(1),
+            };
+        }
+    }
+
+    /// Counts a connection as closed. If it was its client's last one, that client is `afterwards`.
+    pub(super) fn disconnected(&mut self, session: &Session, afterwards: Presence) {
+        if let Some(peer) = session
+            .client
+            .and_then(|client| self.trace.clients.get_mut(client))
+        {
+            peer.presence = match peer.presence {
+                Presence::Connected(count @ 2..) => Presence::Connected(count - 1),
+                _ => afterwards,
+            };
+        }
     }
 
     pub(super) fn learn_topics(&mut self, response: &MetadataResponse) {

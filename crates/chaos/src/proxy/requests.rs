@@ -9,8 +9,8 @@ use ottla_wire::{
     Api, Request, decode_request,
     messages::{
         ApiVersionsRequest, ConsumerGroupHeartbeatRequest, DeleteTopicsRequest, FetchRequest,
-        JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
-        ShareFetchRequest, StreamsGroupHeartbeatRequest, TxnOffsetCommitRequest,
+        HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest,
+        ProduceRequest, ShareFetchRequest, StreamsGroupHeartbeatRequest, TxnOffsetCommitRequest,
     },
     take_header,
 };
@@ -56,6 +56,7 @@ impl Recorder {
             return (!is_silent).then_some(request);
         }
         request.client = self.client(session.pid, header.client_id.unwrap_or_default());
+        self.connected(session, request.client);
         match self.record(header.api, session, &request, frame.freeze()) {
             Ok(detail) => request.detail = detail?,
             Err(error) => self.gap(format!(
@@ -79,13 +80,23 @@ impl Recorder {
             }
             Api::JoinGroup => {
                 let join: JoinGroupRequest = decode(request, body)?;
-                self.member(request, &join.group_id).session_timeout_ms =
+                self.joined(request, &join.group_id).session_timeout_ms =
                     Some(join.session_timeout_ms);
-                Detail::Join
+                Detail::Join(join.group_id.to_string())
             }
+            Api::Heartbeat => {
+                let heartbeat: HeartbeatRequest = decode(request, body)?;
+                self.joined(request, &heartbeat.group_id);
+                Detail::None
+            }
+            Api::EndTxn => self.committing(request),
             Api::ConsumerGroupHeartbeat => {
                 let heartbeat: ConsumerGroupHeartbeatRequest = decode(request, body)?;
-                self.member(request, &heartbeat.group_id);
+                let peer = self.joined(request, &heartbeat.group_id);
+                peer.member_ids.insert(
+                    heartbeat.group_id.to_string(),
+                    heartbeat.member_id.to_string(),
+                );
                 if heartbeat.member_epoch == 0 {
                     self.joining.insert(request.client, request.sent_ms);
                 }
@@ -93,7 +104,7 @@ impl Recorder {
             }
             Api::StreamsGroupHeartbeat => {
                 let heartbeat: StreamsGroupHeartbeatRequest = decode(request, body)?;
-                self.member(request, &heartbeat.group_id);
+                self.joined(request, &heartbeat.group_id);
                 Detail::None
             }
             Api::ShareFetch => {
@@ -130,9 +141,10 @@ impl Recorder {
     ) -> Recorded {
         let peer = self.active(request);
         if produce.acks == 0 {
-            peer.last_record_ms = Some(request.sent_ms);
+            peer.on_write(request.sent_ms);
             self.has_traffic = true;
         }
+        self.has_weak_acks |= produce.acks != -1;
         let mut sent = BTreeMap::new();
         for topic in produce.topic_data {
             let name = self.topic(&topic.name, topic.topic_id.as_u128())?;
@@ -164,6 +176,7 @@ impl Recorder {
                     count: u64::try_from(header.record_count).unwrap_or(0),
                     timestamp: header.base_timestamp,
                     created_ms: self.run_ms(header.base_timestamp),
+                    last_created_ms: self.run_ms(header.max_timestamp),
                     sent_ms: request.sent_ms,
                     ended_ms: request.sent_ms,
                     outcome: Outcome::Unanswered,
@@ -245,15 +258,44 @@ impl Recorder {
     ) -> Detail {
         for (partition, offset) in offsets {
             self.charge(size_of::<Commit>() + group.len());
-            let group = self.traffic(&partition).groups.entry(group.to_owned());
-            group.or_default().commits.push(Commit {
+            let readers = self
+                .trace
+                .partitions
+                .get(&partition)
+                .into_iter()
+                .flat_map(|traffic| traffic.first_positions.keys());
+            let clients = &self.trace.clients;
+            let is_reader = readers
+                .map(|reader| clients[*reader].pid)
+                .any(|pid| pid == clients[request.client].pid);
+            let group = self
+                .traffic(&partition)
+                .groups
+                .entry(group.to_owned())
+                .or_default();
+            group.is_consumed |= is_reader;
+            group.commits.push(Commit {
                 client: request.client,
                 offset,
                 is_standalone: generation < 0,
+                is_transactional: request.api == Some(Api::TxnOffsetCommit),
                 sent_ms: request.sent_ms,
             });
         }
-        Detail::None
+        self.committing(request)
+    }
+
+    fn committing(&mut self, request: &Pending) -> Detail {
+        self.active(request)
+            .committing_since
+            .get_or_insert(request.sent_ms);
+        Detail::Commit
+    }
+
+    fn joined(&mut self, request: &Pending, group: &str) -> &mut Peer {
+        let peer = self.member(request, group);
+        peer.joined.insert(group.to_owned());
+        peer
     }
 
     fn delete_topics(&mut self, delete: &DeleteTopicsRequest) -> Detail {

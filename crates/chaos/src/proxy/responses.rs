@@ -14,14 +14,21 @@ use ottla_wire::{
     },
 };
 
-use super::recorder::{Detail, ENTRY_BYTES, Pending, Recorder, Session};
+use super::{
+    error_codes::is_success,
+    recorder::{Detail, ENTRY_BYTES, Pending, Recorder, Session},
+};
 use crate::{
     clock::RunMs,
-    diagnosis::trace::{Delivery, Outcome, RecordId, Wait, record_ids},
+    diagnosis::trace::{Delivery, Outcome, RecordId, Wait, extend, record_ids},
 };
 
 /// Shorter waits are not kept.
 const WAIT_MS_MIN: u64 = 4_000;
+const COMMIT_WAIT_MS_MIN: u64 = 100;
+/// Bounds on the search for resends, which must not slow a fast producer down.
+const RESEND_BATCH_RECORDS_MAX: u64 = 100;
+const RECENT_RECORDS_MAX: usize = 100_000;
 
 fn decode<R: Request>(request: &Pending, body: Bytes) -> Result<R::Response, String> {
     decode_response::<R>(request.version, body).map_err(|error| error.to_string())
@@ -81,6 +88,7 @@ impl Recorder {
             }
             Detail::Fetch { offsets, .. } => {
                 session.fetch_offsets.extend(offsets.iter().cloned());
+                extend(&mut self.trace.clients[request.client].fetched, now);
                 for topic in decode::<FetchRequest>(request, body)?.responses {
                     let name = self.topic(&topic.topic, topic.topic_id.as_u128())?;
                     for row in topic.partitions.iter().filter(|row| row.error_code == 0) {
@@ -93,11 +101,29 @@ impl Recorder {
                 self.acquired(request, &decode::<ShareFetchRequest>(request, body)?, now)
             }
             Detail::OffsetFetch(group) => {
-                self.offsets_fetched(group, &decode::<OffsetFetchRequest>(request, body)?);
+                self.offsets_fetched(
+                    request,
+                    group,
+                    &decode::<OffsetFetchRequest>(request, body)?,
+                );
             }
-            Detail::Join => {
-                if decode::<JoinGroupRequest>(request, body)?.error_code == 0 {
+            Detail::Join(group) => {
+                let joined = decode::<JoinGroupRequest>(request, body)?;
+                if joined.error_code == 0 {
+                    self.trace.clients[request.client]
+                        .member_ids
+                        .insert(group.clone(), joined.member_id.to_string());
                     self.waited(request, None, request.sent_ms, now);
+                }
+            }
+            Detail::Commit => {
+                let peer = &mut self.trace.clients[request.client];
+                if is_success(request, &body)
+                    && let Some(since) = peer.committing_since.take()
+                    && now >= since + COMMIT_WAIT_MS_MIN
+                {
+                    peer.commit_waits.push(since..now);
+                    self.charge(size_of::<Wait>());
                 }
             }
             Detail::ConsumerHeartbeat => {
@@ -152,8 +178,31 @@ impl Recorder {
             return;
         };
         (attempt.outcome, attempt.ended_ms) = (outcome, now);
+        let peer = &mut self.trace.clients[attempt.client];
+        peer.has_failed_write = !attempt.is_acknowledged();
         if attempt.is_acknowledged() {
-            self.trace.clients[attempt.client].last_record_ms = Some(now);
+            peer.on_write(now);
+        }
+        if let Some(base) = attempt.offset()
+            && !attempt.is_transactional
+            && attempt.count <= RESEND_BATCH_RECORDS_MAX
+        {
+            if self.recent_records.len() >= RECENT_RECORDS_MAX {
+                self.recent_records.clear();
+            }
+            let topic = u64::from(crc32c::crc32c(partition.topic.as_bytes()));
+            for (offset, record) in (base..).zip(record_ids(batch).unwrap_or_default()) {
+                peer.resends.examined += 1;
+                if !self
+                    .recent_records
+                    .insert((attempt.client, record.content ^ topic))
+                {
+                    peer.resends.count += 1;
+                    peer.resends
+                        .first
+                        .get_or_insert_with(|| (now, format!("{partition} at offset {offset}")));
+                }
+            }
         }
         if !attempt.is_idempotent() || attempt.is_transactional {
             return;
@@ -212,7 +261,9 @@ impl Recorder {
             }
         }
         if let Some(delivery) = delivery {
-            self.trace.clients[request.client].last_record_ms = Some(now);
+            if delivery.count > 0 {
+                self.trace.clients[request.client].last_delivery_ms = Some(now);
+            }
             self.charge(size_of::<Delivery>());
             self.traffic(partition).deliveries.push(delivery);
         }
@@ -220,6 +271,7 @@ impl Recorder {
 
     fn acquired(&mut self, request: &Pending, response: &ShareFetchResponse, now: RunMs) {
         self.has_traffic |= response.error_code == 0;
+        extend(&mut self.trace.clients[request.client].fetched, now);
         let rows = response
             .responses
             .iter()
@@ -227,11 +279,11 @@ impl Recorder {
         for range in rows.flat_map(|row| &row.acquired_records) {
             let peer = &mut self.trace.clients[request.client];
             peer.share_records += range.last_offset.abs_diff(range.first_offset) + 1;
-            peer.last_record_ms = Some(now);
+            peer.last_delivery_ms = Some(now);
         }
     }
 
-    fn offsets_fetched(&mut self, group: &str, response: &OffsetFetchResponse) {
+    fn offsets_fetched(&mut self, request: &Pending, group: &str, response: &OffsetFetchResponse) {
         let mut found = Vec::new();
         for topic in &response.topics {
             let rows = topic.partitions.iter();
@@ -250,14 +302,14 @@ impl Recorder {
             }
         }
         for ((group, name, id), index, offset) in found {
-            if let (Ok(name), 0..) = (self.topic(name, id), offset) {
+            let is_member = self.trace.clients[request.client].joined.contains(group);
+            if let Ok(name) = self.topic(name, id)
+                && (is_member || offset >= 0)
+            {
                 let groups = &mut self.traffic(&TopicPartition::new(name, index)).groups;
-                if groups
-                    .entry(group.to_owned())
-                    .or_default()
-                    .fetched
-                    .insert(offset)
-                {
+                let offsets = groups.entry(group.to_owned()).or_default();
+                offsets.is_consumed |= is_member;
+                if offset >= 0 && offsets.fetched.insert(offset) {
                     self.charge(ENTRY_BYTES);
                 }
             }

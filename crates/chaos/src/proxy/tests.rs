@@ -32,7 +32,12 @@ async fn start() -> (Proxy, TcpSocket) {
         address: Some(socket.local_addr().unwrap().to_string()),
         is_controller: false,
     };
-    (Proxy::start(&[node], Clock::start()).await.unwrap(), socket)
+    (
+        Proxy::start(&[node], Clock::start(), Entrance::default())
+            .await
+            .unwrap(),
+        socket,
+    )
 }
 
 async fn eventually<T, F: Future<Output = Option<T>>>(attempt: impl Fn() -> F) -> T {

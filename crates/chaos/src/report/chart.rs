@@ -1,10 +1,10 @@
-//! Lays out faults, leaders and latency on one time axis, in the pixels of an SVG image.
+//! Lays out faults, leaders, throughput, lag and latency on one time axis, in the pixels of an SVG image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     clock::RunMs,
-    observed::Client,
+    observed::Series,
     outcome::{Leaders, Outcome, seconds},
 };
 
@@ -18,13 +18,15 @@ const DECADE: u64 = 36;
 const CHARACTER: u64 = 7;
 /// The number of colour classes in the template.
 const COLOURS: usize = 6;
+/// Points that are further apart are not joined, so that an outage is a gap.
+const GAP_MS: u64 = 2_200;
 
 #[derive(Default)]
 pub(super) struct Chart {
     pub(super) height: u64,
     pub(super) boxes: Vec<Rectangle>,
     pub(super) labels: Vec<Label>,
-    /// Each client's colour class and `points` attribute.
+    /// Each line's colour class and `points` attribute.
     pub(super) curves: Vec<(String, String)>,
     end_ms: RunMs,
 }
@@ -56,7 +58,13 @@ impl Chart {
         for leaders in &outcome.leaders {
             chart.leaders(leaders);
         }
-        chart.latencies(&outcome.clients);
+        let latencies = outcome.clients.iter().map(|client| Series {
+            name: client.name.clone(),
+            points: client.latencies.clone(),
+        });
+        chart.plot("Records per second", &outcome.throughput);
+        chart.plot("Lag of each group, in offsets", &outcome.lag);
+        chart.plot("Slowest write per second, ms", &Vec::from_iter(latencies));
         let bands = outcome.faults.iter().map(|fault| Rectangle {
             y: ROW,
             height: chart.height - ROW,
@@ -116,10 +124,23 @@ impl Chart {
     fn faults(&mut self, outcome: &Outcome) {
         self.heading("Faults");
         let nodes = outcome.faults.iter().flat_map(|fault| &fault.nodes);
-        for node in nodes.collect::<BTreeSet<_>>() {
-            self.label(LEFT - 8, "row", &format!("node {node}"));
-            let faults = outcome.faults.iter();
-            let mut left: Vec<_> = faults.filter(|fault| fault.nodes.contains(node)).collect();
+        for node in nodes
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .map(Some)
+            .chain([None])
+        {
+            let mut left = Vec::from_iter(&outcome.faults);
+            left.retain(|fault| {
+                node.map_or(fault.nodes.is_empty(), |node| fault.nodes.contains(node))
+            });
+            if !left.is_empty() {
+                self.label(
+                    LEFT - 8,
+                    "row",
+                    &node.map_or("application".to_owned(), |node| format!("node {node}")),
+                );
+            }
             while !left.is_empty() {
                 let mut free_from = 0;
                 left.retain(|fault| {
@@ -156,20 +177,22 @@ impl Chart {
         self.height += ROW;
     }
 
-    /// Plots each client's slowest write per pixel, on a logarithmic axis.
-    fn latencies(&mut self, clients: &[Client]) {
-        let writers = || clients.iter().filter(|it| !it.latencies.is_empty());
-        let slowest = writers().flat_map(|it| &it.latencies).map(|it| it.1).max();
-        let Some(slowest) = slowest else { return };
-        self.heading("Slowest write per second");
-        let decades = u64::from(slowest.max(999).ilog10()) + 1;
+    /// Plots the highest value per pixel, on a logarithmic axis.
+    fn plot(&mut self, heading: &str, all: &[Series]) {
+        let lines = || all.iter().filter(|series| !series.points.is_empty());
+        let Some(highest) = lines()
+            .flat_map(|series| &series.points)
+            .map(|(_, value)| *value)
+            .max()
+        else {
+            return;
+        };
+        self.heading(heading);
+        let decades = u64::from(highest.max(99).ilog10()) + 1;
         let (top, bottom) = (self.height, self.height + decades * DECADE);
         for decade in 0..=decades {
             self.height = bottom - decade * DECADE - ROW / 2;
-            let text = match decade {
-                0..3 => format!("1{} ms", "0".repeat(decade.try_into().unwrap_or(0))),
-                _ => format!("1{} s", "0".repeat((decade - 3).try_into().unwrap_or(0))),
-            };
+            let text = format!("1{}", "0".repeat(decade.try_into().unwrap_or(0)));
             self.label(LEFT - 8, "row", &text);
             self.boxes.push(Rectangle {
                 y: bottom - decade * DECADE,
@@ -177,23 +200,29 @@ impl Chart {
                 ..self.span(0, self.end_ms, "grid", String::new())
             });
         }
-        for (index, client) in writers().enumerate() {
-            let mut columns: BTreeMap<u64, u64> = BTreeMap::new();
-            for (time, latency) in &client.latencies {
-                let slowest = columns.entry(self.x(*time)).or_insert(1);
-                *slowest = (*slowest).max(*latency);
+        for (index, series) in lines().enumerate() {
+            for piece in series
+                .points
+                .chunk_by(|earlier, later| later.0.abs_diff(earlier.0) <= GAP_MS)
+            {
+                let mut columns: BTreeMap<u64, u64> = BTreeMap::new();
+                for (time, value) in piece {
+                    let highest = columns.entry(self.x(*time)).or_insert(1);
+                    *highest = (*highest).max(*value);
+                }
+                // Each point is one pixel wide, so that a single one is visible.
+                let points = columns.iter().map(|(x, value)| {
+                    let y = bottom as f64 - (*value as f64).log10() * DECADE as f64;
+                    format!("{x},{y:.1} {},{y:.1} ", x + 1)
+                });
+                self.curves.push((colour(index), points.collect()));
             }
-            let points = columns.iter().map(|(x, latency)| {
-                let y = bottom as f64 - (*latency as f64).log10() * DECADE as f64;
-                format!("{x},{y:.1} ")
-            });
-            self.curves.push((colour(index), points.collect()));
             self.height = top + index as u64 * 16;
             if self.height + 16 <= bottom {
-                self.label(0, &colour(index), &client.name);
+                self.label(0, &colour(index), &series.name);
             }
         }
-        self.height = bottom + 4;
+        self.height = bottom + ROW / 2;
     }
 
     fn time_axis(&mut self) {

@@ -11,7 +11,7 @@ use ottla_client::{Admin, BrokerId, ClientConfig, ConfigChange, ConfigResource};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::rounds::Engine;
+use super::engine::Engine;
 use crate::{
     clock::RunMs,
     cluster::{Halt, Link, State},
@@ -85,6 +85,7 @@ impl Injection<'_> {
             let until = Instant::now() + fault.duration;
             evidence = self.probe(fault, &nodes, prober).await;
             drop(turn);
+            engine.on_fault_begun();
             let remaining = until.saturating_duration_since(Instant::now());
             if engine.sleep(remaining).await && self.expects_fencing(fault, &nodes) {
                 is_fenced = self.wait_until_fenced(nodes[0], start_ms).await;
@@ -170,6 +171,7 @@ impl Injection<'_> {
             Action::Offered => {
                 (cluster.begin_offered(fault.kind.name, nodes, fault.duration)).await
             }
+            Action::Disturb(_) => unreachable!("it has no node as its target"),
         }
     }
 
@@ -182,7 +184,7 @@ impl Injection<'_> {
             },
             Action::Freeze => cluster.set_frozen(node, false).await,
             Action::Cut { .. } | Action::Delay => self.set_link(fault, node, Link::Healthy).await,
-            Action::Offered => Ok(()),
+            Action::Offered | Action::Disturb(_) => Ok(()),
         }
     }
 
@@ -203,7 +205,7 @@ impl Injection<'_> {
     async fn prober(&self, fault: &Fault, node: BrokerId) -> Option<Admin> {
         let engine = self.engine;
         let address = match fault.kind.action {
-            Action::Halt(_) | Action::Wipe | Action::Offered => return None,
+            Action::Halt(_) | Action::Wipe | Action::Offered | Action::Disturb(_) => return None,
             Action::Delay if !engine.cluster.supports_delay() => &engine.proxy.bootstrap(),
             Action::Freeze | Action::Cut { .. } | Action::Delay => engine.address(node)?,
         };

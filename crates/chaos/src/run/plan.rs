@@ -1,27 +1,38 @@
 //! What a run is asked to do, and whether it may.
 
-use std::{collections::BTreeSet, ffi::OsString, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use ottla_client::NewTopic;
+use ottla_security::SecurityProtocol;
 
 use crate::{
+    audit::{Expectation, Guarantee},
     cluster::{Cluster, Halt, Rig},
     error::{ChaosError, Result},
-    fault::{Action, KINDS, Kind, Loss, Round, Target},
+    fault::{Action, Disturbance, Fault, KINDS, Kind, Loss, Round, Target},
+    feed::Feed,
+    finding::{FindingKind, Policy, Ruling},
+    instances::Command,
     outcome::Injected,
+    proxy::InUse,
     safety::{Facts, risk},
-    schedule::{Choice, Schedule},
+    schedule::{Choice, Opening, Schedule},
 };
 
 pub struct Plan {
     pub nodes: Nodes,
     pub faults: Faults,
-    /// `None` runs the built-in workload.
+    /// `None` runs the built-in workload, unless the faults come on call.
     pub command: Option<Command>,
     /// Created unless they exist, and never deleted.
     pub topics: Vec<NewTopic>,
     /// Allows faults that the cluster does not promise to survive.
     pub is_unsafe: bool,
+    pub feeds: Vec<Feed>,
+    pub checks: Checks,
+    pub registry: Option<Registry>,
+    /// What the application uses to connect. Only new nodes offer more than plaintext.
+    pub protocol: SecurityProtocol,
 }
 
 pub enum Nodes {
@@ -63,17 +74,56 @@ pub enum Faults {
     },
     /// The rounds, each with its line number.
     Scenario(Vec<(usize, Round)>),
+    /// The user's tests bring the clients, and ask for each round.
+    OnCall,
 }
 
-/// The user's application.
-pub struct Command {
-    pub words: Vec<OsString>,
-    /// Whether it ends by itself after the faults. Otherwise it is stopped.
-    pub waits_for_exit: bool,
-    pub stdout_to_stderr: bool,
+/// What is checked of an application, beyond its requests.
+pub struct Checks {
+    pub expectations: Vec<Expectation>,
+    /// Whether to compare the output with that of a run without faults.
+    pub has_baseline: bool,
+    /// A shell command that judges the result by its exit code.
+    pub command: Option<String>,
+    /// How long the application may make no progress on a healthy cluster.
+    pub patience: Duration,
+    pub policy: Policy,
 }
 
-pub(super) type Rounds = Box<dyn Iterator<Item = Round>>;
+/// The schema registry that the application uses.
+pub enum Registry {
+    /// That of the new nodes.
+    Own,
+    /// With comma-separated URLs.
+    At(String),
+}
+
+/// An estimate of the time that a fault of the application waits for its moment and for the restart.
+const AIMING_TIME: Duration = Duration::from_secs(20);
+
+/// The rounds that are still to come.
+pub(super) struct Rounds {
+    opening: Opening,
+    rest: Box<dyn Iterator<Item = Round>>,
+}
+
+impl Rounds {
+    pub(super) fn next(&mut self, in_use: &InUse) -> Option<Round> {
+        self.opening.deal(in_use).or_else(|| self.rest.next())
+    }
+
+    /// Returns the opening rounds that apply and have not been played.
+    pub(super) fn left_out(&self, in_use: &InUse) -> Vec<&Round> {
+        self.opening.remaining(in_use)
+    }
+
+    fn listed(rounds: Vec<(usize, Round)>) -> Rounds {
+        Rounds {
+            opening: Opening::default(),
+            rest: Box::new(rounds.into_iter().map(|(_, round)| round)),
+        }
+    }
+}
 
 impl Plan {
     /// Refuses faults that are unsafe by the arguments alone.
@@ -82,7 +132,65 @@ impl Plan {
             Nodes::Processes { overrides, .. } => &overrides[..],
             Nodes::Compose { .. } | Nodes::Rig(_) => &[],
         };
+        self.refuse(|round| self.application_obstacle(round.application_fault()?))?;
         self.check_safety(&Facts::of_new_cluster(overrides))
+    }
+
+    pub(super) fn is_built_in(&self) -> bool {
+        self.command.is_none() && !matches!(self.faults, Faults::OnCall)
+    }
+
+    /// Returns whether the application runs until it is stopped, so that a restart is normal for it.
+    pub(super) fn is_service(&self) -> bool {
+        self.command
+            .as_ref()
+            .is_some_and(|command| !command.waits_for_exit)
+    }
+
+    pub(super) fn allows(&self, kind: FindingKind) -> bool {
+        self.checks.policy.get(&kind) == Some(&Ruling::Allow)
+    }
+
+    /// Returns the user's policy. Rules that all accept repeats also accept those of a retry.
+    pub(super) fn policy(&self) -> Policy {
+        let Checks {
+            expectations,
+            policy,
+            ..
+        } = &self.checks;
+        let accepts_repeats = !expectations.is_empty()
+            && expectations
+                .iter()
+                .all(|rule| rule.guarantee == Guarantee::AtLeastOnce);
+        accepts_repeats
+            .then_some((FindingKind::Duplicated, Ruling::Allow))
+            .into_iter()
+            .chain(policy.clone())
+            .collect()
+    }
+
+    /// Returns the topics to create, those with the user's partition count first.
+    pub(super) fn all_topics(&self) -> impl Iterator<Item = NewTopic> {
+        let ruled = self
+            .checks
+            .expectations
+            .iter()
+            .flat_map(|rule| rule.outputs.iter().chain([&rule.input]));
+        let named = self.feeds.iter().map(|feed| &feed.topic).chain(ruled);
+        self.topics
+            .iter()
+            .cloned()
+            .chain(named.map(|name| NewTopic::new(name).partitions(3)))
+    }
+
+    fn application_obstacle(&self, fault: &Fault) -> Option<String> {
+        let reason = match fault.kind.action {
+            Action::Disturb(Disturbance::Poison) if self.feeds.is_empty() => "it needs --feed",
+            Action::Disturb(_) if !self.is_built_in() => return None,
+            _ if self.command.is_none() => "it needs an application that `ottla chaos` starts",
+            _ => return None,
+        };
+        Some(reason.to_owned())
     }
 
     /// Returns whether the user has named a fault that destroys a disk.
@@ -105,6 +213,7 @@ impl Plan {
             Faults::Scenario(rounds) => (rounds.iter())
                 .map(|(line, round)| (format!("line {line} ({round})"), round.clone()))
                 .collect(),
+            Faults::OnCall => Vec::new(),
         }
     }
 
@@ -118,12 +227,16 @@ impl Plan {
 
     /// Refuses faults that `cluster` cannot inject.
     pub(super) fn check_support(&self, cluster: &dyn Cluster) -> Result {
+        self.refuse(|round| self.obstacle(round, cluster))
+    }
+
+    /// Says why a round cannot be injected.
+    pub(super) fn obstacle(&self, round: &Round, cluster: &dyn Cluster) -> Option<String> {
         let is_known = |id| cluster.nodes().iter().any(|node| node.id == id);
-        self.refuse(|round| {
-            round.faults.iter().find_map(|fault| match fault.target {
-                Target::Node(id) if !is_known(id) => Some(format!("there is no node {id}")),
-                _ => obstacle(fault.kind, cluster),
-            })
+        round.faults.iter().find_map(|fault| match fault.target {
+            Target::Node(id) if !is_known(id) => Some(format!("there is no node {id}")),
+            Target::Application(_) => self.application_obstacle(fault),
+            _ => obstacle(fault.kind, cluster),
         })
     }
 
@@ -140,10 +253,8 @@ impl Plan {
         notes: &mut Vec<String>,
     ) -> (Option<u64>, Rounds) {
         let (seed, mut choices, hold) = match &self.faults {
-            Faults::Scenario(rounds) => {
-                let rounds = rounds.clone().into_iter();
-                return (None, Box::new(rounds.map(|(_, round)| round)));
-            }
+            Faults::Scenario(rounds) => return (None, Rounds::listed(rounds.clone())),
+            Faults::OnCall => return (None, Rounds::listed(Vec::new())),
             Faults::Seeded {
                 seed,
                 choices,
@@ -151,10 +262,12 @@ impl Plan {
                 ..
             } => (*seed, choices.clone(), *hold),
         };
+        let tests_application = choices.is_empty() && self.is_service();
         if choices.is_empty() {
             choices = Choice::defaults(self.nodes.kinds().iter().filter(|kind| {
                 let is_rig = matches!(self.nodes, Nodes::Rig(_));
                 let must_be_named = (kind.action == Action::Offered && !is_rig)
+                    || matches!(kind.action, Action::Disturb(_))
                     || (kind.loss != Loss::Nothing && self.has_user_data());
                 if must_be_named {
                     return false;
@@ -167,10 +280,26 @@ impl Plan {
             }));
         }
         let seed = seed.unwrap_or_else(|| rand::random_range(0..1_000_000));
+        let mut opening = Opening::default();
+        if tests_application {
+            choices.extend(
+                ["kill:app", "freeze:app"]
+                    .into_iter()
+                    .flat_map(|text| Choice::parse(text, KINDS)),
+            );
+            opening = Opening::new(seed, hold);
+            opening.retain(|round| self.obstacle(round, cluster).is_none());
+        }
         let nodes: Vec<_> = cluster.nodes().iter().map(|node| node.id).collect();
         let mut schedule = Schedule::new(seed, choices, &nodes, hold);
         schedule.is_harsh = matches!(self.nodes, Nodes::Rig(_));
-        (Some(seed), Box::new(schedule))
+        (
+            Some(seed),
+            Rounds {
+                opening,
+                rest: Box::new(schedule),
+            },
+        )
     }
 
     /// Says which kinds of `--faults` were never injected.
@@ -181,7 +310,7 @@ impl Plan {
         let mut kinds = BTreeSet::from_iter(choices.iter().map(|choice| choice.kind.name));
         kinds.retain(|kind| injected.iter().all(|fault| fault.kind != *kind));
         let kinds = Vec::from_iter(kinds).join(", ");
-        (!kinds.is_empty()).then(|| format!("the run ended without testing {kinds}"))
+        (!kinds.is_empty()).then(|| format!("{kinds} (a longer --duration)"))
     }
 
     /// Returns the length of the run without its recoveries.
@@ -195,7 +324,17 @@ impl Plan {
                 });
                 times.sum()
             }
+            Faults::OnCall => Duration::ZERO,
         }
+    }
+
+    /// Returns the time over which a finite input is spread, so that it outlasts the faults.
+    pub(super) fn feed_span(&self) -> Duration {
+        let aimed = self
+            .named()
+            .into_iter()
+            .filter_map(|(_, round)| round.application_fault().map(|_| AIMING_TIME));
+        self.duration() + AIMING_TIME + aimed.sum::<Duration>()
     }
 }
 
@@ -213,6 +352,8 @@ fn obstacle(kind: &Kind, cluster: &dyn Cluster) -> Option<String> {
         }
         Action::Cut { .. } => cluster.cut_obstacle(),
         Action::Wipe => cluster.wipe_obstacle(),
-        Action::Halt(_) | Action::Freeze | Action::Delay | Action::Offered => None,
+        Action::Halt(_) | Action::Freeze | Action::Delay | Action::Offered | Action::Disturb(_) => {
+            None
+        }
     }
 }

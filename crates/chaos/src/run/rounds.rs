@@ -3,61 +3,45 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ottla_client::{Admin, BrokerId, ClientConfig, Health};
-use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
+use ottla_client::Health;
+use tokio::time::Instant;
 
 use super::{
+    aim, drain,
+    engine::Engine,
     health::{self, Unhealthy},
     inject,
-    plan::{Faults, Plan, Rounds},
-    survey::Survey,
+    plan::{Faults, Rounds},
 };
 use crate::{
-    clock::Clock,
-    cluster::Cluster,
     error::{ChaosError, Result},
+    fault::Round,
     outcome::Outcome,
-    proxy::Proxy,
     scenario,
 };
 
 /// The time from the end of a round until the cluster must be healthy (F-6).
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 const TRAFFIC_LIMIT: Duration = Duration::from_secs(60);
+/// A run of this length plays all its opening rounds, however slowly the application restarts.
+const WHOLE_OPENING_FROM: Duration = Duration::from_secs(60);
 const TRAFFIC_POLL: Duration = Duration::from_millis(50);
 /// The time without faults at the end, in which clients notice the recovery.
 const SETTLE: Duration = Duration::from_secs(1);
 
-pub(super) struct Engine<'a> {
-    pub(super) plan: &'a Plan,
-    pub(super) cluster: &'a dyn Cluster,
-    pub(super) proxy: &'a Proxy,
-    pub(super) survey: &'a Survey,
-    /// Reaches the brokers without the proxy, as does `admin`.
-    pub(super) direct: &'a ClientConfig,
-    pub(super) admin: &'a Admin,
-    pub(super) clock: Clock,
-    pub(super) print: fn(&str),
-    /// Ends the faults early: on a signal, or when the application exits.
-    pub(super) stop: CancellationToken,
+/// How a round went.
+pub(super) enum Played {
+    /// With the number of its faults that began. The cluster is healthy again.
+    Recovered(usize),
+    /// With the reason why it was not injected.
+    Refused(String),
+    /// The cluster or the application has failed, so further faults would only hide the cause.
+    Failed,
+    /// The cluster did not recover.
+    Unhealthy,
 }
 
 impl Engine<'_> {
-    pub(super) fn progress(&self, line: &str) {
-        (self.print)(line);
-    }
-
-    /// Returns `false`, early, if the faults are to end.
-    pub(super) async fn sleep(&self, duration: Duration) -> bool {
-        timeout(duration, self.stop.cancelled()).await.is_err()
-    }
-
-    pub(super) fn address(&self, id: BrokerId) -> Option<&String> {
-        let mut nodes = self.cluster.nodes().iter();
-        nodes.find(|node| node.id == id)?.address.as_ref()
-    }
-
     /// Injects faults until the schedule or the time ends, or something fails. Afterwards no fault
     /// is in effect. Returns whether the cluster is healthy.
     pub(super) async fn play(&self, rounds: Rounds, outcome: &mut Outcome) -> bool {
@@ -68,69 +52,110 @@ impl Engine<'_> {
         })
     }
 
-    async fn play_rounds(&self, rounds: Rounds, outcome: &mut Outcome) -> Result<bool> {
+    async fn play_rounds(&self, mut rounds: Rounds, outcome: &mut Outcome) -> Result<bool> {
         self.wait_for_traffic().await?;
         let deadline = match &self.plan.faults {
             Faults::Seeded { duration, .. } => Some(Instant::now() + *duration),
-            Faults::Scenario(_) => None,
+            Faults::Scenario(_) | Faults::OnCall => None,
         };
-        for (number, round) in rounds.enumerate() {
-            if number > 0 && deadline.is_some_and(|end| Instant::now() + round.wait >= end) {
-                break;
-            }
+        while let Some(round) = rounds.next(&self.proxy.in_use()) {
             if !self.sleep(round.wait).await {
-                return match deadline {
-                    Some(_) => Ok(true),
-                    None => Err(ChaosError(format!("the run ended before `{round}`"))),
-                };
-            }
-            let Some(health) = self.recover(outcome).await? else {
-                return Ok(false);
-            };
-            if !outcome.failures.is_empty() {
-                break;
-            }
-            let facts = health::facts(self.admin, &health).await?;
-            if let Some(risk) = self.plan.risk(&round, &facts) {
-                let skipped = format!("`{round}` was not injected: {risk}");
-                if deadline.is_none() {
-                    return Err(ChaosError(skipped));
+                if deadline.is_some() || round.faults.is_empty() {
+                    return Ok(true);
                 }
-                self.progress(&skipped);
-                // A run cannot pass without a fault that the user named.
-                let list = match &self.plan.faults {
-                    Faults::Seeded { choices, .. } if choices.is_empty() => &mut outcome.notes,
-                    Faults::Seeded { .. } | Faults::Scenario(_) => &mut outcome.gaps,
-                };
-                list.push(skipped);
-                continue;
+                return Err(ChaosError(format!("the run ended before `{round}`")));
             }
-            outcome.scenario += &scenario::print(std::slice::from_ref(&round));
-            let (injected, result) = inject::round(self, &round, facts.voters).await;
-            let first = outcome.faults.len();
-            let is_cut_short = injected.len() < round.faults.len() && deadline.is_none();
-            outcome.faults.extend(injected);
-            if self.recover(outcome).await?.is_none() {
-                outcome.gaps.extend(result.err().map(|error| error.0));
-                return Ok(false);
+            match self.play_round(&round, outcome).await? {
+                Played::Recovered(count) if count < round.faults.len() && deadline.is_none() => {
+                    return Err(ChaosError(format!("the run ended during `{round}`")));
+                }
+                Played::Recovered(_) => {}
+                Played::Refused(reason) => {
+                    let skipped = format!("`{round}` was not injected: {reason}");
+                    self.progress(&skipped);
+                    // A run cannot pass without a fault that the user named.
+                    match &self.plan.faults {
+                        Faults::Seeded { choices, .. } if choices.is_empty() => {
+                            outcome.unchecked.push(skipped)
+                        }
+                        Faults::Seeded { .. } => outcome.gaps.push(skipped),
+                        Faults::Scenario(_) | Faults::OnCall => return Err(ChaosError(skipped)),
+                    }
+                }
+                Played::Failed => break,
+                Played::Unhealthy => return Ok(false),
             }
-            for fault in &mut outcome.faults[first..] {
-                fault.recovered_ms = Some(self.clock.now());
-            }
-            result?;
-            if is_cut_short {
-                return Err(ChaosError(format!("the run ended during `{round}`")));
+            if deadline.is_some_and(|end| Instant::now() + round.wait >= end) {
+                let left_out = Vec::from_iter(
+                    rounds
+                        .left_out(&self.proxy.in_use())
+                        .iter()
+                        .map(|round| format!("`{round}`")),
+                );
+                if !left_out.is_empty() {
+                    if self.plan.duration() >= WHOLE_OPENING_FROM {
+                        continue;
+                    }
+                    outcome
+                        .unchecked
+                        .push(format!("{} (a longer --duration)", left_out.join(", ")));
+                }
+                break;
             }
         }
         self.sleep(SETTLE).await;
         Ok(self.recover(outcome).await?.is_some())
     }
 
-    async fn wait_for_traffic(&self) -> Result {
+    /// Plays one round, without its wait.
+    pub(super) async fn play_round(&self, round: &Round, outcome: &mut Outcome) -> Result<Played> {
+        let Some(health) = self.recover(outcome).await? else {
+            return Ok(Played::Unhealthy);
+        };
+        if !outcome.failures.is_empty() {
+            return Ok(Played::Failed);
+        }
+        let (injected, result) = if let Some(fault) = round.application_fault() {
+            // A restart would cure an application that an earlier fault has broken.
+            if self.plan.command.is_some() && !drain::wait_for_clients(self, &outcome.faults).await
+            {
+                return Ok(Played::Failed);
+            }
+            match aim::strike(self, fault, &outcome.faults).await? {
+                aim::Strike::Hit(injected) => (vec![injected], Ok(())),
+                aim::Strike::Missed(reason) => return Ok(Played::Refused(reason)),
+            }
+        } else {
+            let facts = health::facts(self.admin, &health).await?;
+            if let Some(risk) = self.plan.risk(round, &facts) {
+                return Ok(Played::Refused(risk));
+            }
+            inject::round(self, round, facts.voters).await
+        };
+        outcome.scenario += &scenario::print(std::slice::from_ref(round));
+        let (first, count) = (outcome.faults.len(), injected.len());
+        outcome.faults.extend(injected);
+        if self.recover(outcome).await?.is_none() {
+            outcome.gaps.extend(result.err().map(|error| error.0));
+            return Ok(Played::Unhealthy);
+        }
+        for fault in &mut outcome.faults[first..] {
+            fault.recovered_ms = Some(self.clock.now());
+        }
+        result.map(|()| Played::Recovered(count))
+    }
+
+    pub(super) async fn wait_for_traffic(&self) -> Result {
         let deadline = Instant::now() + TRAFFIC_LIMIT;
         // A fault before the first acknowledgement can lose nothing. But an application may only read.
         let has_begun = || match self.plan.command {
-            Some(_) => self.proxy.has_traffic(),
+            Some(_) if self.plan.feeds.is_empty() => self.proxy.has_traffic(),
+            Some(_) => self.proxy.inspect(|trace| {
+                trace
+                    .clients
+                    .iter()
+                    .any(|peer| peer.last_delivery_ms.is_some())
+            }),
             None => self.proxy.has_acknowledgement(),
         };
         while !has_begun() {
@@ -142,32 +167,11 @@ impl Engine<'_> {
                 };
                 return Err(ChaosError(format!(
                     "no client produced or fetched {when}; the application must connect to \
-                     $KAFKA_BOOTSTRAP_SERVERS, and its topics must exist (--topic)"
+                     $KAFKA_BOOTSTRAP_SERVERS, and its topics must exist (--topic) and include those of --feed"
                 )));
             }
         }
         Ok(())
-    }
-
-    /// Waits until a client writes or reads a record after the last fault. Until then the application
-    /// may be dead, or hold a retry that does harm.
-    pub(super) async fn wait_for_resumption(&self, outcome: &mut Outcome) {
-        let Some(ended_ms) = outcome.faults.iter().map(|fault| fault.end_ms).max() else {
-            return;
-        };
-        let deadline = Instant::now() + TRAFFIC_LIMIT;
-        if self.proxy.is_idle_since(ended_ms) && !self.stop.is_cancelled() {
-            self.progress("waiting for the application to write or read a record again");
-        }
-        while self.proxy.is_idle_since(ended_ms) && self.sleep(TRAFFIC_POLL).await {
-            if Instant::now() >= deadline {
-                return outcome.gaps.push(format!(
-                    "the application wrote and read no record for {} s after the last fault: it \
-                     has not recovered, or has no work left",
-                    TRAFFIC_LIMIT.as_secs()
-                ));
-            }
-        }
     }
 
     /// Waits for a healthy cluster, and records a failure if there is none in time. A node that has
@@ -184,7 +188,7 @@ impl Engine<'_> {
                     self.cluster.start(node).await?;
                 }
                 Err(Unhealthy::Problems(problems)) => {
-                    outcome.failures.push(format!(
+                    outcome.timeouts.push(format!(
                         "the cluster did not recover within {} s (F-6): {problems}",
                         RECOVERY_LIMIT.as_secs()
                     ));

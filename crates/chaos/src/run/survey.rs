@@ -164,7 +164,7 @@ impl Survey {
     pub(super) async fn resolve(&self, role: &Target, proxy: &Proxy) -> Option<(BrokerId, String)> {
         let in_use = proxy.in_use();
         let (topic, index) = match role {
-            Target::Node(_) | Target::All => return None,
+            Target::Node(_) | Target::All | Target::Application(_) => return None,
             Target::Controller => return Some((self.controller().await?, role.to_string())),
             Target::Coordinator(group) => {
                 if let Some(group) = group.as_ref().or(in_use.groups.first()) {

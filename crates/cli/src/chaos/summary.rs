@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_chaos::{Client, Outcome, seconds};
+use ottla_chaos::{Client, Finding, Outcome, Verdict, seconds};
 
 use crate::text::one_line;
 
@@ -14,15 +14,50 @@ pub(super) fn text(outcome: &Outcome) -> String {
     if !outcome.clients.is_empty() {
         lines.push(String::new());
     }
+    if outcome.verdict == Verdict::Failed && !outcome.scenario.is_empty() {
+        lines.push("these lines repeat the faults, as the file of --scenario:".to_owned());
+        lines.extend(outcome.scenario.lines().map(|line| format!("  {line}")));
+    }
     lines.extend(outcome.notes.iter().cloned());
+    lines.extend(outcome.findings.iter().flat_map(explain));
     lines.extend(outcome.failures.iter().map(|it| format!("FAILED: {it}")));
     lines.extend(outcome.gaps.iter().map(|it| format!("not proven: {it}")));
     if let Some(directory) = &outcome.directory {
         lines.push(format!("logs and data are kept in {}", directory.display()));
     }
+    if outcome.all_findings().any(|finding| finding.is_failure) {
+        lines.push("--allow KIND accepts a kind of finding that is harmless by design".to_owned());
+    }
+    lines.extend(
+        outcome
+            .checked
+            .iter()
+            .map(|what| format!("checked: {what}")),
+    );
+    lines.extend(
+        outcome
+            .unchecked
+            .iter()
+            .map(|what| format!("not checked: {what}")),
+    );
     lines.push(outcome.headline());
     // Names come from the application, and must not manipulate the terminal.
     lines.iter().map(|line| one_line(line) + "\n").collect()
+}
+
+fn explain(finding: &Finding) -> Vec<String> {
+    let label = if finding.is_failure {
+        "FAILED"
+    } else {
+        "warning"
+    };
+    let mut lines = vec![format!(
+        "{label} ({}): {}",
+        finding.kind, finding.description
+    )];
+    lines.extend(finding.story.iter().map(|step| format!("  {step}")));
+    lines.push(format!("  fix: {}", finding.fix));
+    lines
 }
 
 fn describe(client: &Client, outcome: &Outcome, lines: &mut Vec<String>) {
@@ -36,11 +71,13 @@ fn describe(client: &Client, outcome: &Outcome, lines: &mut Vec<String>) {
     let facts: Vec<String> = client.roles.iter().cloned().chain(counts).collect();
     let (name, software) = (&client.name, software.unwrap_or_default());
     lines.push(format!("{name}{software}: {}", facts.join("; ")));
-    for finding in &client.findings {
-        let label = if finding.is_failure { "FAILED" } else { "note" };
-        lines.push(format!("  {label}: {}", finding.description));
-        lines.push(format!("    fix: {}", finding.fix));
-    }
+    lines.extend(
+        client
+            .findings
+            .iter()
+            .flat_map(explain)
+            .map(|line| format!("  {line}")),
+    );
     let mut longest: BTreeMap<&str, u64> = BTreeMap::new();
     for (fault, stall) in outcome.faults.iter().zip(&client.stalls_ms) {
         if let Some(stall) = stall {

@@ -16,7 +16,7 @@ use crate::{
 
 const CACHED_SCHEMAS: NonZeroUsize = NonZeroUsize::new(1000).expect("not zero");
 
-pub(super) struct Decoder {
+pub(crate) struct Decoder {
     registry: Registry,
     /// By subject and id, since ids are unique only within a context. `None` for an unknown id.
     schemas: LruCache<(String, SchemaId), Option<Schema>>,
@@ -24,7 +24,7 @@ pub(super) struct Decoder {
 
 /// Which fields of a record now hold JSON.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Decoded {
+pub(crate) struct Decoded {
     pub(super) key: bool,
     pub(super) value: bool,
 }
@@ -38,7 +38,7 @@ struct Found {
 }
 
 impl Decoder {
-    pub(super) fn new(registry: Registry) -> Decoder {
+    pub(crate) fn new(registry: Registry) -> Decoder {
         Decoder {
             registry,
             schemas: LruCache::new(CACHED_SCHEMAS),
@@ -46,7 +46,7 @@ impl Decoder {
     }
 
     /// Returns the record with its value, and if `with_key` its key, replaced by JSON.
-    pub(super) async fn decode(
+    pub(crate) async fn decode(
         &mut self,
         record: &ConsumerRecord,
         with_key: bool,

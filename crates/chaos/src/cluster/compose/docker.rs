@@ -24,7 +24,12 @@ pub(super) struct Docker(TaskTracker);
 
 impl Docker {
     pub(super) async fn output(&self, arguments: &[&str]) -> Result<Output> {
+        self.output_with(arguments, &[]).await
+    }
+
+    async fn output_with(&self, arguments: &[&str], variables: &[(&str, &str)]) -> Result<Output> {
         let mut command = Command::new("docker");
+        command.envs(variables.iter().copied());
         // In its own process group, it does not get the terminal's Ctrl-C.
         command.args(arguments).stdin(Stdio::null());
         command.process_group(0).kill_on_drop(true);
@@ -40,7 +45,16 @@ impl Docker {
 
     /// Returns the standard output of a command that must succeed.
     pub(super) async fn run(&self, arguments: &[&str]) -> Result<String> {
-        let output = self.output(arguments).await?;
+        self.run_with(arguments, &[]).await
+    }
+
+    /// Like [`Docker::run`], with further environment variables.
+    pub(super) async fn run_with(
+        &self,
+        arguments: &[&str],
+        variables: &[(&str, &str)],
+    ) -> Result<String> {
+        let output = self.output_with(arguments, variables).await?;
         if !output.status.success() {
             let (step, error) = (arguments.join(" "), String::from_utf8_lossy(&output.stderr));
             return Err(ChaosError(format!("docker {step}: {}", error.trim())));

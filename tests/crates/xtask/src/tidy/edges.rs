@@ -175,7 +175,9 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-verifier", &[]),
     (
         "ottla-chaos",
-        &["client", "config", "records", "verifier", "wire"],
+        &[
+            "client", "config", "records", "security", "verifier", "wire",
+        ],
     ),
     (
         "ottla-sim",

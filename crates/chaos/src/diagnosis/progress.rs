@@ -1,0 +1,217 @@
+//! Reads from the trace so far who has yet to work again, and where each group stands. Pure.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use ottla_client::TopicPartition;
+
+use super::trace::{Peer, Presence, Trace};
+use crate::{clock::RunMs, outcome::seconds};
+
+/// A client that worked for less than this may have had only one thing to do.
+const STEADY_MS_MIN: u64 = 500;
+/// One that had stopped this long before the first fault had finished its work.
+const PAUSE_MS_MAX: u64 = 1_200;
+/// A producer that writes less often, on average, may wait for a rare event, as one of dead letters does.
+const WRITE_INTERVAL_MS_MAX: u64 = 5_000;
+/// Kafka Streams uses this consumer only while it loads a state store.
+const RESTORE_CONSUMER: &str = "restore-consumer";
+
+/// Tells whether the process with this id still runs.
+pub(crate) type IsAlive<'a> = &'a dyn Fn(u32) -> bool;
+
+/// What the proxy saw of one group on one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reading {
+    /// Where its processes began to fetch, if they did.
+    pub start: Option<i64>,
+    /// The end of their last delivery.
+    pub delivered: Option<i64>,
+    /// The offset that it last asked to commit.
+    pub committed: Option<i64>,
+}
+
+/// The partitions of each group, by its name.
+pub(crate) type Groups = BTreeMap<String, BTreeMap<TopicPartition, Reading>>;
+
+/// Describes each client that worked steadily into the time of the `faults`, and has neither worked after
+/// it nor closed in good order.
+pub(crate) fn silent_clients(
+    trace: &Trace,
+    faults: &Range<RunMs>,
+    is_alive: IsAlive<'_>,
+) -> Vec<String> {
+    let since_ms = faults.end;
+    let is_steady = |span: &&Range<RunMs>| {
+        span.end - span.start >= STEADY_MS_MIN && span.end + PAUSE_MS_MAX >= faults.start
+    };
+    let silence = |peer: &Peer| {
+        let wrote = peer.wrote.as_ref().filter(|span| {
+            peer.has_failed_write
+                || (is_steady(span)
+                    && peer.writing_seconds * WRITE_INTERVAL_MS_MAX >= span.end - span.start
+                    && has_work(trace, peer, since_ms))
+        });
+        if let Some(span) = wrote.filter(|span| span.end < since_ms) {
+            return Some(format!(
+                "{} has written nothing since {}",
+                peer.name(),
+                seconds(span.end)
+            ));
+        }
+        // A member may have no partitions, and then only sends heartbeats.
+        let read_ms = match peer.joined.is_empty() {
+            true => peer.fetched.as_ref().filter(is_steady)?.end,
+            false => peer.last_read_ms?,
+        };
+        (read_ms < since_ms && !peer.id.contains(RESTORE_CONSUMER))
+            .then(|| format!("{} has not polled since {}", peer.name(), seconds(read_ms)))
+    };
+    let present = trace.clients.iter().filter(|peer| {
+        peer.presence != Presence::Closed
+            && peer.pid.is_none_or(is_alive)
+            && !is_replaced(trace, peer)
+    });
+    present.filter_map(silence).collect()
+}
+
+/// The proxy cannot see a close while the nodes are down. A later client in the same role shows it.
+fn is_replaced(trace: &Trace, old: &Peer) -> bool {
+    let follows = |new: &Option<Range<RunMs>>, old: &Option<Range<RunMs>>| {
+        new.as_ref()
+            .zip(old.as_ref())
+            .is_some_and(|(new, old)| new.start > old.end)
+    };
+    old.presence == Presence::Dropped
+        && trace
+            .clients_of(old.pid)
+            .any(|new| follows(&new.wrote, &old.wrote) || follows(&new.fetched, &old.fetched))
+}
+
+/// A producer in a process that consumes is taken to have work only while that process gets records,
+/// unless it writes those records itself.
+fn has_work(trace: &Trace, producer: &Peer, since_ms: RunMs) -> bool {
+    let deliveries = || {
+        trace
+            .clients_of(producer.pid)
+            .filter_map(|peer| peer.last_delivery_ms)
+    };
+    let first_write_ms = producer.wrote.as_ref().map(|span| span.start);
+    let first_delivery_ms = || {
+        let of_process = trace.partitions.values().filter_map(|traffic| {
+            traffic
+                .deliveries
+                .iter()
+                .find(|delivery| trace.clients[delivery.client].pid == producer.pid)
+        });
+        of_process.map(|delivery| delivery.at_ms).min()
+    };
+    deliveries()
+        .max()
+        .is_none_or(|last_ms| last_ms >= since_ms || first_write_ms < first_delivery_ms())
+}
+
+/// Returns what each group consumes. A group whose processes have ended is left out where one that
+/// began later has taken its place, as with a group id that is new at every start.
+pub(crate) fn groups(trace: &Trace, is_alive: IsAlive<'_>) -> Groups {
+    let mut groups = Groups::new();
+    for (partition, traffic) in trace
+        .partitions
+        .iter()
+        .filter(|(_, traffic)| !traffic.is_deleted)
+    {
+        let consuming = || {
+            traffic
+                .groups
+                .iter()
+                .filter(|(_, offsets)| offsets.is_consumed)
+        };
+        for (name, offsets) in consuming() {
+            let committer = offsets
+                .commits
+                .last()
+                .map(|commit| &trace.clients[commit.client]);
+            let clients = || members(trace, name).chain(committer);
+            let last_ms = clients().filter_map(|peer| Some(peer.active?.1)).max();
+            let has_successor = consuming().any(|(other, _)| {
+                members(trace, other)
+                    .filter_map(|peer| peer.first_read_ms)
+                    .min()
+                    > last_ms
+            });
+            if has_successor && !clients().any(|peer| peer.pid.is_none_or(is_alive)) {
+                continue;
+            }
+            let is_own =
+                |client: usize| clients().any(|peer| peer.pid == trace.clients[client].pid);
+            let starts = traffic
+                .first_positions
+                .iter()
+                .filter(|(client, _)| is_own(**client));
+            let reading = Reading {
+                start: starts.map(|(_, offset)| *offset).min(),
+                delivered: traffic
+                    .deliveries
+                    .iter()
+                    .rfind(|delivery| is_own(delivery.client))
+                    .map(|delivery| delivery.offsets.end),
+                committed: offsets.commits.last().map(|commit| commit.offset),
+            };
+            groups
+                .entry(name.clone())
+                .or_default()
+                .insert(partition.clone(), reading);
+        }
+    }
+    groups
+}
+
+fn members<'a>(trace: &'a Trace, group: &'a str) -> impl Iterator<Item = &'a Peer> {
+    trace
+        .clients
+        .iter()
+        .filter(move |peer| peer.groups.contains(group))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_silent(change: impl FnOnce(&mut Peer)) -> bool {
+        let mut peer = Peer {
+            pid: Some(1),
+            wrote: Some(0..5_000),
+            writing_seconds: 5,
+            presence: Presence::Connected(1),
+            ..Peer::default()
+        };
+        change(&mut peer);
+        let trace = Trace {
+            clients: vec![peer],
+            ..Trace::default()
+        };
+        !silent_clients(&trace, &(5_000..6_000), &|pid| pid == 1).is_empty()
+    }
+
+    #[test]
+    fn a_client_must_work_again_or_close() {
+        assert!(is_silent(|_| {}));
+        assert!(is_silent(|peer| peer.presence = Presence::Dropped));
+        assert!(!is_silent(|peer| peer.presence = Presence::Closed));
+        assert!(!is_silent(|peer| peer.pid = Some(2)));
+        assert!(!is_silent(|peer| peer.wrote = Some(0..7_000)));
+        assert!(is_silent(
+            |peer| (peer.wrote, peer.fetched) = (Some(0..7_000), Some(0..5_000))
+        ));
+    }
+
+    #[test]
+    fn a_producer_without_work_may_stay_silent() {
+        assert!(!is_silent(|peer| peer.wrote = Some(0..1)));
+        assert!(!is_silent(|peer| peer.wrote = Some(0..3_000)));
+        assert!(is_silent(
+            |peer| (peer.wrote, peer.has_failed_write) = (Some(0..1), true)
+        ));
+        assert!(!is_silent(|peer| peer.last_delivery_ms = Some(4_900)));
+        assert!(is_silent(|peer| peer.last_delivery_ms = Some(7_000)));
+    }
+}

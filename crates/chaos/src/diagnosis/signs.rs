@@ -1,0 +1,140 @@
+//! Warns of what the requests suggest about the application, but cannot prove.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use super::{
+    problem::Problem,
+    report::Report,
+    trace::{ClientIndex, Trace},
+};
+use crate::{clock::RunMs, outcome::seconds};
+
+/// A gap in the writes is at least this long, and ten times the usual distance of two batches.
+const GAP_MS_MIN: u64 = 2_500;
+/// If more than one record in this many is a repeat, equal records are normal for the application.
+const RECORDS_PER_RESEND_MIN: u64 = 3;
+
+pub(super) fn judge(trace: &Trace, reports: &mut [Report<'_>]) {
+    for report in reports.iter_mut() {
+        let peer = report.peer;
+        let unfinished = peer
+            .committing_since
+            .zip(peer.active)
+            .map(|(since, (_, last))| since..last);
+        for wait in peer.commit_waits.iter().cloned().chain(unfinished) {
+            report.stall(wait, None, false);
+        }
+        if let Some((at_ms, place)) = &peer.resends.first
+            && peer.resends.count * RECORDS_PER_RESEND_MIN <= peer.resends.examined
+        {
+            report.add(Problem::Resent, peer.resends.count, *at_ms, &|| {
+                place.clone()
+            });
+        }
+    }
+    find_plain_commits(trace, reports);
+    find_write_gaps(trace, reports);
+}
+
+fn find_plain_commits(trace: &Trace, reports: &mut [Report<'_>]) {
+    let transactional = trace
+        .clients
+        .iter()
+        .filter(|peer| !peer.transactional_ids.is_empty());
+    let mut pids = BTreeSet::from_iter(transactional.map(|peer| peer.pid));
+    // If its transactions have offsets, its plain commits belong to other work.
+    let commits = trace
+        .partitions
+        .values()
+        .flat_map(|traffic| traffic.groups.values())
+        .flat_map(|group| &group.commits);
+    for commit in commits.filter(|commit| commit.is_transactional) {
+        pids.remove(&trace.clients[commit.client].pid);
+    }
+    for (name, group) in trace
+        .partitions
+        .values()
+        .flat_map(|traffic| &traffic.groups)
+    {
+        for commit in &group.commits {
+            if !commit.is_transactional && pids.contains(&trace.clients[commit.client].pid) {
+                reports[commit.client].add(
+                    Problem::OffsetsOutsideTransaction,
+                    1,
+                    commit.sent_ms,
+                    &|| format!("group {name}"),
+                );
+            }
+        }
+    }
+}
+
+/// A process that consumes has such gaps whenever its input stalls, so only the others are judged.
+fn find_write_gaps(trace: &Trace, reports: &mut [Report<'_>]) {
+    let mut created = BTreeMap::<ClientIndex, Vec<Range<RunMs>>>::new();
+    for sent in trace
+        .partitions
+        .values()
+        .flat_map(|traffic| &traffic.attempts)
+    {
+        if sent.is_acknowledged() && sent.created_ms > 0 {
+            created
+                .entry(sent.client)
+                .or_default()
+                .push(sent.created_ms..sent.last_created_ms);
+        }
+    }
+    for (client, batches) in created {
+        if trace
+            .clients_of(trace.clients[client].pid)
+            .any(|peer| peer.fetched.is_some())
+        {
+            continue;
+        }
+        let report = &mut reports[client];
+        for gap in gaps(batches) {
+            if report
+                .faults
+                .iter()
+                .any(|fault| gap.start <= fault.end_ms && fault.start_ms <= gap.end)
+            {
+                report.add(Problem::WriteGap, 1, gap.start, &|| {
+                    format!("{} to {}", seconds(gap.start), seconds(gap.end))
+                });
+            }
+        }
+    }
+}
+
+fn gaps(mut batches: Vec<Range<RunMs>>) -> Vec<Range<RunMs>> {
+    batches.sort_unstable_by_key(|batch| batch.start);
+    let mut covered = batches.first().map_or(0, |batch| batch.start);
+    let mut gaps = Vec::new();
+    for batch in batches {
+        gaps.push(covered..batch.start.max(covered));
+        covered = covered.max(batch.end);
+    }
+    let length = |gap: &Range<RunMs>| gap.end - gap.start;
+    gaps.sort_unstable_by_key(length);
+    let usual = gaps.get(gaps.len() / 2).map_or(0, length);
+    gaps.retain(|gap| length(gap) >= GAP_MS_MIN.max(usual.saturating_mul(10)));
+    gaps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unusual_pause_that_no_batch_covers_is_a_gap() {
+        assert_eq!(
+            gaps(vec![1..9, 10..20, 21..30, 9_000..9_001]).pop(),
+            Some(30..9_000)
+        );
+        assert!(gaps(vec![1..9, 10..8_900, 21..30, 9_000..9_001]).is_empty());
+        assert!(gaps(vec![1..2, 5_000..5_001, 10_000..10_001]).is_empty());
+    }
+}

@@ -1,0 +1,211 @@
+//! The running copies of the application, as processes or as containers.
+
+use std::{
+    cell::RefCell, collections::BTreeMap, ffi::OsString, io, net::IpAddr, path::Path,
+    process::Stdio, time::Duration,
+};
+
+use rustix::process::Signal;
+use tokio::{sync::watch, time::Instant};
+
+use crate::{
+    application::{Application, Ending, Environment},
+    cluster::ComposeService,
+    error::Result,
+};
+
+/// The time that the application gets after SIGTERM, to flush and commit.
+pub(crate) const GRACE: Duration = Duration::from_secs(30);
+/// How long an instance may take to notice that it was fenced.
+const FENCING_NOTICE: Duration = Duration::from_secs(20);
+
+/// The user's application.
+pub struct Command {
+    pub program: Program,
+    /// The number of copies that run at once.
+    pub instances: usize,
+    /// Whether it ends by itself after the faults. Otherwise it is stopped.
+    pub waits_for_exit: bool,
+    pub stdout_to_stderr: bool,
+}
+
+/// What an instance runs.
+pub enum Program {
+    /// An executable and its arguments.
+    Words(Vec<OsString>),
+    /// The name of a service in the cluster's compose project.
+    Service(String),
+}
+
+/// An instance that has exited without being asked to.
+pub(crate) struct Exit {
+    pub index: usize,
+    pub ending: Ending,
+    /// Whether a fault had just taken its partitions or its transaction away.
+    pub was_fenced: bool,
+}
+
+pub(crate) struct Instances<'a> {
+    /// Without one there are no instances.
+    pub command: Option<&'a Command>,
+    pub service: Option<&'a ComposeService>,
+    pub environment: Environment,
+    /// The directory that all instances share.
+    pub state: &'a Path,
+    /// See [`crate::proxy::Proxy::containers`].
+    pub containers: watch::Sender<BTreeMap<IpAddr, u32>>,
+    /// By index, from 0.
+    pub running: RefCell<BTreeMap<usize, Instance>>,
+}
+
+pub(crate) struct Instance {
+    /// For a container, the `docker` command that passes on its output, exit code and SIGTERM.
+    process: Application,
+    container: Option<Container>,
+    fenced_at: Option<Instant>,
+}
+
+#[derive(Clone)]
+struct Container {
+    id: String,
+    pid: Option<u32>,
+}
+
+impl Instances<'_> {
+    pub(crate) fn count(&self) -> usize {
+        self.command.map_or(0, |command| command.instances)
+    }
+
+    pub(crate) async fn start(&self, index: usize) -> Result {
+        let Some(command) = self.command else {
+            return Ok(());
+        };
+        let mut environment = self.environment.clone();
+        environment.insert("OTTLA_CHAOS_INSTANCE", (index + 1).to_string());
+        let spawn = |words: &[OsString]| {
+            let stdout = if command.stdout_to_stderr {
+                io::stderr().into()
+            } else {
+                Stdio::inherit()
+            };
+            Application::start(words, &environment, stdout, Stdio::inherit())
+        };
+        let (process, container) = match (&command.program, self.service) {
+            (Program::Words(words), _) => (spawn(words)?, None),
+            (Program::Service(_), service) => {
+                let service = service.expect("the plan has a compose cluster");
+                let id = service.create(&environment, self.state, index == 0).await?;
+                let process = spawn(&["docker", "start", "--attach", &id].map(OsString::from))?;
+                let started = service.started(&id).await?;
+                self.containers.send_modify(|known| known.extend(started));
+                (
+                    process,
+                    Some(Container {
+                        id,
+                        pid: started.map(|(_, pid)| pid),
+                    }),
+                )
+            }
+        };
+        self.running.borrow_mut().insert(
+            index,
+            Instance {
+                process,
+                container,
+                fenced_at: None,
+            },
+        );
+        Ok(())
+    }
+
+    /// Returns the instance to which a running process belongs.
+    pub(crate) fn index_of(&self, pid: u32) -> Option<usize> {
+        let owns = |instance: &Instance| match &instance.container {
+            Some(container) => container.pid == Some(pid),
+            None => instance.process.owns(pid),
+        };
+        self.running
+            .borrow()
+            .iter()
+            .find_map(|(index, instance)| owns(instance).then_some(*index))
+    }
+
+    pub(crate) fn first_running(&self) -> Option<usize> {
+        self.running.borrow().keys().next().copied()
+    }
+
+    /// Finds an instance that has exited, and stops the processes that it has left.
+    pub(crate) async fn reap(&self) -> Option<Exit> {
+        let exit = self
+            .running
+            .borrow_mut()
+            .iter_mut()
+            .find_map(|(index, instance)| {
+                let was_fenced = instance
+                    .fenced_at
+                    .is_some_and(|at| at.elapsed() < FENCING_NOTICE);
+                Some(Exit {
+                    index: *index,
+                    ending: instance.process.poll()?,
+                    was_fenced,
+                })
+            })?;
+        self.kill(exit.index).await;
+        Some(exit)
+    }
+
+    pub(crate) fn mark_fenced(&self, index: usize) {
+        if let Some(instance) = self.running.borrow_mut().get_mut(&index) {
+            instance.fenced_at = Some(Instant::now());
+        }
+    }
+
+    pub(crate) async fn kill(&self, index: usize) {
+        let Some(instance) = self.running.borrow_mut().remove(&index) else {
+            return;
+        };
+        self.remove(instance.container).await;
+        instance.process.kill().await;
+    }
+
+    /// Sends SIGTERM, and SIGKILL after [`GRACE`].
+    pub(crate) async fn stop(&self, index: usize) -> Ending {
+        let Some(instance) = self.running.borrow_mut().remove(&index) else {
+            return Ending::Finished;
+        };
+        let ending = instance.process.stop(GRACE).await;
+        self.remove(instance.container).await;
+        ending
+    }
+
+    pub(crate) async fn set_frozen(&self, index: usize, is_frozen: bool) -> Result {
+        let container = self
+            .running
+            .borrow()
+            .get(&index)
+            .and_then(|instance| instance.container.clone());
+        if let Some((service, container)) = self.service.zip(container) {
+            return service
+                .act(if is_frozen { "pause" } else { "unpause" }, &container.id)
+                .await;
+        }
+        if let Some(instance) = self.running.borrow_mut().get_mut(&index) {
+            instance.process.signal(if is_frozen {
+                Signal::STOP
+            } else {
+                Signal::CONT
+            });
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, container: Option<Container>) {
+        if let Some((service, container)) = self.service.zip(container) {
+            // The kill fails if it has exited, and the end of the run removes what is left.
+            let _ = service.act("kill", &container.id).await;
+            let _ = service.act("rm", &container.id).await;
+            self.containers
+                .send_modify(|known| known.retain(|_, pid| Some(*pid) != container.pid));
+        }
+    }
+}

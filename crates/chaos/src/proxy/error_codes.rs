@@ -1,0 +1,59 @@
+//! Reads and replaces the error codes in the responses to writes and commits.
+
+use bytes::Bytes;
+use ottla_wire::{
+    Api, ErrorCode, decode_response, encode_response,
+    messages::{EndTxnRequest, OffsetCommitRequest, ProduceRequest, TxnOffsetCommitRequest},
+};
+
+use super::recorder::Pending;
+
+/// Returns whether this is the response to a write or a commit, and has no error. `body` follows the
+/// correlation id.
+pub(super) fn is_success(request: &Pending, body: &Bytes) -> bool {
+    let mut has_error = false;
+    edit(request, body, &mut |code| has_error |= *code != 0).is_some() && !has_error
+}
+
+/// Returns the frame without its length, with `new` in place of `old`. `None` if it has no such code.
+pub(super) fn replace(
+    request: &Pending,
+    body: &Bytes,
+    old: ErrorCode,
+    new: ErrorCode,
+) -> Option<Bytes> {
+    let mut is_changed = false;
+    let frame = edit(request, body, &mut |code| {
+        if *code == old.code() {
+            (*code, is_changed) = (new.code(), true);
+        }
+    });
+    frame.filter(|_| is_changed)
+}
+
+fn edit(request: &Pending, body: &Bytes, visit: &mut dyn FnMut(&mut i16)) -> Option<Bytes> {
+    let (api, version, id) = (request.api?, request.version, request.correlation_id);
+    macro_rules! rows {
+        ($request:ty, $topics:ident, $partitions:ident) => {{
+            let mut response = decode_response::<$request>(version, body.clone()).ok()?;
+            for topic in &mut response.$topics {
+                for row in &mut topic.$partitions {
+                    visit(&mut row.error_code);
+                }
+            }
+            encode_response(api, version, id, &response)
+        }};
+    }
+    let frame = match api {
+        Api::Produce => rows!(ProduceRequest, responses, partition_responses),
+        Api::OffsetCommit => rows!(OffsetCommitRequest, topics, partitions),
+        Api::TxnOffsetCommit => rows!(TxnOffsetCommitRequest, topics, partitions),
+        Api::EndTxn => {
+            let mut response = decode_response::<EndTxnRequest>(version, body.clone()).ok()?;
+            visit(&mut response.error_code);
+            encode_response(api, version, id, &response)
+        }
+        _ => return None,
+    };
+    Some(frame.ok()?.slice(4..))
+}

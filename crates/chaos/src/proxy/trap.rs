@@ -1,0 +1,251 @@
+//! Waits in the proxy for the request or response at which a fault of the application does most harm.
+//!
+//! # Invariant
+//! A client sees only what a real cluster and network can cause: a request arrives late, or dies with
+//! its machine; a response is lost; a write has an unknown outcome, or is rejected and not stored.
+
+use std::collections::BTreeSet;
+
+use bytes::{Bytes, BytesMut};
+use ottla_client::TopicPartition;
+use ottla_wire::{
+    Api, ErrorCode, decode_request,
+    messages::{EndTxnRequest, OffsetCommitRequest, ProduceRequest},
+    take_header,
+};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::{
+    error_codes,
+    recorder::{Pending, Recorder},
+};
+use crate::fault::Moment;
+
+/// What a trap waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bait {
+    /// Holds the next write.
+    Write,
+    /// Holds the next request that moves a group forward, or for `AfterCommit` makes that final.
+    Commit(Moment),
+    /// Holds all writes back, and holds a commit that a process sends although one of its writes is held.
+    CommitAheadOfWrite,
+    /// Closes the connection in place of one successful response of each API that writes or commits.
+    LostAck,
+    /// Gives those responses the error of a timeout instead.
+    RetriableError,
+    /// Makes the broker reject the next transactional write.
+    AbortableError,
+}
+
+/// What becomes of the requests that a trap holds of the process that it has caught.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Release {
+    All,
+    /// The process has died, and only the request that sprang the trap had left its machine.
+    OnlyCaught,
+    Nothing,
+}
+
+/// The first request or response that sprang a trap.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Catch {
+    pub pid: Option<u32>,
+    pub api: Api,
+}
+
+/// What to do with a response.
+pub(super) enum Tampering {
+    None,
+    Close,
+    Replace(Bytes),
+}
+
+pub(crate) struct Trap {
+    bait: Bait,
+    state: watch::Sender<State>,
+}
+
+#[derive(Default)]
+struct State {
+    catch: Option<Catch>,
+    /// The processes with a write that is held back.
+    writers: BTreeSet<Option<u32>>,
+    /// The APIs of which a response was tampered with.
+    tampered: Vec<Api>,
+    release: Option<Release>,
+}
+
+impl Trap {
+    pub(super) fn new(bait: Bait) -> Trap {
+        Trap {
+            bait,
+            state: watch::Sender::default(),
+        }
+    }
+
+    /// Waits until the trap has sprung. Cancel-safe.
+    pub(crate) async fn sprung(&self) -> Option<Catch> {
+        self.state
+            .subscribe()
+            .wait_for(|state| state.catch.is_some())
+            .await
+            .ok()?
+            .catch
+    }
+
+    /// Ends the trap. Only the first call counts.
+    pub(crate) fn release(&self, release: Release) {
+        self.state
+            .send_modify(|state| _ = state.release.get_or_insert(release));
+    }
+
+    /// Holds or changes a request of the process `pid`. Returns whether it goes on to the node.
+    pub(super) async fn admit(
+        &self,
+        frame: &mut BytesMut,
+        pid: Option<u32>,
+        recorder: &Mutex<Recorder>,
+    ) -> bool {
+        let mut body = frame.clone();
+        let Ok(header) = take_header(&mut body) else {
+            return true;
+        };
+        let (api, version, body) = (
+            header.api,
+            i16::from_be_bytes([frame[2], frame[3]]),
+            body.freeze(),
+        );
+        let is_commit = |moment| match (api, moment) {
+            (Api::OffsetCommit, _) => decode_request(version, body.clone())
+                .is_ok_and(|commit| advances(&recorder.lock(), &commit)),
+            (Api::TxnOffsetCommit, Moment::BeforeCommit) => true,
+            (Api::EndTxn, Moment::AfterCommit) => {
+                decode_request::<EndTxnRequest>(version, body.clone())
+                    .is_ok_and(|end| end.committed)
+            }
+            _ => false,
+        };
+        let is_bait = match self.bait {
+            Bait::CommitAheadOfWrite if api == Api::Produce => {
+                self.state
+                    .send_modify(|state| _ = state.writers.insert(pid));
+                return self.released(pid).await == Release::All;
+            }
+            Bait::CommitAheadOfWrite => {
+                is_commit(Moment::AfterCommit) && self.state.borrow().writers.contains(&pid)
+            }
+            Bait::Commit(moment) => is_commit(moment),
+            Bait::Write => api == Api::Produce,
+            Bait::AbortableError => {
+                if api == Api::Produce
+                    && let Some(after) = bytes_after_transactional_batch(version, &body)
+                    && self.spring(Catch { pid, api })
+                {
+                    // The batch fails its checksum, so the broker really stores nothing.
+                    let last = frame.len() - after - 1;
+                    frame[last] ^= 1;
+                }
+                false
+            }
+            Bait::LostAck | Bait::RetriableError => false,
+        };
+        !(is_bait
+            && self.spring(Catch { pid, api })
+            && self.released(pid).await == Release::Nothing)
+    }
+
+    /// `body` follows the correlation id.
+    pub(super) fn tamper(&self, request: &Pending, body: &Bytes, pid: Option<u32>) -> Tampering {
+        let replaced = |old, new| {
+            error_codes::replace(request, body, old, new)
+                .map_or(Tampering::None, Tampering::Replace)
+        };
+        let Some(api) = request.api else {
+            return Tampering::None;
+        };
+        let is_first_success = || {
+            error_codes::is_success(request, body)
+                && self.state.send_if_modified(|state| {
+                    let is_first = !state.tampered.contains(&api);
+                    if is_first {
+                        state.tampered.push(api);
+                    }
+                    state.catch.get_or_insert(Catch { pid, api });
+                    is_first
+                })
+        };
+        match self.bait {
+            Bait::AbortableError => replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord),
+            Bait::LostAck if is_first_success() => Tampering::Close,
+            Bait::RetriableError if is_first_success() => match api {
+                Api::Produce => replaced(ErrorCode::None, ErrorCode::RequestTimedOut),
+                _ => replaced(ErrorCode::None, ErrorCode::CoordinatorNotAvailable),
+            },
+            _ => Tampering::None,
+        }
+    }
+
+    /// Returns whether this is the first catch.
+    fn spring(&self, catch: Catch) -> bool {
+        self.state.send_if_modified(|state| {
+            let is_first = state.catch.is_none() && state.release.is_none();
+            if is_first {
+                state.catch = Some(catch);
+            }
+            is_first
+        })
+    }
+
+    async fn released(&self, pid: Option<u32>) -> Release {
+        let mut changes = self.state.subscribe();
+        let Ok(state) = changes.wait_for(|state| state.release.is_some()).await else {
+            return Release::All;
+        };
+        let is_caught = state.catch.is_some_and(|catch| catch.pid == pid);
+        state.release.filter(|_| is_caught).unwrap_or(Release::All)
+    }
+}
+
+/// Automatic commits repeat an offset while nothing happens.
+fn advances(recorder: &Recorder, commit: &OffsetCommitRequest) -> bool {
+    commit.topics.iter().any(|topic| {
+        topic.partitions.iter().any(|row| {
+            let previous = || {
+                let name = recorder.topic(&topic.name, topic.topic_id.as_u128()).ok()?;
+                let traffic = recorder
+                    .trace
+                    .partitions
+                    .get(&TopicPartition::new(name, row.partition_index))?;
+                Some(
+                    traffic
+                        .groups
+                        .get(commit.group_id.as_str())?
+                        .commits
+                        .last()?
+                        .offset,
+                )
+            };
+            row.committed_offset > previous().unwrap_or(0)
+        })
+    })
+}
+
+/// Returns how many bytes of a Produce request follow its first batch, if that is transactional.
+fn bytes_after_transactional_batch(version: i16, body: &Bytes) -> Option<usize> {
+    let produce: ProduceRequest = decode_request(version, body.clone()).ok()?;
+    produce.transactional_id.as_ref()?;
+    let batch = produce
+        .topic_data
+        .first()?
+        .partition_data
+        .first()?
+        .records
+        .as_ref()
+        .filter(|batch| !batch.is_empty())?;
+    let start = body
+        .windows(batch.len())
+        .position(|window| window == batch)?;
+    Some(body.len() - start - batch.len())
+}

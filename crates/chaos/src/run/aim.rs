@@ -1,0 +1,291 @@
+//! Injects a fault of the application at the request where it does most harm.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{engine::Engine, supervise};
+use crate::{
+    error::Result,
+    fault::{Action, Disturbance, Fault, Halt, Moment, Target},
+    feed,
+    finding::FindingKind,
+    outcome::{Injected, seconds},
+    proxy::{Bait, Catch, Release, SetTrap},
+};
+
+/// Longer than the clients' default interval of automatic commits, 5 s.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(5_500);
+/// Longer than the default commit interval of Kafka Streams, 30 s.
+const TRAP_LIMIT: Duration = Duration::from_secs(35);
+/// The time for the last request of a killed process to be served.
+const LAST_REQUEST: Duration = Duration::from_millis(300);
+const POLL: Duration = Duration::from_millis(50);
+
+pub(super) enum Strike {
+    Hit(Injected),
+    /// With the reason.
+    Missed(String),
+}
+
+/// Injects and undoes a fault whose target is the application. `earlier` has the faults so far.
+pub(super) async fn strike(
+    engine: &Engine<'_>,
+    fault: &Fault,
+    earlier: &[Injected],
+) -> Result<Strike> {
+    engine.sleep(fault.after).await;
+    let aim = Aim { engine, fault };
+    let count = earlier
+        .iter()
+        .filter(|other| other.kind == fault.kind.name && other.nodes.is_empty())
+        .count();
+    match (fault.kind.action, &fault.target) {
+        (Action::Disturb(disturbance), _) => aim.disturb(disturbance).await,
+        (Action::Halt(Halt::Stop), _) => aim.hit_instance(Moment::BeforeCommit).await,
+        (_, Target::Application(Some(moment))) => aim.hit_instance(*moment).await,
+        _ => {
+            aim.hit_instance(
+                [
+                    Moment::BeforeCommit,
+                    Moment::AfterCommit,
+                    Moment::BeforeWrite,
+                ][count % 3],
+            )
+            .await
+        }
+    }
+}
+
+struct Aim<'a> {
+    engine: &'a Engine<'a>,
+    fault: &'a Fault,
+}
+
+impl<'a> Aim<'a> {
+    async fn disturb(&self, disturbance: Disturbance) -> Result<Strike> {
+        let engine = self.engine;
+        let bait = match disturbance {
+            Disturbance::Poison => return self.poison().await,
+            Disturbance::LostAck => Bait::LostAck,
+            Disturbance::RetriableError => Bait::RetriableError,
+            Disturbance::AbortableError => Bait::AbortableError,
+            Disturbance::Rebalance => Bait::Commit(Moment::BeforeCommit),
+        };
+        let Some((trap, catch)) = self.catch(bait, TRAP_LIMIT).await else {
+            return Ok(missed());
+        };
+        let injected = self.announce(format!("the application at {}", catch.api.name()));
+        if matches!(
+            disturbance,
+            Disturbance::AbortableError | Disturbance::Rebalance
+        ) && let Some(index) = self.instance_of(catch.pid)
+        {
+            engine.instances.mark_fenced(index);
+        }
+        let mut evidence = Some("the proxy saw the request".to_owned());
+        if disturbance == Disturbance::Rebalance {
+            let is_removed = supervise::evict(engine, &|peer| peer.pid == catch.pid).await;
+            evidence = is_removed.then(|| "the coordinator removed the member".to_owned());
+            trap.release(Release::All);
+        }
+        sleep(LAST_REQUEST).await;
+        engine.sleep(self.fault.duration).await;
+        Ok(self.ended(injected, evidence))
+    }
+
+    async fn poison(&self) -> Result<Strike> {
+        let (injected, mut places) = (self.announce("the input".to_owned()), Vec::new());
+        for feed in &self.engine.plan.feeds {
+            places.push(feed::poison(self.engine.direct, &feed.topic).await?);
+        }
+        self.engine.on_fault_begun();
+        self.engine.sleep(self.fault.duration).await;
+        Ok(self.ended(injected, Some(format!("it is in {}", places.join(" and ")))))
+    }
+
+    async fn hit_instance(&self, moment: Moment) -> Result<Strike> {
+        let (engine, instances, action) =
+            (self.engine, self.engine.instances, self.fault.kind.action);
+        let caught = self.wait_for(moment).await;
+        // An application that has stopped committing is left as it is, for the final checks.
+        if caught.is_none() && (self.has_committed() || engine.stop.is_cancelled()) {
+            return Ok(missed());
+        }
+        let index = match caught.as_ref().and_then(|(_, catch)| catch.pid) {
+            Some(pid) => instances.index_of(pid),
+            None => instances.first_running(),
+        };
+        let Some(index) = index else {
+            return Ok(Strike::Missed(
+                "the client does not run in a process of the command".to_owned(),
+            ));
+        };
+        let when = match (&caught, moment, action) {
+            (None, _, _) | (_, _, Action::Halt(Halt::Stop)) => String::new(),
+            (Some((_, catch)), Moment::BeforeWrite | Moment::BeforeCommit, _) => {
+                format!(" before its {} arrived", catch.api.name())
+            }
+            (Some((_, catch)), Moment::AfterCommit, _) => {
+                format!(" right after its {}", catch.api.name())
+            }
+        };
+        let mut injected =
+            self.announce(format!("instance {} of the application{when}", index + 1));
+        let trap = caught.map(|(trap, _)| trap);
+        match action {
+            Action::Freeze => return self.freeze(index, trap, moment, injected).await,
+            Action::Halt(Halt::Stop) => {
+                drop(trap);
+                supervise::judge(engine, &instances.stop(index).await);
+            }
+            _ => {
+                instances.kill(index).await;
+                injected.start_ms = engine.clock.now();
+                if let Some(trap) = trap {
+                    trap.release(match moment {
+                        Moment::BeforeWrite | Moment::BeforeCommit => Release::Nothing,
+                        Moment::AfterCommit => Release::OnlyCaught,
+                    });
+                }
+            }
+        }
+        engine.sleep(self.fault.duration.max(LAST_REQUEST)).await;
+        supervise::expire_dead_clients(engine).await;
+        self.restart(index).await?;
+        Ok(self.ended(injected, Some("the process had exited".to_owned())))
+    }
+
+    /// The instance returns as a zombie: its group has gone on, and its held commit arrives late.
+    async fn freeze(
+        &self,
+        index: usize,
+        trap: Option<SetTrap<'_>>,
+        moment: Moment,
+        injected: Injected,
+    ) -> Result<Strike> {
+        let engine = self.engine;
+        engine.instances.set_frozen(index, true).await?;
+        let _held = trap.filter(|_| moment != Moment::AfterCommit);
+        sleep(LAST_REQUEST).await;
+        let evidence =
+            match supervise::evict(engine, &|peer| self.instance_of(peer.pid) == Some(index)).await
+            {
+                true => "the process was suspended, and removed from its group",
+                false => "the process was suspended",
+            };
+        engine.sleep(self.fault.duration).await;
+        engine.instances.mark_fenced(index);
+        engine.instances.set_frozen(index, false).await?;
+        Ok(self.ended(injected, Some(evidence.to_owned())))
+    }
+
+    /// Starts an instance, and waits until it works, so that the next fault does not hit its start.
+    async fn restart(&self, index: usize) -> Result {
+        let engine = self.engine;
+        if engine.stop.is_cancelled() {
+            return Ok(());
+        }
+        engine.instances.start(index).await?;
+        let deadline = Instant::now() + engine.plan.checks.patience;
+        let works = || {
+            engine.proxy.inspect(|trace| {
+                trace.clients.iter().any(|peer| {
+                    (peer.wrote.is_some() || peer.fetched.is_some() || !peer.member_ids.is_empty())
+                        && self.instance_of(peer.pid) == Some(index)
+                })
+            })
+        };
+        while !works() && engine.sleep(POLL).await {
+            if Instant::now() >= deadline {
+                let description = format!(
+                    "Instance {} did not work again after its restart.",
+                    index + 1
+                );
+                engine.find(
+                    FindingKind::Stuck,
+                    description,
+                    "Look for a lock or state that the old process has left.",
+                );
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for(&self, moment: Moment) -> Option<(SetTrap<'a>, Catch)> {
+        let in_use = self.engine.proxy.in_use();
+        if in_use.groups.is_empty() && !self.has_committed() {
+            return self.catch(Bait::Write, COMMIT_INTERVAL).await;
+        }
+        // If the application does not get there, the fault hits at its next commit.
+        let (preferred, moment) = match moment {
+            Moment::BeforeWrite => (Some(Bait::Write), Moment::BeforeCommit),
+            Moment::BeforeCommit => (None, moment),
+            Moment::AfterCommit => (Some(Bait::CommitAheadOfWrite), moment),
+        };
+        if let Some(bait) = preferred.filter(|_| in_use.has_acknowledgement)
+            && let Some(caught) = self.catch(bait, COMMIT_INTERVAL).await
+        {
+            return Some(caught);
+        }
+        self.catch(
+            Bait::Commit(moment),
+            if self.has_committed() {
+                TRAP_LIMIT
+            } else {
+                2 * COMMIT_INTERVAL
+            },
+        )
+        .await
+    }
+
+    async fn catch(&self, bait: Bait, limit: Duration) -> Option<(SetTrap<'a>, Catch)> {
+        let trap = self.engine.proxy.set_trap(bait);
+        self.engine.on_fault_begun();
+        let catch = tokio::select! {
+            biased;
+            sprung = timeout(limit, trap.sprung()) => sprung.ok()??,
+            () = self.engine.stop.cancelled() => return None,
+        };
+        Some((trap, catch))
+    }
+
+    fn has_committed(&self) -> bool {
+        self.engine.proxy.inspect(|trace| {
+            trace
+                .partitions
+                .values()
+                .flat_map(|traffic| traffic.groups.values())
+                .any(|group| !group.commits.is_empty())
+        })
+    }
+
+    fn instance_of(&self, pid: Option<u32>) -> Option<usize> {
+        self.engine.instances.index_of(pid?)
+    }
+
+    fn announce(&self, target: String) -> Injected {
+        let (kind, start_ms) = (self.fault.kind.name, self.engine.clock.now());
+        self.engine
+            .progress(&format!("{:>7}  {kind} {target}", seconds(start_ms)));
+        Injected {
+            kind,
+            target,
+            start_ms,
+            ..Injected::default()
+        }
+    }
+
+    fn ended(&self, injected: Injected, evidence: Option<String>) -> Strike {
+        Strike::Hit(Injected {
+            end_ms: self.engine.clock.now(),
+            evidence,
+            ..injected
+        })
+    }
+}
+
+fn missed() -> Strike {
+    Strike::Missed("the application sent no write or commit that it could hit".to_owned())
+}

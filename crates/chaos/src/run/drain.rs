@@ -1,0 +1,319 @@
+//! Waits until the application has recovered: its clients work, and its groups have caught up.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
+
+use ottla_client::{Admin, IsolationLevel, TopicPartition};
+use ottla_records::batches;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::engine::Engine;
+use crate::{
+    application::is_alive,
+    audit::{self, Offsets},
+    clock::RunMs,
+    diagnosis::{
+        progress::{self, Groups},
+        trace::Trace,
+    },
+    error::{Context, Result},
+    finding::FindingKind,
+    outcome::Injected,
+};
+
+const POLL: Duration = Duration::from_millis(250);
+const LAG_INTERVAL: Duration = Duration::from_secs(1);
+const FETCH_BYTES: i32 = 1 << 20;
+/// The number of groups whose lag the report shows, and of the names in a finding.
+const SHOWN_MAX: usize = 6;
+
+/// Records that a group has yet to consume.
+struct Backlog {
+    group: String,
+    partition: TopicPartition,
+    position: i64,
+    end: i64,
+}
+
+/// Waits until every client has worked since the last of `faults`, or has closed. If one has not in
+/// time, it records that and, unless it is allowed, returns `false`.
+pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -> bool {
+    let Some(first) = faults.first() else {
+        return true;
+    };
+    let during = first.start_ms..faults.iter().map(|fault| fault.end_ms).max().unwrap_or(0);
+    let (patience, began) = (engine.plan.checks.patience, Instant::now());
+    while !engine.has_found(FindingKind::Stuck) {
+        // An incomplete trace cannot show a silence.
+        let silent = engine.proxy.inspect(|trace| {
+            trace
+                .gaps
+                .is_empty()
+                .then(|| progress::silent_clients(trace, &during, &is_alive))
+        });
+        let mut silent = silent.unwrap_or_default();
+        if silent.is_empty() || !engine.sleep(POLL).await {
+            return true;
+        }
+        if began.elapsed() >= patience {
+            silent.truncate(SHOWN_MAX);
+            engine.find(FindingKind::Stuck,
+                format!("{} s after the cluster had recovered, {}.", patience.as_secs(), silent.join(", and ")),
+                "Look for a thread that an error has ended or blocked. Close a client that has no more work.");
+        }
+    }
+    engine.plan.allows(FindingKind::Stuck)
+}
+
+/// Waits until the application exits by itself, as long as it writes or reads records.
+pub(super) async fn wait_for_exit(engine: &Engine<'_>) {
+    let (patience, began_ms) = (engine.plan.checks.patience, engine.clock.now());
+    while engine.sleep(POLL).await {
+        let last_ms = engine
+            .proxy
+            .inspect(Trace::last_record_ms)
+            .unwrap_or(0)
+            .max(began_ms);
+        if Duration::from_millis(engine.clock.now() - last_ms) >= patience {
+            let description = format!(
+                "The application neither exited nor wrote or read a record for {} s.",
+                patience.as_secs()
+            );
+            return engine.find(
+                FindingKind::Stuck,
+                description,
+                "Look for a call without a timeout, or raise --drain-timeout.",
+            );
+        }
+    }
+}
+
+pub(super) fn groups(engine: &Engine<'_>) -> Groups {
+    engine
+        .proxy
+        .inspect(|trace| progress::groups(trace, &is_alive))
+}
+
+/// Returns the groups that have never committed, whose progress is taken from their deliveries.
+pub(super) fn uncommitted_groups(engine: &Engine<'_>) -> Vec<String> {
+    let mut groups = groups(engine);
+    groups.retain(|_, partitions| {
+        partitions
+            .values()
+            .all(|reading| reading.committed.is_none())
+    });
+    groups.into_keys().collect()
+}
+
+/// Lists the ends of the topics that the groups consume or that are an input of the run.
+pub(super) async fn input_ends(engine: &Engine<'_>) -> Result<Offsets> {
+    let (groups, shares) = (groups(engine), share_offsets(engine).await?);
+    let consumed = groups
+        .values()
+        .flat_map(BTreeMap::keys)
+        .chain(shares.iter().map(|share| &share.partition))
+        .map(|partition| &*partition.topic);
+    let topics = BTreeSet::from_iter(
+        consumed
+            .chain(engine.plan.feeds.iter().map(|feed| &*feed.topic))
+            .chain(
+                engine
+                    .plan
+                    .checks
+                    .expectations
+                    .iter()
+                    .map(|rule| &*rule.input),
+            ),
+    );
+    audit::ends(engine.admin, &Vec::from_iter(topics)).await
+}
+
+/// Waits until the groups have reached `ends`, or have stood still for too long. Returns whether they have reached them.
+pub(super) async fn wait_for_groups(engine: &Engine<'_>, ends: &Offsets) -> Result<bool> {
+    let (mut least, mut moved_at) = (i64::MAX, Instant::now());
+    loop {
+        let left: i64 = backlogs(engine, ends)
+            .await?
+            .iter()
+            .map(|backlog| backlog.end - backlog.position)
+            .sum();
+        if left < least {
+            (least, moved_at) = (left, Instant::now());
+        }
+        if left == 0
+            || moved_at.elapsed() >= engine.plan.checks.patience
+            || !engine.sleep(POLL).await
+        {
+            return Ok(left == 0);
+        }
+    }
+}
+
+/// Records a finding and returns `false` if a group has not reached `ends`.
+pub(super) async fn judge_groups(engine: &Engine<'_>, ends: &Offsets) -> Result<bool> {
+    let backlogs = backlogs(engine, ends).await?;
+    let describe =
+        |Backlog {
+             group,
+             partition,
+             position,
+             end,
+         }: &Backlog| format!("{group} is at offset {position} of {end} in {partition}");
+    if !backlogs.is_empty() {
+        engine.find(FindingKind::Behind,
+            format!("A group did not catch up: {}.", Vec::from_iter(backlogs.iter().take(SHOWN_MAX).map(describe)).join(", ")),
+            "Look for a consumer that has ended, stays paused or retries one record. Commit the last offset plus one, also on SIGTERM.");
+    }
+    Ok(backlogs.is_empty())
+}
+
+async fn backlogs(engine: &Engine<'_>, ends: &Offsets) -> Result<Vec<Backlog>> {
+    let (mut all, uncommitted) = (Vec::new(), uncommitted_groups(engine));
+    let backlog = |group: &str, partition, position| Backlog {
+        group: group.to_owned(),
+        position,
+        end: ends.get(&partition).copied().unwrap_or(0),
+        partition,
+    };
+    for (group, partitions) in groups(engine) {
+        let stored = engine
+            .admin
+            .group_offsets(&group, None)
+            .await
+            .context(format_args!("read the offsets of {group}"))?;
+        for (partition, reading) in partitions {
+            let delivered = reading.delivered.filter(|_| uncommitted.contains(&group));
+            let position = delivered
+                .or(stored.get(&partition).map(|stored| stored.offset))
+                .or(reading.start);
+            all.push(backlog(&group, partition, position.unwrap_or(0)));
+        }
+    }
+    for share in share_offsets(engine).await? {
+        all.push(backlog(&share.group, share.partition, share.position));
+    }
+    // Every partition of a feed needs a reader, in a group or not.
+    for partition in ends.keys() {
+        if engine
+            .plan
+            .feeds
+            .iter()
+            .any(|feed| *partition.topic == feed.topic)
+            && all.iter().all(|known| known.partition != *partition)
+        {
+            let delivered = engine.proxy.inspect(|trace| {
+                trace
+                    .partitions
+                    .get(partition)?
+                    .deliveries
+                    .iter()
+                    .map(|delivery| delivery.offsets.end)
+                    .max()
+            });
+            all.push(backlog(
+                "the application",
+                partition.clone(),
+                delivered.unwrap_or(0),
+            ));
+        }
+    }
+    let mut backlogs = Vec::new();
+    for backlog in all {
+        if has_records(engine.admin, &backlog).await? {
+            backlogs.push(backlog);
+        }
+    }
+    Ok(backlogs)
+}
+
+/// Returns the start offsets of the share groups, as empty backlogs.
+async fn share_offsets(engine: &Engine<'_>) -> Result<Vec<Backlog>> {
+    let mut found = Vec::new();
+    for group in engine.proxy.inspect(|trace| {
+        BTreeSet::from_iter(
+            trace
+                .clients
+                .iter()
+                .flat_map(|peer| peer.share_groups.clone()),
+        )
+    }) {
+        for offset in engine
+            .admin
+            .share_group_offsets(&group)
+            .await
+            .context(format_args!("read the offsets of {group}"))?
+        {
+            let position = offset.start_offset.max(0);
+            found.push(Backlog {
+                group: group.clone(),
+                partition: TopicPartition::new(offset.topic, offset.partition),
+                position,
+                end: position,
+            });
+        }
+    }
+    Ok(found)
+}
+
+/// A group need not commit past transaction markers and aborted records.
+async fn has_records(admin: &Admin, backlog: &Backlog) -> Result<bool> {
+    let mut next = backlog.position;
+    while next < backlog.end {
+        let fetched = admin
+            .fetch_batches(
+                &backlog.partition,
+                next,
+                FETCH_BYTES,
+                IsolationLevel::ReadCommitted,
+            )
+            .await;
+        let (mut fetched, from) = (
+            fetched.context(format_args!("read {}", backlog.partition))?,
+            next,
+        );
+        for (header, _) in batches(&fetched.bytes).map_while(|batch| batch.ok()) {
+            let covers = |(producer_id, first): &(i64, i64)| {
+                *producer_id == header.producer_id && *first <= header.base_offset
+            };
+            if header.attributes.is_control() {
+                fetched.aborted.retain(|transaction| !covers(transaction));
+            } else if header.record_count > 0 && !fetched.aborted.iter().any(covers) {
+                return Ok(header.base_offset < backlog.end);
+            }
+            next = header.next_offset().get();
+        }
+        if next <= from {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Adds each group's lag to `samples` about once a second, as far as the leaders respond.
+pub(super) async fn track_lag(
+    engine: &Engine<'_>,
+    samples: &mut BTreeMap<String, Vec<(RunMs, u64)>>,
+) -> Infallible {
+    loop {
+        sleep(LAG_INTERVAL).await;
+        let Ok(Ok(ends)) = timeout(LAG_INTERVAL, input_ends(engine)).await else {
+            continue;
+        };
+        for (group, partitions) in groups(engine).into_iter().take(SHOWN_MAX) {
+            let lags = partitions.iter().filter_map(|(partition, reading)| {
+                u64::try_from(
+                    ends.get(partition)?
+                        .saturating_sub(reading.committed.or(reading.start)?),
+                )
+                .ok()
+            });
+            samples
+                .entry(group)
+                .or_default()
+                .push((engine.clock.now(), lags.fold(0, u64::saturating_add)));
+        }
+    }
+}

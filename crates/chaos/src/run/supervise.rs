@@ -1,0 +1,123 @@
+//! Judges how instances of the application end, and starts them again as an orchestrator would.
+
+use std::{collections::BTreeSet, convert::Infallible};
+
+use ottla_client::MemberToRemove;
+use tokio::time::sleep;
+
+use super::engine::Engine;
+use crate::{
+    application::{Ending, SURVEY_INTERVAL, is_alive},
+    diagnosis::trace::Peer,
+    error::{ChaosError, Result},
+    finding::FindingKind,
+    instances::{Exit, GRACE},
+};
+
+const RESTARTS_MAX: usize = 200;
+
+/// Ends the faults when an instance has failed, or all have finished. Returns only with a reason why the run cannot go on.
+pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
+    let may_crash = engine.plan.allows(FindingKind::Crashed);
+    let (mut finished, mut restarts) = (0, 0);
+    loop {
+        sleep(SURVEY_INTERVAL).await;
+        let Some(Exit {
+            index,
+            ending,
+            was_fenced,
+        }) = engine.instances.reap().await
+        else {
+            continue;
+        };
+        match &ending {
+            Ending::Failed(how) if was_fenced => engine.find(FindingKind::Restarted,
+                format!("The application {how} after it had lost its partitions or its transaction, and was started again."),
+                "Nothing, if an orchestrator restarts it. Otherwise abort, rejoin and go on."),
+            _ => judge(engine, &ending),
+        }
+        let has_failed = ending != Ending::Finished;
+        if (has_failed && may_crash) || (was_fenced && (has_failed || engine.plan.is_service())) {
+            restarts += 1;
+            if restarts > RESTARTS_MAX {
+                return Err(ChaosError(format!(
+                    "the application has exited {restarts} times"
+                )));
+            }
+            expire_dead_clients(engine).await;
+            engine.instances.start(index).await?;
+        } else if !has_failed && engine.plan.is_service() {
+            return Err(ChaosError(
+                "the application exited by itself; if it is meant to, add --wait-for-exit"
+                    .to_owned(),
+            ));
+        } else {
+            finished += 1;
+            if has_failed || finished == engine.instances.count() {
+                engine.stop.cancel();
+            }
+        }
+    }
+}
+
+pub(super) fn judge(engine: &Engine<'_>, ending: &Ending) {
+    match ending {
+        Ending::Finished | Ending::Stopped => {}
+        Ending::Killed => engine.find(FindingKind::Unstoppable,
+            format!("The application was killed, because it still ran {} s after SIGTERM.", GRACE.as_secs()),
+            "Close the clients and exit on SIGTERM, with a timeout on each blocking call."),
+        Ending::Failed(how) => engine.find(FindingKind::Crashed, format!("The application {how}."),
+            "Handle the error that its output shows. If it exits by design, `--allow crashed` restarts it."),
+    }
+}
+
+/// Does at once what the session and transaction timeouts of ended processes would do. If that fails,
+/// those timeouts still come.
+pub(super) async fn expire_dead_clients(engine: &Engine<'_>) {
+    let is_dead = |peer: &Peer| !peer.pid.is_none_or(is_alive);
+    evict(engine, &is_dead).await;
+    let ids = engine.proxy.inspect(|trace| {
+        let ids_of = |dead| {
+            BTreeSet::from_iter(
+                trace
+                    .clients
+                    .iter()
+                    .filter(|peer| is_dead(peer) == dead)
+                    .flat_map(|peer| peer.transactional_ids.values().cloned()),
+            )
+        };
+        &ids_of(true) - &ids_of(false)
+    });
+    for id in ids {
+        if engine
+            .admin
+            .describe_transaction(&id)
+            .await
+            .is_ok_and(|found| found.state == "Ongoing")
+        {
+            let _ = engine.admin.fence_producer(&id).await;
+        }
+    }
+}
+
+/// Removes clients from their groups, as a session timeout does. Returns whether any was a member.
+pub(super) async fn evict(engine: &Engine<'_>, is_chosen: &dyn Fn(&Peer) -> bool) -> bool {
+    let members = engine.proxy.inspect(|trace| {
+        Vec::from_iter(
+            trace
+                .clients
+                .iter()
+                .filter(|peer| is_chosen(peer))
+                .flat_map(|peer| peer.member_ids.clone()),
+        )
+    });
+    let mut has_removed = false;
+    for (group, member) in members {
+        let removed = engine
+            .admin
+            .remove_members(&group, &[MemberToRemove::Member(member)], "ottla chaos")
+            .await;
+        has_removed |= removed.is_ok_and(|results| results.values().any(|result| result.is_ok()));
+    }
+    has_removed
+}

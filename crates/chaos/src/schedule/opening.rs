@@ -1,0 +1,99 @@
+//! The rounds with which a test of an application begins, so that its first minute has each of the
+//! faults that expose the common bugs.
+
+use std::time::Duration;
+
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+
+use crate::{
+    fault::{KINDS, Round},
+    proxy::InUse,
+    scenario,
+};
+
+/// Whether a round can show anything about the clients that were seen so far.
+type Applies = fn(&InUse) -> bool;
+
+/// The rounds of a stage come in random order, and before those of the next.
+const STAGES: [&[(&str, Applies)]; 2] = [
+    &[
+        ("kill app:after-commit for 500ms", |_| true),
+        ("kill app:before-commit for 500ms", |used| {
+            !used.groups.is_empty()
+        }),
+        ("kill app:before-write for 500ms", |used| {
+            used.has_acknowledgement
+        }),
+        ("kill all for 6s", |_| true),
+        // A leader that has lost the quorum holds acks=1 back for 9 s (ADR 54).
+        ("isolate leader for 11s", |used| used.has_weak_acks),
+        ("lost-ack app for 1s", |used| used.has_acknowledgement),
+    ],
+    &[
+        ("stop app for 500ms", |_| true),
+        ("freeze app:before-commit for 5s", |used| {
+            !used.groups.is_empty()
+        }),
+        ("freeze leader for 4s", |_| true),
+    ],
+];
+
+/// The rounds that have not been dealt yet.
+#[derive(Default)]
+pub(crate) struct Opening(Vec<(Round, Applies)>);
+
+impl Opening {
+    /// `hold` replaces the duration of every fault.
+    pub(crate) fn new(seed: u64, hold: Option<Duration>) -> Opening {
+        let (mut random, mut rounds) = (StdRng::seed_from_u64(seed), Vec::new());
+        for stage in STAGES {
+            let mut stage = stage.to_vec();
+            stage.shuffle(&mut random);
+            for (line, applies) in stage {
+                let (_, mut round) = scenario::parse(line, KINDS)
+                    .expect("a valid line")
+                    .remove(0);
+                for fault in &mut round.faults {
+                    fault.duration = hold.unwrap_or(fault.duration);
+                }
+                let wait = Duration::from_millis(100 * random.random_range(10..=20));
+                rounds.push((Round { wait, ..round }, applies));
+            }
+        }
+        Opening(rounds)
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(&Round) -> bool) {
+        self.0.retain(|(round, _)| keep(round));
+    }
+
+    pub(crate) fn remaining(&self, in_use: &InUse) -> Vec<&Round> {
+        self.0
+            .iter()
+            .filter(|(_, applies)| applies(in_use))
+            .map(|(round, _)| round)
+            .collect()
+    }
+
+    /// Removes and returns the first round that applies.
+    pub(crate) fn deal(&mut self, in_use: &InUse) -> Option<Round> {
+        let index = self.0.iter().position(|(_, applies)| applies(in_use))?;
+        Some(self.0.remove(index).0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_waits_until_a_client_gives_it_a_purpose() {
+        let (mut opening, mut in_use) = (Opening::new(1, None), InUse::default());
+        assert_eq!(std::iter::from_fn(|| opening.deal(&in_use)).count(), 4);
+        in_use.has_weak_acks = true;
+        assert_eq!(
+            opening.deal(&in_use).unwrap().to_string(),
+            "isolate leader for 11s"
+        );
+    }
+}

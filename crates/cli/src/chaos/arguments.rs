@@ -1,0 +1,392 @@
+//! The options of `ottla chaos`, and the plan that they give.
+
+use std::{
+    ffi::OsString,
+    fs,
+    io::Read,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use clap::{ArgGroup, Args};
+use ottla_chaos::{
+    Checks, Choice, Command, DURATION_MAX, Expectation, Faults, Feed, FindingKind, KINDS, Nodes,
+    Plan, Program, Registry, Rig, Ruling, parse_scenario,
+};
+use ottla_client::NewTopic;
+use ottla_security::SecurityProtocol;
+
+use crate::{
+    arguments::Format,
+    confirm::Confirm,
+    failure::{Failure, Outcome},
+    items::parse_pair,
+    time::parse_duration,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ottla chaos
+      three new nodes and a checked workload, under random faults for one minute
+  ottla chaos --topic orders:6 -- python3 app.py
+      your application as the workload; it must connect to $KAFKA_BOOTSTRAP_SERVERS
+  ottla chaos --feed orders --expect orders:invoices:exactly-once:json=id -- ./app
+      supplies orders, and follows each to its invoice
+  ottla chaos --feed orders=orders.jsonl --check ./audit.sh --instances 2 --seeds 10 -- ./app
+  ottla chaos --seed 7 --duration 10m -o json -- java -jar app.jar
+  ottla chaos --faults freeze:leader,kill:all --hold 20s -- ./app
+  ottla chaos --log-dirs 2 --faults io-error,full-disk,slow-disk,power
+  ottla chaos --scenario faults.txt --wait-for-exit -- ./import-and-verify.sh
+  ottla chaos --compose deploy/docker-compose.yml
+      the containers of a running cluster instead of new nodes";
+
+const REFERENCE: &str = "\
+Targets, which are resolved when a fault starts:
+  2                            the node with this id
+  controller                   the active controller
+  leader[:TOPIC[:PARTITION]]   a partition's leader; by default of a topic that the clients use
+  coordinator[:GROUP]          a group's coordinator; by default of a group that the clients use
+  all                          all nodes at once (only for kill, stop, freeze, wipe and power)
+  app[:before-write|:before-commit|:after-commit]
+                               an instance of the application (for kill, stop, freeze and the last five)
+
+A scenario has one round of faults per line, and the cluster recovers after each:
+  wait 5s                      # time without faults before the next round (default: 2s)
+  kill leader:orders:0 for 3s
+  delay 2 for 6s by 300ms and freeze controller for 4s after 1s
+
+Every client connects through a proxy, which records what was acknowledged, delivered and \
+committed. The run also fails if a node exits or panics, or if the cluster does not recover within 60 s. \
+Ctrl-C ends the faults and reports; a second one skips the checks.
+
+Exit codes: 0 passed, 1 failed, 2 no verdict (also for invalid arguments and after Ctrl-C).";
+
+const SCENARIO_MIB_MAX: u64 = 1;
+const FEED_MIB_MAX: u64 = 64;
+
+/// Arguments of `ottla chaos`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, after_long_help = long_help())]
+#[command(group = ArgGroup::new("started").args(["command", "service"]), group = ArgGroup::new("clients").args(["command", "service", "serve"]))]
+pub struct ChaosArguments {
+    /// How long to keep starting faults
+    #[arg(long, short = 'd', value_name = "DURATION", default_value = "60s", value_parser = bounded_duration, help_heading = "Faults")]
+    duration: Duration,
+    /// Repeat the schedule of an earlier run (default: random)
+    #[arg(long, value_name = "N", help_heading = "Faults")]
+    pub(super) seed: Option<u64>,
+    /// Comma-separated faults to draw from (default: those of whole nodes, and the common ones of an application)
+    #[arg(
+        long,
+        value_name = "FAULT[:TARGET]",
+        value_delimiter = ',',
+        help_heading = "Faults"
+    )]
+    faults: Vec<String>,
+    /// How long each fault lasts (default: random, 1 to 8 s)
+    #[arg(long, value_name = "DURATION", value_parser = bounded_duration, help_heading = "Faults")]
+    hold: Option<Duration>,
+    /// Run the faults in this file once, instead of random ones
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["duration", "seed", "faults", "hold"], help_heading = "Faults")]
+    scenario: Option<PathBuf>,
+    /// Allow faults that the cluster does not promise to survive, such as two wipes at once
+    #[arg(long = "unsafe", help_heading = "Faults")]
+    is_unsafe: bool,
+    /// Use the running cluster of this compose file, instead of starting three nodes
+    #[arg(long, value_name = "FILE", help_heading = "Cluster")]
+    pub(super) compose: Option<PathBuf>,
+    /// The compose project, if it was started with another name than its default (required for wipe)
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "compose",
+        help_heading = "Cluster"
+    )]
+    pub(super) project_name: Option<String>,
+    /// Broker config of the new nodes (repeatable; topics get 3 replicas and min.insync.replicas=2)
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_pair, conflicts_with = "compose", help_heading = "Cluster")]
+    overrides: Vec<(String, String)>,
+    /// The number of log directories of each new node
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8), conflicts_with = "compose", help_heading = "Cluster")]
+    log_dirs: u8,
+    /// The binary of the new nodes (default: this one)
+    #[arg(long, value_name = "PATH", conflicts_with = "compose", hide = true)]
+    binary: Option<PathBuf>,
+    /// Use the cluster and the further faults of a test rig
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["compose", "binary", "overrides", "log_dirs"], hide = true)]
+    rig: Option<PathBuf>,
+    /// Create this topic first, unless it exists (repeatable; default: 3 partitions)
+    #[arg(long, value_name = "NAME[:PARTITIONS]", value_parser = parse_topic, help_heading = "Cluster")]
+    topic: Vec<NewTopic>,
+    /// After the faults, wait for the command to exit instead of stopping it with SIGTERM
+    #[arg(long, requires = "started", help_heading = "Application")]
+    wait_for_exit: bool,
+    /// Test this service of the compose project, instead of a command
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "compose",
+        help_heading = "Application"
+    )]
+    service: Option<String>,
+    /// Run this many copies; each gets its number in $OTTLA_CHAOS_INSTANCE
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16), requires = "started", help_heading = "Application")]
+    instances: u8,
+    /// Supply this topic with generated orders, or with the lines of a file as VALUE or KEY<tab>VALUE (repeatable)
+    #[arg(
+        long,
+        value_name = "TOPIC[=FILE]",
+        requires = "clients",
+        help_heading = "Application"
+    )]
+    feed: Vec<String>,
+    /// Records per second of each feed (default: 50, or a file's lines spread over the run)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000), requires = "feed", help_heading = "Application")]
+    feed_rate: Option<u32>,
+    /// How the application connects: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
+    #[arg(long, value_name = "PROTOCOL", requires = "clients", conflicts_with_all = ["compose", "rig"], help_heading = "Application")]
+    security_protocol: Option<SecurityProtocol>,
+    /// Encode --feed and decode --expect with the new nodes' schema registry, or the one at this URL
+    #[arg(
+        long,
+        value_name = "URL",
+        require_equals = true,
+        requires = "clients",
+        help_heading = "Application"
+    )]
+    schema_registry: Option<Option<String>>,
+    /// Start no application: print one line of JSON, and take faults and give the verdict over HTTP
+    #[arg(long, conflicts_with_all = ["duration", "seed", "seeds", "faults", "hold", "scenario", "output"], help_heading = "Application")]
+    pub(super) serve: bool,
+    /// Each record of IN must reach OUT at-least-once or exactly-once. ID is value (default), key, header=NAME or json=FIELD (repeatable)
+    #[arg(
+        long,
+        value_name = "IN:OUT:GUARANTEE[:ID]",
+        requires = "clients",
+        help_heading = "Verdict"
+    )]
+    expect: Vec<Expectation>,
+    /// Compare the output with that of a run without faults
+    #[arg(long, requires = "started", conflicts_with_all = ["compose", "rig"], help_heading = "Verdict")]
+    baseline: bool,
+    /// Run this shell command at the end; the run fails unless it exits with 0
+    #[arg(
+        long,
+        value_name = "COMMAND",
+        requires = "clients",
+        help_heading = "Verdict"
+    )]
+    check: Option<String>,
+    /// Comma-separated kinds of findings that only warn
+    #[arg(
+        long,
+        value_name = "KIND",
+        value_delimiter = ',',
+        help_heading = "Verdict"
+    )]
+    allow: Vec<FindingKind>,
+    /// Comma-separated kinds of findings that fail the run
+    #[arg(
+        long,
+        value_name = "KIND",
+        value_delimiter = ',',
+        help_heading = "Verdict"
+    )]
+    deny: Vec<FindingKind>,
+    /// How long the application may make no progress after the cluster has recovered
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = bounded_duration, requires = "clients", help_heading = "Verdict")]
+    drain_timeout: Duration,
+    /// Run this many seeds, counting from --seed or 1. Writes a report for each, and JUnit XML beside them
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000), conflicts_with = "scenario", help_heading = "Faults")]
+    pub(super) seeds: Option<u64>,
+    /// Write the HTML report to this file
+    #[arg(long, value_name = "FILE", default_value = "ottla-chaos.html")]
+    pub(super) report: PathBuf,
+    /// Output format; with json, the command's standard output goes to standard error
+    #[arg(long, short = 'o', value_enum, default_value_t = Format::Table)]
+    pub(super) output: Format,
+    #[command(flatten)]
+    pub(super) confirm: Confirm,
+    /// The application to test, instead of the built-in workload
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+fn long_help() -> String {
+    let kinds = KINDS.iter();
+    let kinds = kinds.map(|kind| format!("  {:<11} {}\n", kind.name, kind.help));
+    let kinds: String = kinds.collect();
+    let findings = |fails| {
+        let kinds = FindingKind::ALL
+            .iter()
+            .filter(|kind| kind.fails_by_default() == fails);
+        String::from_iter(kinds.map(|kind| format!("  {:<28} {}\n", kind.name(), kind.help())))
+    };
+    let (failures, warnings) = (findings(true), findings(false));
+    format!(
+        "{EXAMPLES}\n\nFindings that fail the run:\n{failures}\nWarnings:\n{warnings}\nFaults:\n{kinds}\n{REFERENCE}"
+    )
+}
+
+fn bounded_duration(text: &str) -> Result<Duration, String> {
+    let duration = parse_duration(text)?;
+    if duration.is_zero() || duration > DURATION_MAX {
+        return Err("it must be more than zero and at most 24h".to_owned());
+    }
+    Ok(duration)
+}
+
+fn parse_topic(text: &str) -> Result<NewTopic, String> {
+    let (name, partitions) = text.split_once(':').unwrap_or((text, "3"));
+    match partitions.parse() {
+        Ok(count @ 1..) if !name.is_empty() => Ok(NewTopic::new(name).partitions(count)),
+        _ => Err("expected NAME or NAME:PARTITIONS, such as orders:6".to_owned()),
+    }
+}
+
+pub(super) fn plan(arguments: &ChaosArguments) -> Outcome<Plan> {
+    let nodes = match (&arguments.rig, &arguments.compose) {
+        (Some(file), _) => Nodes::Rig(Rig::read(file).map_err(|error| Failure::usage(error.0))?),
+        (None, Some(file)) => Nodes::Compose {
+            file: file.clone(),
+            project: arguments.project_name.clone(),
+        },
+        (None, None) => Nodes::Processes {
+            binary: (arguments.binary.clone()).map_or_else(std::env::current_exe, Ok)?,
+            overrides: arguments.overrides.clone(),
+            log_dirs: arguments.log_dirs,
+        },
+    };
+    let choice = |text: &String| {
+        Choice::parse(text, nodes.kinds())
+            .map_err(|error| Failure::usage(error).context("--faults"))
+    };
+    let faults = match &arguments.scenario {
+        Some(path) => {
+            read_scenario(path, &nodes).map_err(|failure| failure.context(path.display()))?
+        }
+        None if arguments.serve => Faults::OnCall,
+        None => Faults::Seeded {
+            seed: arguments.seed,
+            choices: arguments
+                .faults
+                .iter()
+                .map(choice)
+                .collect::<Outcome<_>>()?,
+            hold: arguments.hold,
+            duration: arguments.duration,
+        },
+    };
+    let words = (!arguments.command.is_empty()).then(|| Program::Words(arguments.command.clone()));
+    let registry = arguments
+        .schema_registry
+        .clone()
+        .map(|url| url.map_or(Registry::Own, Registry::At));
+    if matches!(registry, Some(Registry::Own)) && !matches!(nodes, Nodes::Processes { .. }) {
+        return Err(Failure::usage(
+            "a running cluster needs --schema-registry=URL",
+        ));
+    }
+    let command = words
+        .or(arguments.service.clone().map(Program::Service))
+        .map(|program| Command {
+            program,
+            instances: arguments.instances.into(),
+            waits_for_exit: arguments.wait_for_exit,
+            stdout_to_stderr: arguments.output == Format::Json,
+        });
+    Ok(Plan {
+        nodes,
+        faults,
+        command,
+        topics: arguments.topic.clone(),
+        is_unsafe: arguments.is_unsafe,
+        feeds: feeds(arguments)?,
+        checks: checks(arguments)?,
+        registry,
+        protocol: arguments.security_protocol.unwrap_or_default(),
+    })
+}
+
+fn checks(arguments: &ChaosArguments) -> Outcome<Checks> {
+    if let Some(kind) = arguments
+        .allow
+        .iter()
+        .find(|kind| arguments.deny.contains(kind))
+    {
+        return Err(Failure::usage(format!("{kind} is both allowed and denied")));
+    }
+    if arguments.baseline && arguments.feed.is_empty() && !arguments.wait_for_exit {
+        return Err(Failure::usage(
+            "--baseline needs the same work in each run: add --feed or --wait-for-exit",
+        ));
+    }
+    if arguments
+        .check
+        .as_ref()
+        .is_some_and(|command| command.trim().is_empty())
+    {
+        return Err(Failure::usage("the command of --check is empty"));
+    }
+    let allowed = arguments.allow.iter().map(|kind| (*kind, Ruling::Allow));
+    Ok(Checks {
+        expectations: arguments.expect.clone(),
+        has_baseline: arguments.baseline,
+        command: arguments.check.clone(),
+        patience: arguments.drain_timeout,
+        policy: allowed
+            .chain(arguments.deny.iter().map(|kind| (*kind, Ruling::Deny)))
+            .collect(),
+    })
+}
+
+fn feeds(arguments: &ChaosArguments) -> Outcome<Vec<Feed>> {
+    let mut feeds: Vec<Feed> = Vec::new();
+    for text in &arguments.feed {
+        let (topic, file) = text.split_once('=').unzip();
+        let topic = topic.unwrap_or(text).to_owned();
+        if feeds.iter().any(|feed| feed.topic == topic) {
+            return Err(Failure::usage(format!("--feed names {topic} twice")));
+        }
+        let lines =
+            file.map(|file| read_lines(Path::new(file)).map_err(|failure| failure.context(file)));
+        feeds.push(Feed {
+            topic,
+            lines: lines.transpose()?,
+            rate: arguments.feed_rate,
+        });
+    }
+    Ok(feeds)
+}
+
+fn read_lines(path: &Path) -> Outcome<Vec<Bytes>> {
+    let text = read_text(path, FEED_MIB_MAX)?;
+    let lines = Vec::from_iter(
+        text.lines()
+            .filter(|line| !line.is_empty())
+            .map(|line| line.to_owned().into()),
+    );
+    if lines.is_empty() {
+        return Err(Failure::usage("it has no records"));
+    }
+    Ok(lines)
+}
+
+fn read_text(path: &Path, mib_max: u64) -> Outcome<String> {
+    let mut text = String::new();
+    let mut file = fs::File::open(path)?.take(mib_max << 20);
+    file.read_to_string(&mut text)?;
+    if file.limit() == 0 {
+        return Err(Failure::usage(format!(
+            "it must be smaller than {mib_max} MiB"
+        )));
+    }
+    Ok(text)
+}
+
+fn read_scenario(path: &Path, nodes: &Nodes) -> Outcome<Faults> {
+    let text = read_text(path, SCENARIO_MIB_MAX)?;
+    let rounds = parse_scenario(&text, nodes.kinds()).map_err(Failure::usage)?;
+    Ok(Faults::Scenario(rounds))
+}
