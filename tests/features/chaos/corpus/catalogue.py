@@ -1,0 +1,54 @@
+"""The applications by which `ottla chaos` is judged, each with its options and its right verdict."""
+
+import shlex
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+SOURCES = Path(__file__).parent
+_EXAMPLES = SOURCES.parents[2] / "examples/chaos"
+_AT_LEAST_ONCE = ("--feed=orders", "--expect=orders:invoices:at-least-once:json=id")
+_EXACTLY_ONCE = ("--feed=orders", "--expect=orders:invoices:exactly-once:json=id")
+_AUDITED = ("--feed=orders", "--check=" + shlex.join((sys.executable, str(SOURCES / "audit.py"))))
+
+
+@dataclass(frozen=True)
+class Application:
+    name: str
+    #: What it does wrong. `None` if it is correct.
+    bug: str | None
+    options: tuple[str, ...]
+    command: tuple[str, ...]
+
+
+def _python(path: Path, *arguments: str) -> tuple[str, ...]:
+    return (sys.executable, str(path), *arguments)
+
+
+def _java(*arguments: str) -> tuple[str, ...]:
+    return ("java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", *arguments)
+
+
+APPLICATIONS = (
+    Application("invoices", "commits without a flush", _AT_LEAST_ONCE, _python(_EXAMPLES / "invoices.py")),
+    Application("invoices-fixed", None, _AT_LEAST_ONCE, _python(_EXAMPLES / "invoices.py", "fixed")),
+    Application("java-auto-commit", "commits what is still unsent", _AT_LEAST_ONCE, _java("Copy", "auto-commit")),
+    Application("java-kip-848", None, _AT_LEAST_ONCE, _java("Copy", "flush-then-commit")),
+    Application("streams-default", "has no transactions", _EXACTLY_ONCE, _java("Copy", "at_least_once")),
+    Application("streams-exactly-once", None, _EXACTLY_ONCE, _java("Copy", "exactly_once_v2")),
+    Application("ledger-inserts", "books redelivered orders twice", _AUDITED, _python(SOURCES / "ledger_inserts.py")),
+    Application("seek-to-end", "skips the backlog on assignment", _AUDITED, _python(SOURCES / "seek_to_end.py")),
+    Application(
+        "unchecked-delivery", "ignores failed sends", _AT_LEAST_ONCE, _python(SOURCES / "unchecked_delivery.py"),
+    ),
+    Application("early-marker", "marks unsent orders as done", _AT_LEAST_ONCE, _python(SOURCES / "early_marker.py")),
+    Application("java-last-offset", "commits one offset too low", _EXACTLY_ONCE, _java("LastOffset")),
+    Application("java-silent-worker", "outlives its failed poll loop", _AT_LEAST_ONCE, _java("SilentWorker")),
+    Application("ledger-offsets", None, _AUDITED, _python(SOURCES / "ledger_offsets.py")),
+    Application(
+        "dead-letters", None, ("--feed=orders", "--expect=orders:invoices+dead-letters:at-least-once:json=id"),
+        _python(SOURCES / "dead_letters.py"),
+    ),
+    Application("transactions", None, (*_EXACTLY_ONCE, "--instances=2"), _python(SOURCES / "transactions.py")),
+    Application("streams-running-totals", None, _EXACTLY_ONCE, _java("RunningTotals")),
+)
