@@ -21,7 +21,7 @@ pytestmark = pytest.mark.full
 Run = Callable[..., Any]
 _EXAMPLES = Path(__file__).parents[2] / "examples/chaos"
 _INVOICES = (sys.executable, _EXAMPLES / "invoices.py")
-_RELAY = (sys.executable, Path(__file__).with_name("relay.py"))
+_RELAY = (sys.executable, Path(__file__).parent / "corpus/apps/relay.py")
 _EXACTLY_ONCE = ("--feed=orders", "--expect=orders:invoices:exactly-once")
 _MILD = "lost-ack app for 100ms"
 _PASSED, _FAILED, _NO_VERDICT = range(3)

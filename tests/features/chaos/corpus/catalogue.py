@@ -5,8 +5,8 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-SOURCES = Path(__file__).parent
-_EXAMPLES = SOURCES.parents[2] / "examples/chaos"
+SOURCES = Path(__file__).with_name("apps")
+_EXAMPLES = SOURCES.parents[3] / "examples/chaos"
 _AT_LEAST_ONCE = ("--feed=orders", "--expect=orders:invoices:at-least-once:json=id")
 _EXACTLY_ONCE = ("--feed=orders", "--expect=orders:invoices:exactly-once:json=id")
 _AUDITED = ("--feed=orders", "--check=" + shlex.join((sys.executable, str(SOURCES / "audit.py"))))
