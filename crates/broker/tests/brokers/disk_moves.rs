@@ -4,7 +4,7 @@ use crate::disk_faults::{ONE, Rig, has_path};
 use crate::support::cluster::{entry, soon, wait_for};
 use ottla_broker::{Acks, MoveError};
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource, Reassignment};
-use ottla_storage::testing::Faults;
+use ottla_storage::{Files, testing::Faults};
 use ottla_types::BrokerId;
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
@@ -80,6 +80,13 @@ async fn a_throttled_move_is_listed_survives_a_restart_and_ends_with_its_reason(
             .and_then(|it| it.1)
     };
     wait_for("the first bytes", || has_path(&rig.b, "-future/")).await;
+    // The mover can begin the first move before it sees the others, and only a copy resumes a move.
+    wait_for("the three copies", || {
+        let entries = rig.b.list("/b".as_ref()).unwrap();
+        let names = entries.iter().map(|entry| &entry.name);
+        names.filter(|name| name.ends_with("-future")).count() == 3
+    })
+    .await;
     assert_eq!(rig.cluster.handle(1).list_strays().await.unwrap(), []);
     let listed = future(&rig, resumed).unwrap();
     assert_eq!((listed.log_dir, listed.offset_lag), (1, 1));
