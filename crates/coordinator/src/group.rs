@@ -14,6 +14,7 @@ use crate::{
     classic::ClassicGroup, outbox::Outbox,
 };
 
+use self::pending_offsets::PendingCommits;
 pub(crate) use self::pending_offsets::accepted;
 
 use self::writes::Writes;
@@ -22,8 +23,8 @@ use self::writes::Writes;
 pub(crate) struct Group {
     id: String,
     kind: Kind,
-    /// The number of in-flight offset commit records for each partition.
-    pending_offsets: BTreeMap<(String, PartitionIndex), usize>,
+    /// The in-flight offset commit records of each partition.
+    pending_offsets: BTreeMap<(String, PartitionIndex), PendingCommits>,
     /// These outlast a change of kind, after which they are tombstones.
     writes: Writes,
     /// When a client that is not a member last committed offsets.

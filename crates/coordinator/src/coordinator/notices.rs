@@ -36,15 +36,17 @@ impl Coordinator {
         }
 
         let stored = self.committed.group(&request.group_id);
+        let group = self.groups.get(&request.group_id)?;
         let rewinds = |record: &OffsetsRecord| match record {
             OffsetsRecord::Offset {
                 topic,
                 partition,
                 value: Some(new),
                 ..
-            } => stored
-                .and_then(|stored| stored.offset(topic, *partition))
-                .is_some_and(|old| new.offset < old.offset),
+            } => group
+                .pending_offset(topic, *partition)
+                .or_else(|| Some(stored?.offset(topic, *partition)?.offset))
+                .is_some_and(|old| new.offset < old),
             _ => false,
         };
         let rewound = records.iter().filter(|record| rewinds(record)).count();

@@ -74,17 +74,18 @@ impl Coordinator {
             return;
         }
         let group_id = request.group_id.clone();
-        let group = self
-            .groups
+        self.groups
             .entry(group_id.clone())
             .or_insert_with(|| Group::new(&group_id, now));
-        group.add_pending_offsets(&response);
+        let reset = self.reset_notice(now, request, kind, &records);
+        if let Some(group) = self.groups.get_mut(&group_id) {
+            group.add_pending_offsets(&response, &records);
+        }
         let purpose = Purpose::Commit {
             group_id,
             token,
             response,
         };
-        let reset = self.reset_notice(now, request, kind, &records);
         let write = self.outbox.persist(records, purpose);
         self.outbox.resets.extend(reset.map(|reset| (write, reset)));
         self.reserve(&request.group_id, write, reservation);

@@ -1,10 +1,12 @@
 //! Tests of committing, fetching and expiring offsets.
 
+use ottla_budget::Tenant;
 use ottla_types::{PartitionIndex, ProducerId};
 
 use super::world::*;
 use crate::{
-    CommitPartition, CommitRequest, FetchOffsetsRequest, GenerationId, GroupError, OffsetsRecord,
+    CommitPartition, CommitRequest, FetchOffsetsRequest, GenerationId, GroupChange, GroupError,
+    OffsetsRecord,
 };
 
 fn fails(world: &mut World, request: &CommitRequest) -> GroupError {
@@ -33,6 +35,24 @@ fn an_offset_is_acknowledged_and_visible_only_once_committed() {
     assert_eq!(world.offset("t"), Some(7));
     world.fail_over();
     assert_eq!(world.offset("t"), Some(7), "P-44");
+}
+
+#[test]
+fn p44_a_commit_below_one_that_is_still_being_written_is_reported() {
+    let mut world = World::new();
+    let joined = world.stable(&["a"]);
+    world.coordinator.set_caller(Some(Tenant::named("alice")));
+    world.coordinator.take_notices();
+    world.auto_commit = false;
+    for offset in [200, 150] {
+        world.commit(&commit_request(Some(&joined[0]), "t", offset));
+    }
+    while !world.appends.is_empty() {
+        world.finish_append(AppendOutcome::Committed);
+    }
+    let notices = world.coordinator.take_notices();
+    let changes = Vec::from_iter(notices.into_iter().map(|notice| notice.change));
+    assert_eq!(changes, [GroupChange::OffsetsRewound(1)]);
 }
 
 #[test]
