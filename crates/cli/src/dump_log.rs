@@ -164,7 +164,7 @@ enum Kind {
 }
 
 /// Suffixes that a broker appends to a file during deletion, compaction or quarantine.
-const RENAME_SUFFIXES: &[&str] = &[".deleted", ".cleaned", ".swap", ".damaged", ".lost"];
+const RENAME_SUFFIXES: &[&str] = &[".deleted", ".cleaned", ".swap", ".damaged", ".lost", ".cut"];
 
 fn kind(name: &str) -> Option<Kind> {
     let name = RENAME_SUFFIXES.iter().fold(name, |name, suffix| {

@@ -1,14 +1,10 @@
 //! `stray import`: the most complete copy of each partition becomes the log of a new partition.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use ottla_client::{BrokerId, NewTopic, StrayPartition, TopicPartition};
+use ottla_client::{NewTopic, StrayPartition, TopicPartition};
 use ottla_types::StrayKind;
-use tokio::time::{Instant, sleep};
 
 use super::{Selection, show};
 use crate::{
@@ -16,8 +12,6 @@ use crate::{
     items::{parse_config, unique_pairs},
     session::Session,
 };
-
-const OPEN_LIMIT: Duration = Duration::from_secs(30);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -96,9 +90,7 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
         .import_strays(&topic, existing == 0, &chosen)
         .await?;
     show(&chosen, session.format)?;
-    for stray in &chosen {
-        check_is_complete(session, name, stray).await?;
-    }
+    check_is_complete(session, name, &chosen).await?;
     if are_copies {
         eprintln!("imported into {name}; purge the other copies once all replicas are in sync");
     } else {
@@ -108,27 +100,35 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
 }
 
 /// The broker checks the batches only as it opens the log, and ends it at the first corrupt one.
-async fn check_is_complete(session: &Session, topic: &str, stray: &StrayPartition) -> Outcome {
-    let (partition, broker) = (
-        TopicPartition::new(topic, stray.partition),
-        BrokerId(stray.broker),
-    );
-    let deadline = Instant::now() + OPEN_LIMIT;
-    loop {
-        let end = session
-            .admin
-            .replica_end_offsets(&partition, &[broker])
-            .await
-            .remove(&broker);
-        match end.and_then(Result::ok) {
-            Some(end) if end >= stray.log_end_offset => return Ok(()),
-            _ if Instant::now() < deadline => sleep(Duration::from_millis(200)).await,
-            Some(end) => return Err(Failure::failed(format!("{partition} was imported only up to offset {end} of {}", stray.log_end_offset))
-                .hint("the rest is in .cut files in its directory, which `ottla dump-log` reads: copy them before you delete the topic")),
-            None => return Err(Failure::failed(format!("the import has begun, but broker {broker} has not opened {partition} yet"))
-                .hint("check its end offset with `ottla topic offsets` before you purge other copies")),
+/// Producers may append from there at once, but in a later leader epoch.
+async fn check_is_complete(session: &Session, topic: &str, chosen: &[StrayPartition]) -> Outcome {
+    let partition = |stray: &StrayPartition| TopicPartition::new(topic, stray.partition);
+    let filled = || chosen.iter().filter(|stray| has_records(stray));
+    let epochs = filled().map(|stray| (partition(stray), stray.last_epoch));
+    let mut ends = session.admin.epoch_end_offsets(epochs.collect()).await;
+    let mut problems = Vec::new();
+    for stray in filled() {
+        let (partition, expected) = (partition(stray), stray.log_end_offset);
+        match ends.remove(&partition) {
+            Some(Ok(end)) if end >= expected => {}
+            Some(Ok(end)) => problems.push(format!(
+                "{partition} was imported only up to offset {} of {expected}",
+                end.max(stray.log_start_offset)
+            )),
+            Some(Err(error)) => problems.push(format!("{partition} could not be checked: {error}")),
+            None => problems.push(format!("{partition} could not be checked")),
         }
     }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed(problems.join("; ")).hint(
+        "keep the other copies: one of them, or a .cut file in the partition's directory, may have the rest",
+    ))
+}
+
+fn has_records(stray: &StrayPartition) -> bool {
+    stray.log_start_offset < stray.log_end_offset
 }
 
 /// Selects the best copy of each stray partition: a whole log before a truncated end, then the latest
@@ -146,6 +146,12 @@ fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
             return Err(Failure::failed(format!("broker {}: {error}", stray.broker))
                 .hint("--broker names the brokers whose copies are considered"));
         }
+    }
+    strays.retain(|stray| has_records(stray) || StrayKind::of(stray.id) == StrayKind::WholeLog);
+    if strays.is_empty() {
+        return Err(Failure::failed("the strays have no intact records").hint(
+            "they keep corrupt segments as .cut files for inspection; `ottla stray purge` deletes them",
+        ));
     }
     // Rotating among equal copies spreads the leaders over the brokers.
     let brokers: BTreeSet<i32> = strays.iter().map(|stray| stray.broker).collect();

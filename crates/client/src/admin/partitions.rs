@@ -79,6 +79,19 @@ impl Admin {
         translate(results.await)
     }
 
+    /// Returns for each partition the offset at which the given leader epoch ends in its leader's
+    /// log, or -1 if the log has no such epoch and no later one (KIP-101).
+    pub async fn epoch_end_offsets(
+        &self,
+        epochs: BTreeMap<TopicPartition, i32>,
+    ) -> PerPartition<i64> {
+        let ends = offsets::epoch_ends(&self.cluster, epochs, self.deadline()).await;
+        let offsets = ends
+            .into_iter()
+            .map(|(partition, end)| (partition, end.map(|end| end.end_offset)));
+        translate(offsets.collect())
+    }
+
     /// Deletes the records below each offset (`None` means the current end), and returns the new
     /// log start offsets.
     pub async fn delete_records(
