@@ -45,7 +45,8 @@ use ottla_replication::{
 };
 use ottla_storage::Log;
 use ottla_types::{
-    BrokerId, FlushMode, LeaderEpoch, Level, MonotonicMs, Offset, PartitionId, WallClockMs,
+    BrokerId, FlushMode, LeaderEpoch, Level, MonotonicMs, Offset, PartitionId, StrayKind,
+    WallClockMs,
 };
 
 use crate::{
@@ -128,7 +129,8 @@ struct Metadata {
     /// Eligible leader replicas: outside the ISR, but electable without data loss (KIP-966).
     elr: Vec<BrokerId>,
     elections: Elections,
-    /// Whether the leader is alone in the ISR at level 1, at which the controllers record no outage.
+    /// Whether a leader has been alone in the ISR since this replica left it. Set only at level 1, at
+    /// which the controllers record no outage.
     may_follow_outage: bool,
     /// The last leader epoch of the imported records, if the partition was imported.
     imported_epoch: Option<LeaderEpoch>,
@@ -171,6 +173,7 @@ impl Partition {
             log,
             high_watermark,
             damaged,
+            lost_files,
         } = recovered;
         env.metrics.damaged_replicas_found.add(u64::from(damaged));
         let marks = log.as_deref().map(log_marks).unwrap_or_default();
@@ -223,6 +226,7 @@ impl Partition {
             idle: false,
             is_awake: false,
         };
+        partition.keep_lost_files(env, lost_files, StrayKind::PossibleLoss);
         partition.refresh_transactions();
         partition.publish();
         partition
@@ -304,7 +308,9 @@ impl Partition {
         self.transactions.missed.clone_from(&record.missed_markers);
         self.metadata.elr.clone_from(&record.elr);
         self.metadata.elections = divergence::elections(record, local);
-        self.metadata.may_follow_outage = record.isr.len() == 1 && image.level() < Level::V2;
+        let is_still_out = self.metadata.may_follow_outage && !record.isr.contains(&local);
+        self.metadata.may_follow_outage =
+            (record.isr.len() == 1 || is_still_out) && image.level() < Level::V2;
         self.metadata.is_electable = record.isr.contains(&env.config.broker_id)
             || record.elr.contains(&env.config.broker_id);
         self.metadata.may_serve = read_replica::may_serve(image, record, env.config.broker_id);

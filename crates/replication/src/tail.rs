@@ -41,6 +41,19 @@ pub struct Elections {
     pub is_longest_log: bool,
 }
 
+impl Elections {
+    /// Returns the kind of stray for records that a follower gives up after `outage`. They are a
+    /// possible loss unless two replicas lack them.
+    #[must_use]
+    pub fn stray_kind(self, outage: Outage) -> StrayKind {
+        if outage.witnesses < 2 || self.is_longest_log {
+            StrayKind::PossibleLoss
+        } else {
+            StrayKind::Truncated
+        }
+    }
+}
+
 /// A follower's log, and the offset to which its leader's lineage would truncate it.
 #[derive(Clone, Debug)]
 pub struct Tail<'a> {
@@ -92,10 +105,8 @@ impl Tail<'_> {
             Verdict::Challenge {
                 leader_end: leader.log_end_offset,
             }
-        } else if outage.witnesses < 2 || elections.is_longest_log {
-            Verdict::SetAside(StrayKind::PossibleLoss)
         } else {
-            Verdict::SetAside(StrayKind::Truncated)
+            Verdict::SetAside(elections.stray_kind(outage))
         }
     }
 

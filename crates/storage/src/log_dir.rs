@@ -34,6 +34,7 @@ mod registration;
 mod removals;
 mod reservations;
 mod retained;
+mod salvage;
 mod strays;
 mod tails;
 mod unwritten;

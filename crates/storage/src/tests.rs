@@ -18,6 +18,7 @@ mod preallocate;
 mod read;
 mod recovery;
 mod retention;
+mod salvage;
 mod strays;
 mod truncate;
 mod unwritten;

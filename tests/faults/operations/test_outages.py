@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import Producer, TopicPartition
 
 from faults.operations.scenario import LIMIT_S, NO_LEADER, TOPIC, Scenario
 from harness import topics
@@ -117,13 +117,39 @@ def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenar
     run.stop(2)
     (segment,) = (run.cluster.data_dir(2) / f"{TOPIC}-0").glob("*.log")
     content = segment.read_bytes()
-    segment.write_bytes(content[:65] + b"\xff" + content[66:-1])
+    segment.write_bytes(content[:16] + b"\xff" + content[17:] + b"torn")
     run.start(1, 2, 3)
     until("a report", LIMIT_S, lambda: run.logged(2, "records may be lost"))
-    until("a note", LIMIT_S, lambda: "ottla stray list" in ottla(run, "cluster", "health").stdout)
-    assert any(NEWER[0] in file.read_bytes() for file in run.cluster.data_dir(2).glob("*-stray/*.log"))
+    until("bad health", LIMIT_S, lambda: "may have been acknowledged" in ottla(run, "cluster", "health").stdout)
+    assert ottla(run, "cluster", "health").returncode == 1
+    assert "had corrupt segments of orders-0" in ottla(run, "cluster", "events").stdout
+
+    # The first batch is corrupt. One stray has the others, and one the whole file.
+    until("two strays", LIMIT_S, lambda: len(json.loads(ottla(run, "stray", "list", "-o", "json").stdout)) == 2)
+    ottla(run, "stray", "import", TOPIC, "--as", "recovered", "--execute").check_returncode()
+    topics.wait_in_sync(run.cluster, "recovered")
+    assert [record.value for record in LogReader(run.bootstrap, "recovered")] == NEWER
+    rest = ottla(run, "stray", "import", TOPIC, "--as", "rest", "--execute")
+    assert rest.returncode == 1 and "no intact records" in rest.stderr, rest
+
+
+@pytest.mark.full
+def test_an_import_that_ends_early_fails_although_producers_fill_the_gap(run: Scenario) -> None:
+    run.restore(1)
+    run.start(1)
+    run.produce([b"diverged"])
+    run.start(2, 3)
+    run.acknowledged[1:] = [b"diverged"]
+    run.assert_healed()
+    for node in (2, 3):
+        for segment in run.cluster.data_dir(node).glob("*-stray/*.log"):
+            segment.write_bytes(segment.read_bytes().replace(NEWER[-1], b"x" * len(NEWER[-1])))
+    producer = Producer({"bootstrap.servers": run.bootstrap, "allow.auto.create.topics": False,
+                         "topic.metadata.refresh.interval.ms": 100})
+    for value in NEWER:
+        producer.produce("recovered", value)
     imported = ottla(run, "stray", "import", TOPIC, "--as", "recovered", "--execute")
-    assert imported.returncode == 1 and "imported only up to offset 0" in imported.stderr, imported
+    assert imported.returncode == 1 and "imported only up to offset" in imported.stderr, imported
 
 
 @pytest.mark.full

@@ -88,6 +88,8 @@ pub(crate) struct RecoveredLog {
     pub(crate) high_watermark: Offset,
     /// Whether recovery found corruption in records that had been flushed.
     pub(crate) damaged: bool,
+    /// See [`Recovery::lost_files`].
+    pub(crate) lost_files: Vec<String>,
 }
 
 impl RecoveredLog {
@@ -101,6 +103,7 @@ impl RecoveredLog {
             log,
             high_watermark: recovery.high_watermark,
             damaged: recovery.damaged_below_durable,
+            lost_files: recovery.lost_files,
         }
     }
 }

@@ -128,9 +128,17 @@ impl Partition {
         let refilled = record.leader != Some(env.config.broker_id);
         // After a restart or a failed attempt, nothing shows how the replica came back.
         let has_just_joined = self.has_metadata() && !self.metadata.is_electable;
-        let is_redundant = refilled && has_just_joined && self.metadata.elections.outage.is_none();
+        let elections = self.metadata.elections;
+        let kind = match elections.outage {
+            _ if !refilled || !has_just_joined => Some(StrayKind::PossibleLoss),
+            Some(outage) => Some(elections.stray_kind(outage)),
+            None => self
+                .metadata
+                .may_follow_outage
+                .then_some(StrayKind::Truncated),
+        };
         let Some(log) = self.log.as_mut() else { return };
-        let cleared = log.forget_damage(is_redundant);
+        let cleared = log.forget_damage(kind.is_none());
         // On failure the next metadata update retries, because a leftover marker would flag the
         // replica as corrupt at the next startup.
         if cleared.is_ok() {
@@ -148,22 +156,28 @@ impl Partition {
         if !refilled || !kept.is_empty() {
             error!(%topic, %partition, files = ?kept, "records may be lost, keeping the corrupt segment files");
         }
-        let Some(log) = self.log.as_deref().filter(|_| !kept.is_empty()) else {
+        self.keep_lost_files(env, kept, kind.unwrap_or(StrayKind::PossibleLoss));
+    }
+
+    /// Makes strays of the log's `.lost` files, in the background. What a crash or an error leaves
+    /// is found when the log is next opened.
+    pub(super) fn keep_lost_files(&self, env: &Env, files: Vec<String>, kind: StrayKind) {
+        let Some(log) = self.log.as_deref().filter(|_| !files.is_empty()) else {
             return;
         };
-        let kind = if refilled {
-            StrayKind::Truncated
-        } else {
-            StrayKind::PossibleLoss
-        };
-        let (log, log_dir, topic) = (
-            LogTail::of(log, Offset::ZERO),
-            Arc::clone(&self.disk.log_dir),
-            topic.clone(),
+        let (topic, partition) = (Arc::clone(&self.handle.topic), self.id.partition);
+        let broker_id = env.config.broker_id;
+        let message = format!(
+            "broker {broker_id} had corrupt segments of {topic}-{partition} whose records may be \
+             nowhere else, and keeps them as strays"
         );
+        self.record_stray_event(env, kind, message);
+        let log = LogTail::of(log, Offset::ZERO);
+        let log_dir = Arc::clone(&self.disk.log_dir);
+        let free_bytes_min = env.config.server.storage.produce_free_bytes_min;
         self.disk.io_pool.submit(move || {
-            for file in kept {
-                if let Err(error) = log_dir.set_aside_lost(&log, &file, kind) {
+            for file in files {
+                if let Err(error) = log_dir.set_aside_lost(&log, &file, kind, free_bytes_min) {
                     error!(%topic, %partition, file, %error, "cannot make a stray of a corrupt segment");
                 }
             }

@@ -277,18 +277,24 @@ impl Partition {
         let (first, last) = (copy.offsets.start, copy.offsets.end.get() - 1);
         warn!(%topic, %partition, %first, last, directory, kind = copy.kind.name(),
             "leader lacks records that may have been acknowledged: kept them, see `ottla stray list`");
+        let message = format!(
+            "broker {broker_id} truncated offsets {first} to {last} of {topic}-{partition}, \
+             which may have been acknowledged, and keeps them as a stray"
+        );
+        self.record_stray_event(env, copy.kind, message);
+    }
+
+    /// Adds to the history of events that this replica has set records aside.
+    pub(super) fn record_stray_event(&self, env: &Env, kind: StrayKind, message: String) {
         env.config.events.record(Event {
             kind: Kind::Isr,
-            severity: match copy.kind {
+            severity: match kind {
                 StrayKind::PossibleLoss => Severity::Critical,
                 StrayKind::Truncated | StrayKind::WholeLog => Severity::Warning,
             },
-            subject: Subject::Topic(topic.to_string()),
-            nodes: vec![broker_id.get()],
-            message: format!(
-                "broker {broker_id} truncated offsets {first} to {last} of {topic}-{partition}, \
-                 which may have been acknowledged, and keeps them as a stray"
-            ),
+            subject: Subject::Topic(self.handle.topic.to_string()),
+            nodes: vec![env.config.broker_id.get()],
+            message,
             ..Event::default()
         });
     }

@@ -96,11 +96,10 @@ impl Log {
     /// Clears the on-disk damage markers once the controller no longer needs them.
     ///
     /// If the log was `refilled` from the leader, quarantined files are deleted. Otherwise they are
-    /// renamed to `.lost` for manual recovery, and their names are returned.
+    /// renamed to `.lost`. Returns the names of all `.lost` files, also those of a failed attempt.
     pub fn forget_damage(&mut self, refilled: bool) -> Result<Vec<String>, LogError> {
         self.ensure_writable()?;
-        let mut kept = Vec::new();
-        for (name, _) in damaged_files(&self.state, &self.dir)? {
+        for name in files_ending_in(&self.state, &self.dir, names::DAMAGED)? {
             let path = self.dir.join(&name);
             // An empty `.damaged` file is only a marker.
             if refilled || is_free(&self.state, &path)? {
@@ -110,10 +109,9 @@ impl Log {
             let lost = format!("{}{}", name.trim_end_matches(names::DAMAGED), names::LOST);
             let renamed = self.state.files.rename(&path, &self.dir.join(&lost));
             self.state.check_write("rename", &path, renamed)?;
-            kept.push(lost);
         }
         self.state.sync_dir(&self.dir)?;
-        Ok(kept)
+        Ok(files_ending_in(&self.state, &self.dir, names::LOST)?)
     }
 }
 
@@ -158,15 +156,12 @@ pub(crate) fn write_damage_marker(
     state.sync_dir(dir)
 }
 
-/// Returns the names and base offsets of the quarantined (`.damaged`) segment files.
-fn damaged_files(state: &DirState, dir: &Path) -> Result<Vec<(String, Offset)>, DiskError> {
+/// Returns the names of the quarantined segment files with this suffix.
+fn files_ending_in(state: &DirState, dir: &Path, suffix: &str) -> Result<Vec<String>, DiskError> {
     let entries = check_partition_read("list", dir, state.files.list(dir))?;
     Ok(entries
         .into_iter()
-        .filter(|entry| entry.name.ends_with(names::DAMAGED))
-        .filter_map(|entry| {
-            let base = names::parse_segment_file(&entry.name)?.0;
-            Some((entry.name, base))
-        })
+        .map(|entry| entry.name)
+        .filter(|name| name.ends_with(suffix) && names::parse_segment_file(name).is_some())
         .collect())
 }

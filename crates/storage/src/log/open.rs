@@ -52,6 +52,8 @@ pub struct Recovery {
     /// Whether previously durable data was lost. The replica then counts as restarted uncleanly
     ///
     pub damaged_below_durable: bool,
+    /// The names of the `.lost` files, which an earlier process did not get to set aside (S-2).
+    pub lost_files: Vec<String>,
     /// Whether a checkpointed offset was beyond the recovered log end offset (S-4).
     pub checkpoint_ahead: bool,
     pub scanned_bytes: u64,
@@ -110,6 +112,7 @@ pub(super) struct Listing {
     /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
     /// controller.
     pub(super) damaged: bool,
+    lost_files: Vec<String>,
 }
 
 impl OpenLog {
@@ -160,6 +163,7 @@ impl OpenLog {
         let recovery = Recovery {
             created: self.created,
             damaged_below_durable: listing.damaged || recovered.damaged,
+            lost_files: listing.lost_files.clone(),
             truncated_bytes: recovered.truncated_bytes,
             scanned_bytes: recovered.scanned_bytes,
             indexes_rebuilt: recovered.indexes_rebuilt,
@@ -263,6 +267,9 @@ impl OpenLog {
             let Some((base, suffix)) = names::parse_segment_file(&entry.name) else {
                 continue;
             };
+            if suffix.ends_with(names::LOST) {
+                listing.lost_files.push(entry.name.clone());
+            }
             let _ = match suffix {
                 names::LOG => listing.logs.insert(base),
                 names::OFFSET_INDEX => offsets.insert(base),

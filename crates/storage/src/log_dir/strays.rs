@@ -413,6 +413,14 @@ impl LogDir {
             (stray.topic, stray.log_start_offset) = (marks.topic, marks.log_start_offset);
         }
         let entries = check_partition_read("list", &dir, files.list(&dir))?;
+        for entry in entries
+            .iter()
+            .filter(|entry| entry.name.ends_with(names::CUT))
+        {
+            let path = dir.join(&entry.name);
+            let size = files.open(&path, Access::Read).and_then(|file| file.size());
+            stray.size_bytes += check_partition_read("stat", &path, size)?;
+        }
         let segments = entries
             .iter()
             .filter_map(|entry| names::parse_segment_file(&entry.name));

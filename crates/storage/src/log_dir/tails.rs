@@ -1,5 +1,4 @@
-//! Copies the end of a log to a stray partition, before a follower truncates it, and makes
-//! strays of quarantined segments (S-2).
+//! Copies the end of a log to a stray partition, before a follower truncates it.
 //!
 //! # Invariants
 //! * A copy with its final name is complete and durable.
@@ -28,14 +27,14 @@ const READ_BYTES: usize = 1 << 20;
 const SEGMENT_BYTES: u64 = 1 << 30;
 
 /// The last records of a log, which another thread can copy while the log does not change.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LogTail {
-    topic: String,
-    id: PartitionId,
-    reader: LogReader,
-    offsets: Range<Offset>,
-    last_epoch: Option<LeaderEpoch>,
-    cleaner_marks: CleanerMarks,
+    pub(super) topic: String,
+    pub(super) id: PartitionId,
+    pub(super) reader: LogReader,
+    pub(super) offsets: Range<Offset>,
+    pub(super) last_epoch: Option<LeaderEpoch>,
+    pub(super) cleaner_marks: CleanerMarks,
 }
 
 /// Why a [`LogTail`] was not copied. The log must not be truncated.
@@ -76,6 +75,20 @@ impl LogDir {
         kind: StrayKind,
         free_bytes_min: u64,
     ) -> Result<String, SetAsideError> {
+        let size_bytes = tail.reader.bytes_from(tail.offsets.start)?;
+        let needed_bytes = free_bytes_min.saturating_add(size_bytes);
+        self.create_stray(tail, kind, needed_bytes, |dir| self.write_tail(tail, dir))
+    }
+
+    /// Creates the stray for `tail` unless it exists, if `needed_bytes` are free. `write_segments`
+    /// puts durable segments into the directory that it is given.
+    pub(super) fn create_stray(
+        &self,
+        tail: &LogTail,
+        kind: StrayKind,
+        needed_bytes: u64,
+        write_segments: impl FnOnce(&Path) -> Result<(), SetAsideError>,
+    ) -> Result<String, SetAsideError> {
         self.state.ensure_online()?;
         let mut hasher = DefaultHasher::new();
         (self.directory_id(), tail.id, &tail.offsets, tail.last_epoch).hash(&mut hasher);
@@ -85,9 +98,7 @@ impl LogDir {
 
         if self.topic_id_in(&stray)?.is_none() {
             let space = check_partition_read("stat", self.path(), files.space(self.path()))?;
-            if space.usable_bytes
-                < free_bytes_min.saturating_add(tail.reader.bytes_from(tail.offsets.start)?)
-            {
+            if space.usable_bytes < needed_bytes {
                 return Err(DiskError::NoSpace.into());
             }
             // The next start removes what a crash leaves under this name.
@@ -98,11 +109,14 @@ impl LogDir {
             );
             self.strays.unfinished.lock().insert(temporary.clone());
             let unfinished = self.path().join(&temporary);
-            let copied = self.write_tail(tail, &unfinished).and_then(|()| {
-                Ok(self
-                    .state
-                    .check_read("rename", &stray, files.rename(&unfinished, &stray))?)
-            });
+            let copy = || -> Result<(), SetAsideError> {
+                let state = &self.state;
+                state.check_read("create", &unfinished, files.create_dir(&unfinished))?;
+                write_segments(&unfinished)?;
+                self.write_tail_metadata(tail, &unfinished)?;
+                Ok(state.check_read("rename", &stray, files.rename(&unfinished, &stray))?)
+            };
+            let copied = copy();
             if copied.is_err() {
                 let _ = files.remove_dir_all(&unfinished);
             }
@@ -114,66 +128,17 @@ impl LogDir {
         Ok(name)
     }
 
-    /// Moves a file that [`Log::forget_damage`] has kept in the directory of `log` to a stray of its
-    /// own, so that an import of one segment does not end at the corruption of another. Blocks.
-    ///
-    /// # Errors
-    /// The disk is full or has failed. After that or a crash, the file may still be in the partition.
-    pub fn set_aside_lost(
-        &self,
-        log: &LogTail,
-        file_name: &str,
-        kind: StrayKind,
-    ) -> Result<(), DiskError> {
-        let Some((base_offset, _)) = names::parse_segment_file(file_name) else {
-            return Ok(());
-        };
-        let (state, source) = (
-            &self.state,
-            self.partition_path(&log.topic, log.id.partition),
-        );
-        let unique = kind
-            .id(state.files.new_id().as_u64_pair().1)
-            .simple()
-            .to_string();
-        let stray = self
-            .path()
-            .join(names::stray_dir(&log.topic, log.id.partition, &unique));
-        let (from, to) = (
-            source.join(file_name),
-            stray.join(names::segment_file(base_offset, names::LOG)),
-        );
-        let changing = self.strays.changing.lock();
-        state.check_read("create", &stray, state.files.create_dir(&stray))?;
-        if let Err(error) = self.write_tail_metadata(log, base_offset, &stray) {
-            let _ = state.files.remove_dir_all(&stray);
-            return Err(error);
-        }
-        state.sync_dir(self.path())?;
-        // The partition may have been deleted or moved since, which is no fault of the disk.
-        check_partition_read("rename", &from, state.files.rename(&from, &to))?;
-        state.sync_dir(&stray)?;
-        drop(changing);
-        self.recount_strays().map(drop)
-    }
-
     fn write_tail(&self, tail: &LogTail, dir: &Path) -> Result<(), SetAsideError> {
-        let state = &self.state;
-        state.check_read("create", dir, state.files.create_dir(dir))?;
         let mut next = tail.offsets.start;
         while next < tail.offsets.end {
             next = self.write_tail_segment(tail, next, dir)?;
         }
-        Ok(self.write_tail_metadata(tail, tail.offsets.start, dir)?)
+        Ok(())
     }
 
-    fn write_tail_metadata(
-        &self,
-        tail: &LogTail,
-        start: Offset,
-        dir: &Path,
-    ) -> Result<(), DiskError> {
-        let state = &self.state;
+    /// Writes the files that describe a stray, and syncs its directory.
+    pub(super) fn write_tail_metadata(&self, tail: &LogTail, dir: &Path) -> Result<(), DiskError> {
+        let (state, start) = (&self.state, tail.offsets.start);
         if tail.cleaner_marks.touched > start {
             // Without these marks, the gaps that compaction has left would count as damage.
             let checkpoint = CleanerCheckpoint {

@@ -1,0 +1,227 @@
+//! Makes strays of quarantined segments whose records may be nowhere else (S-2).
+//!
+//! # Invariants
+//! * The segments of such a stray have only intact batches, so an import serves all that it lists.
+//! * The quarantined file leaves its partition last, and is never deleted. After a crash the work
+//!   is repeated, and leaves no second copy.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+use ottla_records::{BATCH_OVERHEAD, BatchHeader};
+use ottla_types::{Offset, StrayKind};
+
+use super::LogDir;
+use super::tails::{LogTail, SetAsideError};
+use crate::dir_state::check_partition_read;
+use crate::error::DiskError;
+use crate::files::{Access, File, is_unreadable, read_zeroing_bad_pages, write_bytes_at};
+use crate::names;
+use crate::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, check_body};
+
+/// The search of one file ends after this many wrong CRCs and ends of runs. The first can each take
+/// a read of the whole file, and the second each make a stray.
+const CORRUPTIONS_MAX: usize = 64;
+
+/// Intact batches that follow each other in a file, with increasing offsets.
+struct Run {
+    bytes: Range<u64>,
+    offsets: Range<Offset>,
+    last: BatchHeader,
+    /// Whether offsets are missing between its batches, as after compaction.
+    has_gaps: bool,
+}
+
+/// Finds the intact batches of one quarantined file.
+struct Search<'a> {
+    file: &'a dyn File,
+    size: u64,
+    base_offset: Offset,
+    corruptions: usize,
+    /// Scratch space for the CRC.
+    buffer: Vec<u8>,
+}
+
+impl LogDir {
+    /// Turns a `.lost` file in the directory of `log` into strays of this kind. An intact file
+    /// becomes the segment of one. Of a corrupt file, each run of intact batches is copied to a
+    /// stray, and the file itself goes to one more, which has no records. Blocks.
+    ///
+    /// # Errors
+    /// The disk has failed, or a copy would leave less than `free_bytes_min`. The file has then
+    /// moved to its stray all the same, or is still in the partition.
+    pub fn set_aside_lost(
+        &self,
+        log: &LogTail,
+        file_name: &str,
+        kind: StrayKind,
+        free_bytes_min: u64,
+    ) -> Result<(), SetAsideError> {
+        let Some((base_offset, _)) = names::parse_segment_file(file_name) else {
+            return Ok(());
+        };
+        let partition = self.partition_path(&log.topic, log.id.partition);
+        let path = partition.join(file_name);
+        // The partition may have been deleted or moved since, which is no fault of the disk.
+        let file = self.state.files.open(&path, Access::Read);
+        let file = check_partition_read("open", &path, file)?;
+        let size = check_partition_read("stat", &path, file.size())?;
+        let search = Search {
+            file: &*file,
+            size,
+            base_offset,
+            corruptions: 0,
+            buffer: Vec::new(),
+        };
+        let runs = check_partition_read("read", &path, search.runs())?;
+
+        if let [run] = &runs[..]
+            && run.bytes == (0..size)
+        {
+            return Ok(self.move_to_new_stray(
+                &path,
+                &run.describe(log),
+                &run.file_name(),
+                kind,
+            )?);
+        }
+        let copied = runs.iter().try_for_each(|run| {
+            let tail = run.describe(log);
+            let write = |dir: &Path| Ok(self.copy_run(&*file, run, dir)?);
+            let needed_bytes = free_bytes_min.saturating_add(run.bytes.end - run.bytes.start);
+            self.create_stray(&tail, kind, needed_bytes, write)
+                .map(drop)
+        });
+        let empty = LogTail {
+            offsets: base_offset..base_offset,
+            ..log.clone()
+        };
+        let name = names::quarantine_file(base_offset, 0, names::CUT);
+        self.move_to_new_stray(&path, &empty, &name, kind)?;
+        copied
+    }
+
+    fn copy_run(&self, file: &dyn File, run: &Run, dir: &Path) -> Result<(), DiskError> {
+        let state = &self.state;
+        let path = dir.join(run.file_name());
+        let copy = state.check_read("create", &path, state.files.open(&path, Access::Replace))?;
+        let mut buffer = vec![0; SCAN_CHUNK];
+        for position in run.bytes.clone().step_by(SCAN_CHUNK) {
+            let left = usize::try_from(run.bytes.end - position).unwrap_or(SCAN_CHUNK);
+            let chunk = &mut buffer[..left.min(SCAN_CHUNK)];
+            check_partition_read("read", &path, read_zeroing_bad_pages(file, chunk, position))?;
+            let written = write_bytes_at(&*copy, chunk, position - run.bytes.start);
+            state.check_write("write", &path, written)?;
+        }
+        state.check_sync("sync", &path, copy.sync())
+    }
+
+    /// Renames the file `from` to `name` in a new stray for the records of `tail`.
+    fn move_to_new_stray(
+        &self,
+        from: &Path,
+        tail: &LogTail,
+        name: &str,
+        kind: StrayKind,
+    ) -> Result<(), DiskError> {
+        let state = &self.state;
+        let id = kind.id(state.files.new_id().as_u64_pair().1);
+        let directory = names::stray_dir(&tail.topic, tail.id.partition, &id.simple().to_string());
+        let stray = self.path().join(directory);
+        let changing = self.strays.changing.lock();
+        state.check_read("create", &stray, state.files.create_dir(&stray))?;
+        if let Err(error) = self.write_tail_metadata(tail, &stray) {
+            let _ = state.files.remove_dir_all(&stray);
+            return Err(error);
+        }
+        state.sync_dir(self.path())?;
+        check_partition_read("rename", from, state.files.rename(from, &stray.join(name)))?;
+        state.sync_dir(&stray)?;
+        drop(changing);
+        self.recount_strays().map(drop)
+    }
+}
+
+impl Run {
+    fn file_name(&self) -> String {
+        names::segment_file(self.offsets.start, names::LOG)
+    }
+
+    /// Returns what a stray of this run must record about it.
+    fn describe(&self, log: &LogTail) -> LogTail {
+        let mut tail = log.clone();
+        (tail.offsets, tail.last_epoch) = (self.offsets.clone(), self.last.leader_epoch());
+        if self.has_gaps {
+            tail.cleaner_marks.touched = tail.cleaner_marks.touched.max(self.offsets.end);
+        }
+        tail
+    }
+}
+
+impl Search<'_> {
+    fn runs(mut self) -> io::Result<Vec<Run>> {
+        let (mut runs, mut position) = (Vec::<Run>::new(), 0);
+        while let Some(batch) = self.first_intact_from(position)? {
+            let (first, next) = (batch.header.first_offset(), batch.header.next_offset());
+            position = batch.end();
+            match runs.last_mut() {
+                Some(run) if run.bytes.end == batch.position && run.offsets.end <= first => {
+                    run.has_gaps |= run.offsets.end < first;
+                    (run.bytes.end, run.offsets.end, run.last) = (position, next, batch.header);
+                }
+                _ => {
+                    self.corruptions += usize::from(!runs.is_empty());
+                    runs.push(Run {
+                        bytes: batch.position..position,
+                        offsets: first..next,
+                        last: batch.header,
+                        has_gaps: false,
+                    });
+                }
+            }
+        }
+        Ok(runs)
+    }
+
+    /// A corrupt batch may have a wrong length, so the next one is sought at every later byte.
+    fn first_intact_from(&mut self, from: u64) -> io::Result<Option<LocatedBatch>> {
+        if let Some(batch) = self.intact_at(from)? {
+            return Ok(Some(batch));
+        }
+        let mut buffer = vec![0; SCAN_CHUNK + BATCH_OVERHEAD - 1];
+        for start in (from + 1..self.size).step_by(SCAN_CHUNK) {
+            let read = read_zeroing_bad_pages(self.file, &mut buffer, start)?;
+            for (position, bytes) in (start..).zip(buffer[..read].windows(BATCH_OVERHEAD)) {
+                if BatchHeader::parse(bytes).is_ok_and(|header| self.fits_segment(&header))
+                    && let Some(batch) = self.intact_at(position)?
+                {
+                    return Ok(Some(batch));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn intact_at(&mut self, position: u64) -> io::Result<Option<LocatedBatch>> {
+        if self.corruptions >= CORRUPTIONS_MAX {
+            return Ok(None);
+        }
+        let batch = match HeaderScan::new(self.file, position, self.size, 0).next() {
+            Ok(Some(batch)) if self.fits_segment(&batch.header) => batch,
+            Ok(_) | Err(ScanError::Bad { .. }) => return Ok(None),
+            Err(ScanError::Io(error)) => return Err(error),
+        };
+        let is_intact = match check_body(self.file, &batch, &mut self.buffer) {
+            Err(error) if is_unreadable(&error) => false,
+            checked => checked?,
+        };
+        self.corruptions += usize::from(!is_intact);
+        Ok(is_intact.then_some(batch))
+    }
+
+    fn fits_segment(&self, header: &BatchHeader) -> bool {
+        header.first_offset() >= self.base_offset
+            && header.last_offset().since(self.base_offset) <= i64::from(i32::MAX)
+    }
+}
