@@ -36,6 +36,8 @@ pub(crate) struct Application {
     child: Child,
     /// Its process group, and those that its descendants have started. Empty once they have ended.
     groups: BTreeSet<i32>,
+    /// The processes that surveys have found in those groups, also those that have ended.
+    seen: BTreeSet<i32>,
     /// Kills the groups of the last line that it has read when this process dies, which closes the pipe.
     watchdog: Option<(Child, PipeWriter)>,
 }
@@ -81,6 +83,7 @@ impl Application {
         let mut application = Application {
             child,
             groups: BTreeSet::new(),
+            seen: BTreeSet::new(),
             watchdog: watchdog().ok(),
         };
         application.set_groups(BTreeSet::from_iter(group));
@@ -116,6 +119,11 @@ impl Application {
     pub(crate) fn owns(&self, pid: u32) -> bool {
         let group = Pid::from_raw(pid.cast_signed()).and_then(|pid| getpgid(Some(pid)).ok());
         group.is_some_and(|group| self.groups.contains(&group.as_raw_nonzero().get()))
+    }
+
+    /// Returns whether the process is or was one of the command's.
+    pub(crate) fn has_had(&self, pid: u32) -> bool {
+        self.seen.contains(&pid.cast_signed())
     }
 
     /// Sends SIGKILL to all of the command's processes, and waits until they have ended.
@@ -179,6 +187,7 @@ impl Application {
                 break;
             }
         }
+        self.seen.append(&mut members);
         groups.remove(&rustix::process::getpgrp().as_raw_nonzero().get());
         self.set_groups(groups);
         !self.groups.is_empty()

@@ -4,7 +4,7 @@
 //! * A failure needs evidence. What the requests and the logs cannot decide is reported as unknown.
 //! * An incomplete trace yields gaps and no findings.
 
-mod library;
+pub(crate) mod library;
 pub(crate) mod log;
 mod problem;
 pub(crate) mod progress;

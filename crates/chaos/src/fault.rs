@@ -67,6 +67,7 @@ pub enum Disturbance {
     LostAck,
     RetriableError,
     AbortableError,
+    Rejection,
     Rebalance,
     Poison,
 }
@@ -215,6 +216,12 @@ pub const KINDS: &[Kind] = &[
         name: "abort",
         help: "a transactional write is rejected as invalid, so its transaction must abort",
         action: Action::Disturb(Disturbance::AbortableError),
+        ..LOST_ACK
+    },
+    Kind {
+        name: "reject",
+        help: "a write outside a transaction is rejected as invalid, and no client retries that",
+        action: Action::Disturb(Disturbance::Rejection),
         ..LOST_ACK
     },
     Kind {

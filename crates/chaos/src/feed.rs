@@ -83,10 +83,12 @@ impl Supply<'_> {
         loop {
             let is_last = timeout(TICK, finish.cancelled()).await.is_ok();
             let by_time = began.elapsed().as_secs_f64() * rate;
-            let due = total.map_or(
-                by_time,
-                |total| if is_last { total } else { total.min(by_time) },
-            );
+            let due = match total {
+                None => by_time,
+                Some(total) if is_last => total,
+                Some(total) if lines.is_some() && feed.rate.is_some() => total.min(by_time),
+                Some(total) => total * share_due(by_time / total),
+            };
             while (number as f64) < due {
                 let (record, mut value) = self.record(number);
                 list.write_all(&[&value, &b"\n"[..]].concat())
@@ -129,6 +131,16 @@ impl Supply<'_> {
                 line.clone(),
             ),
         }
+    }
+}
+
+/// Returns the share of a finite input that is due after this share of its expected time. The last
+/// quarter comes ever more slowly, so that some is left however long the faults take.
+fn share_due(time: f64) -> f64 {
+    if time <= 0.75 {
+        time
+    } else {
+        1.0 - 0.0625 / (time - 0.5)
     }
 }
 

@@ -39,7 +39,7 @@ macro_rules! kinds {
 kinds! {
     Lost = "lost", true, "acknowledged records are not in the log";
     Duplicated = "duplicated", true, "a client's retry stored records twice";
-    Reordered = "reordered", true, "a client's retry changed the order of records";
+    Reordered = "reordered", true, "a client's retry changed the order of records (a warning if their keys differ)";
     Skipped = "skipped", true, "a group committed past records that it never got";
     AbortedDelivered = "aborted-delivered", true, "a consumer got records of aborted transactions";
     HangingTransaction = "hanging-transaction", true, "no coordinator will end a transaction";

@@ -9,8 +9,9 @@ use rustix::process::Signal;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    application::{Application, Ending, Environment},
+    application::{Application, Ending, Environment, is_alive},
     cluster::ComposeService,
+    diagnosis::progress::Process,
     error::Result,
 };
 
@@ -41,7 +42,7 @@ pub enum Program {
 pub(crate) struct Exit {
     pub index: usize,
     pub ending: Ending,
-    /// Whether a fault had just taken its partitions or its transaction away.
+    /// Whether a fault had just taken its partitions or its transaction away, or rejected its write.
     pub was_fenced: bool,
 }
 
@@ -69,6 +70,16 @@ pub(crate) struct Instance {
 struct Container {
     id: String,
     pid: Option<u32>,
+}
+
+impl Instance {
+    /// Returns whether the process is or was one of this instance's.
+    fn has_had(&self, pid: u32) -> bool {
+        match &self.container {
+            Some(container) => container.pid == Some(pid),
+            None => self.process.has_had(pid),
+        }
+    }
 }
 
 impl Instances<'_> {
@@ -130,12 +141,25 @@ impl Instances<'_> {
             .find_map(|(index, instance)| owns(instance).then_some(*index))
     }
 
+    /// Returns what has become of a client's process.
+    pub(crate) fn process(&self, pid: u32) -> Process {
+        let running = self.running.borrow();
+        if is_alive(pid) {
+            Process::Running
+        } else if running.values().any(|instance| instance.has_had(pid)) {
+            Process::ExitedAlone
+        } else {
+            Process::Ended
+        }
+    }
+
     pub(crate) fn first_running(&self) -> Option<usize> {
         self.running.borrow().keys().next().copied()
     }
 
     /// Finds an instance that has exited, and stops the processes that it has left.
-    pub(crate) async fn reap(&self) -> Option<Exit> {
+    /// `fenced_pids` are the processes to which a coordinator has just refused a commit.
+    pub(crate) async fn reap(&self, fenced_pids: &[u32]) -> Option<Exit> {
         let exit = self
             .running
             .borrow_mut()
@@ -143,7 +167,8 @@ impl Instances<'_> {
             .find_map(|(index, instance)| {
                 let was_fenced = instance
                     .fenced_at
-                    .is_some_and(|at| at.elapsed() < FENCING_NOTICE);
+                    .is_some_and(|at| at.elapsed() < FENCING_NOTICE)
+                    || fenced_pids.iter().any(|pid| instance.has_had(*pid));
                 Some(Exit {
                     index: *index,
                     ending: instance.process.poll()?,

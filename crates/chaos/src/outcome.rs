@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::{
     clock::RunMs,
     error::ChaosError,
+    fault::Fault,
     finding::{Finding, Policy, Ruling},
     observed::{Client, Series},
     starvation::Load,
@@ -57,6 +58,9 @@ pub struct Outcome {
     pub lag: Vec<Series>,
     /// The rounds that were started, in the format of `--scenario`.
     pub scenario: String,
+    /// The faults of those rounds.
+    #[serde(skip)]
+    pub(crate) played: Vec<Fault>,
     /// The nodes' logs and data and the workload's history, if they were kept.
     pub directory: Option<PathBuf>,
 }
@@ -86,10 +90,10 @@ pub struct Leaders {
 }
 
 impl Outcome {
-    /// Returns the outcome of a seed whose run could not begin.
-    pub fn not_run(seed: u64, error: ChaosError) -> Outcome {
+    /// Returns the outcome of a run that could not begin, or has not ended.
+    pub fn not_run(seed: Option<u64>, error: ChaosError) -> Outcome {
         Outcome {
-            seed: Some(seed),
+            seed,
             gaps: vec![error.0],
             ..Outcome::default()
         }

@@ -43,7 +43,7 @@ use self::{
 use crate::{
     clock::Clock,
     cluster::Node,
-    diagnosis::{diagnose, trace::Trace},
+    diagnosis::{diagnose, library, trace::Trace},
     error::{Context, Result},
     link::{Link, Route},
     observed::{Observed, Window},
@@ -70,6 +70,10 @@ pub(crate) struct InUse {
     pub has_acknowledgement: bool,
     /// Whether a client has produced without acks=all.
     pub has_weak_acks: bool,
+    /// Whether the application's own code must abort a transaction that fails.
+    pub handles_aborts: bool,
+    /// Whether a client has a known bug of its library, and so gets milder faults by default.
+    pub has_fragile_client: bool,
 }
 
 /// How clients reach the proxy. The default is plaintext on loopback.
@@ -202,6 +206,11 @@ impl Proxy {
             transactional_ids: Vec::from_iter(ids),
             has_acknowledgement: recorder.has_acknowledgement,
             has_weak_acks: recorder.has_weak_acks,
+            handles_aborts: trace
+                .clients
+                .iter()
+                .any(library::leaves_aborts_to_application),
+            has_fragile_client: trace.clients.iter().any(library::can_hang),
         }
     }
 

@@ -54,7 +54,9 @@ impl Suite<'_> {
 
 /// Renders JUnit XML with a test case for each outcome and its summary. A run without a verdict is an error.
 pub fn junit(runs: &[(Outcome, String)]) -> Result<String> {
-    Suite { runs }.render().context("write the report")
+    let xml = Suite { runs }.render().context("write the report")?;
+    // A client.id may have characters that XML 1.0 forbids (section 2.2).
+    Ok(xml.replace(['\u{fffe}', '\u{ffff}'], "?"))
 }
 
 /// Renders the report of one run.

@@ -97,7 +97,7 @@ pub fn run<'a>(plan: &'a Plan, hooks: &'a Hooks) -> LocalBoxFuture<'a, Result<Ou
     Box::pin(async move {
         let nonce = rand::random();
         let expected = match plan.checks.has_baseline {
-            true => Some(baseline(plan, hooks, nonce).await?),
+            true => Some(baseline(plan, hooks, nonce, Duration::ZERO).await?),
             false => None,
         };
         let Finished {
@@ -106,10 +106,11 @@ pub fn run<'a>(plan: &'a Plan, hooks: &'a Hooks) -> LocalBoxFuture<'a, Result<Ou
             directory,
         } = run_once(plan, hooks, nonce, Purpose::Test).await?;
         if let Some((expected, outputs)) = expected.zip(outputs) {
+            // The output of a cache or a window depends on the pace, so the second baseline has the test's.
             let compared = audit::compare_with_baseline(
                 &expected,
                 &outputs,
-                baseline(plan, hooks, nonce),
+                baseline(plan, hooks, nonce, plan.feed_span()),
                 &mut outcome,
             )
             .await;
@@ -126,7 +127,8 @@ pub fn run<'a>(plan: &'a Plan, hooks: &'a Hooks) -> LocalBoxFuture<'a, Result<Ou
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Test,
-    Baseline,
+    /// With the time over which the input is spread.
+    Baseline(Duration),
 }
 
 /// A run whose verdict is not decided yet.
@@ -138,10 +140,10 @@ struct Finished {
 }
 
 /// Returns what the application writes without faults.
-async fn baseline(plan: &Plan, hooks: &Hooks, nonce: u16) -> Result<Tally> {
+async fn baseline(plan: &Plan, hooks: &Hooks, nonce: u16, span: Duration) -> Result<Tally> {
     let Finished {
         outcome, outputs, ..
-    } = run_once(plan, hooks, nonce, Purpose::Baseline).await?;
+    } = run_once(plan, hooks, nonce, Purpose::Baseline(span)).await?;
     let problem = outcome
         .findings
         .iter()
@@ -367,7 +369,7 @@ impl Run<'_> {
         };
         (outcome.duration_ms, outcome.leaders) = (clock.now(), survey.history());
         outcome.gaps.extend(ran.err().map(|error| error.0));
-        outcome.unchecked.extend(self.plan.missed(&outcome.faults));
+        outcome.unchecked.extend(self.plan.missed(&outcome.played));
         outcome.findings.extend(findings.take());
         // A rig overloads its machine on purpose.
         if !matches!(self.plan.nodes, Nodes::Rig(_)) {
@@ -388,7 +390,10 @@ impl Run<'_> {
         let (seed, rounds) = self.plan.rounds(self.cluster, &mut outcome.notes);
         outcome.seed = seed;
         let (course, source) = match (self.purpose, &self.hooks.service) {
-            (Purpose::Baseline, _) => (Course::Baseline, "no faults, for the baseline".to_owned()),
+            (Purpose::Baseline(span), _) => (
+                Course::Baseline(span),
+                "no faults, for the baseline".to_owned(),
+            ),
             (Purpose::Test, Some(service)) => {
                 (Course::OnCall(service), "faults on call".to_owned())
             }

@@ -8,7 +8,7 @@
 
 mod opening;
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use ottla_client::BrokerId;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom, seq::SliceRandom};
@@ -61,6 +61,11 @@ impl Choice {
         }
     }
 
+    /// Returns whether this choice can give `fault`.
+    pub(crate) fn covers(&self, fault: &Fault) -> bool {
+        self.kind == fault.kind && self.target_or(fault.target.clone()) == fault.target
+    }
+
     fn target_or(&self, drawn: Target) -> Target {
         match self.kind.scope {
             Scope::All => Target::All,
@@ -83,6 +88,15 @@ impl Choice {
         match is_harsh {
             true => wipes < 2 && !(has_all && shares),
             false => wipes == 0 && !has_all && !shares,
+        }
+    }
+}
+
+impl fmt::Display for Choice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.target {
+            Some(target) => write!(f, "{}:{target}", self.kind.name),
+            None => f.write_str(self.kind.name),
         }
     }
 }

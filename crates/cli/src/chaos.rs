@@ -11,7 +11,7 @@ use std::{
     fs,
     io::{self, Write},
     os::unix::fs::FileTypeExt,
-    path::Path,
+    path::{Path, PathBuf},
     pin::pin,
 };
 
@@ -49,7 +49,6 @@ pub(crate) async fn run(arguments: ChaosArguments) -> Outcome {
 async fn execute(arguments: &ChaosArguments) -> Outcome<Verdict> {
     let plan = plan(arguments)?;
     plan.check().map_err(|error| Failure::usage(error.0))?;
-    check_writable(&arguments.report)?;
     if let Some(file) = arguments.compose.as_ref().filter(|_| plan.wipes()) {
         // Several projects can share a file, and the running one may not be the one that is meant.
         let project = arguments.project_name.as_ref().ok_or_else(|| {
@@ -58,6 +57,7 @@ async fn execute(arguments: &ChaosArguments) -> Outcome<Verdict> {
         let action = format!("erase the disks of nodes of {project} ({})", file.display());
         arguments.confirm.require(&action)?;
     }
+    replace_earlier_report(arguments)?;
     let obeys_hangup = !ignores_hangup();
     let (mut signals, mut hangup) = (Signals::new()?, signal(SignalKind::hangup())?);
     let (sender, interrupts) = watch::channel(0);
@@ -111,31 +111,31 @@ async fn run_seeds(
     hooks: &Hooks,
     count: u64,
 ) -> Verdict {
-    let mut runs = Vec::new();
-    for number in (0..count).map(|index| arguments.seed.unwrap_or(1).wrapping_add(index)) {
+    let mut runs = unfinished_runs(arguments);
+    for index in 0..runs.len() {
+        let number = runs[index].0.seed;
         if let Faults::Seeded { seed, .. } = &mut plan.faults {
-            *seed = Some(number);
+            *seed = number;
         }
         let ran = ottla_chaos::run(&plan, hooks).await;
         let is_last = ran.is_err() || *hooks.interrupts.borrow() > 0;
         let outcome = ran.unwrap_or_else(|error| ottla_chaos::Outcome::not_run(number, error));
         let text = summary::text(&outcome);
         save(
-            &arguments.report.with_extension(format!("{number}.html")),
+            &arguments
+                .report
+                .with_extension(format!("{}.html", number.unwrap_or_default())),
             ottla_chaos::html(&outcome),
         );
         if arguments.output == Format::Table {
             let _ = print(&text);
         }
-        runs.push((outcome, text));
+        runs[index] = (outcome, text);
+        save(&junit_path(arguments), ottla_chaos::junit(&runs));
         if is_last {
             break;
         }
     }
-    save(
-        &arguments.report.with_extension("xml"),
-        ottla_chaos::junit(&runs),
-    );
     let outcomes = Vec::from_iter(runs.iter().map(|(outcome, _)| outcome));
     let [passed, failed] = [Verdict::Passed, Verdict::Failed].map(|verdict| {
         outcomes
@@ -170,7 +170,10 @@ fn save(path: &Path, report: Result<String, ChaosError>) {
 
 /// Ends the run without its checks once a test that has started it through a pipe is gone.
 fn interrupt_when_input_ends(interrupts: watch::Sender<u32>) {
-    if fs::metadata("/proc/self/fd/0").is_ok_and(|input| input.file_type().is_fifo()) {
+    // Node.js gives a child process a socket where others give it a pipe.
+    let is_pipe =
+        |input: fs::Metadata| input.file_type().is_fifo() || input.file_type().is_socket();
+    if fs::metadata("/proc/self/fd/0").is_ok_and(is_pipe) {
         // A thread of its own, because the read cannot be cancelled.
         std::thread::spawn(move || {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());
@@ -186,18 +189,41 @@ fn ignores_hangup() -> bool {
     mask.is_some_and(|mask| u128::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
 }
 
-/// Fails now instead of after a long run. It leaves an earlier report as it is.
-fn check_writable(report: &Path) -> Outcome {
-    let existed = report.exists();
-    let opened = fs::File::options().append(true).create(true).open(report);
-    opened.map_err(|error| {
-        let failure = Failure::from(error).context(report.display());
+/// Writes a report without a verdict, so that a run which is killed leaves no earlier one that
+/// passed. It also fails now, instead of after a long run, if the file cannot be written.
+fn replace_earlier_report(arguments: &ChaosArguments) -> Outcome {
+    let (path, report) = match arguments.seeds {
+        Some(_) => (
+            junit_path(arguments),
+            ottla_chaos::junit(&unfinished_runs(arguments)),
+        ),
+        None => (
+            arguments.report.clone(),
+            ottla_chaos::html(&unfinished(arguments.seed)),
+        ),
+    };
+    fs::write(&path, report.map_err(io::Error::other)?).map_err(|error| {
+        let failure = Failure::from(error).context(path.display());
         failure.hint("choose another file with --report")
-    })?;
-    if !existed {
-        fs::remove_file(report)?;
-    }
-    Ok(())
+    })
+}
+
+fn junit_path(arguments: &ChaosArguments) -> PathBuf {
+    arguments.report.with_extension("xml")
+}
+
+fn unfinished(seed: Option<u64>) -> ottla_chaos::Outcome {
+    ottla_chaos::Outcome::not_run(seed, ChaosError("the run did not finish".to_owned()))
+}
+
+/// Returns an outcome without a verdict, and its summary, for each seed of `--seeds`.
+fn unfinished_runs(arguments: &ChaosArguments) -> Vec<(ottla_chaos::Outcome, String)> {
+    let run = |index| {
+        let outcome = unfinished(Some(arguments.seed.unwrap_or(1).wrapping_add(index)));
+        let text = summary::text(&outcome);
+        (outcome, text)
+    };
+    (0..arguments.seeds.unwrap_or(0)).map(run).collect()
 }
 
 fn progress(line: &str) {

@@ -1,8 +1,9 @@
-//! How each client library spells the settings that the findings recommend.
+//! What differs between client libraries, above all how they spell the settings that findings recommend.
 
 use super::trace::Peer;
 
 /// A setting with its recommended value, or only its name if that depends on the application.
+#[derive(PartialEq, Eq)]
 pub(super) struct Settings {
     pub acks_all: &'static str,
     pub idempotence: &'static str,
@@ -85,6 +86,21 @@ const LIBRARIES: [(&str, &Settings); 8] = [
     ("kgo", &FRANZ_GO),
     ("kafkajs", &KAFKAJS),
 ];
+
+/// Returns whether the client's library fails a transaction that has a rejected write, and leaves the
+/// abort and the rewind to the application. Kafka Streams shuts down instead, and kafka-python and
+/// aiokafka report the rejection only to a caller that checks each send.
+pub(crate) fn leaves_aborts_to_application(peer: &Peer) -> bool {
+    !peer.transactional_ids.is_empty()
+        && !peer.id.contains("StreamThread")
+        && settings(peer).is_some_and(|settings| [JAVA, LIBRDKAFKA].contains(settings))
+}
+
+/// Returns whether the client is a transactional producer of librdkafka, whose 2.16 can hang in a way
+/// that no application can handle (librdkafka#5511).
+pub(crate) fn can_hang(peer: &Peer) -> bool {
+    !peer.transactional_ids.is_empty() && settings(peer) == Some(&LIBRDKAFKA)
+}
 
 pub(super) fn settings(peer: &Peer) -> Option<&'static Settings> {
     let name = peer.software.as_ref().map_or(&peer.id, |(name, _)| name);

@@ -15,6 +15,7 @@ pub(super) enum Problem {
     Duplicated { is_idempotent: bool },
     DuplicatedInNewEpoch,
     Reordered { is_idempotent: bool },
+    ReorderedAcrossKeys,
     Skipped { is_before_faults: bool },
     AbortedDelivered,
     HangingTransaction,
@@ -43,7 +44,7 @@ impl Problem {
         let kind = match self {
             Problem::Lost { .. } => FindingKind::Lost,
             Problem::Duplicated { .. } | Problem::DuplicatedInNewEpoch => FindingKind::Duplicated,
-            Problem::Reordered { .. } => FindingKind::Reordered,
+            Problem::Reordered { .. } | Problem::ReorderedAcrossKeys => FindingKind::Reordered,
             Problem::Skipped { .. } => FindingKind::Skipped,
             Problem::AbortedDelivered => FindingKind::AbortedDelivered,
             Problem::HangingTransaction => FindingKind::HangingTransaction,
@@ -56,14 +57,14 @@ impl Problem {
             Problem::WriteGap => FindingKind::WriteGap,
             Problem::OffsetsOutsideTransaction => FindingKind::OffsetsOutsideTransaction,
         };
-        let is_failure = kind.fails_by_default()
-            && self
-                != Problem::Skipped {
-                    is_before_faults: true,
-                };
+        let may_be_harmless = match self {
+            Problem::Skipped { is_before_faults } => is_before_faults,
+            Problem::ReorderedAcrossKeys => true,
+            _ => false,
+        };
         Finding {
             kind,
-            is_failure,
+            is_failure: kind.fails_by_default() && !may_be_harmless,
             count: tally.count,
             description: self.description(tally),
             fix: self.fix(peer, settings),
@@ -108,6 +109,10 @@ impl Problem {
                     true => "The producer is idempotent, so the broker should have kept the order.",
                     false => "The first attempt failed, and later records overtook the retry.",
                 },
+            ),
+            Problem::ReorderedAcrossKeys => (
+                format!("{records} stored behind later records with other keys"),
+                "Later records overtook a retry. That matters if readers need the order of a whole partition.",
             ),
             Problem::Skipped { is_before_faults } => (
                 format!(
@@ -199,7 +204,7 @@ impl Problem {
             Problem::DuplicatedInNewEpoch => {
                 format!("Raise {} to outlast a failover, or use transactions.", settings.delivery_timeout)
             }
-            Problem::Duplicated { .. } | Problem::Reordered { .. } | Problem::RiskyRetries => {
+            Problem::Duplicated { .. } | Problem::Reordered { .. } | Problem::ReorderedAcrossKeys | Problem::RiskyRetries => {
                 format!("Set {idempotence}. It needs {acks_all}.")
             }
             Problem::Skipped { .. } => format!(

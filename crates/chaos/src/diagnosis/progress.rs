@@ -1,6 +1,9 @@
 //! Reads from the trace so far who has yet to work again, and where each group stands. Pure.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use ottla_client::TopicPartition;
 
@@ -18,6 +21,16 @@ const RESTORE_CONSUMER: &str = "restore-consumer";
 
 /// Tells whether the process with this id still runs.
 pub(crate) type IsAlive<'a> = &'a dyn Fn(u32) -> bool;
+
+/// The state of a client's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Process {
+    Running,
+    /// It has exited, and the rest of its instance runs on. Nothing has seen its exit code.
+    ExitedAlone,
+    /// Its whole instance has ended, or it belonged to none.
+    Ended,
+}
 
 /// What the proxy saw of one group on one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +51,7 @@ pub(crate) type Groups = BTreeMap<String, BTreeMap<TopicPartition, Reading>>;
 pub(crate) fn silent_clients(
     trace: &Trace,
     faults: &Range<RunMs>,
-    is_alive: IsAlive<'_>,
+    process: &dyn Fn(u32) -> Process,
 ) -> Vec<String> {
     let since_ms = faults.end;
     let is_steady = |span: &&Range<RunMs>| {
@@ -49,7 +62,8 @@ pub(crate) fn silent_clients(
             peer.has_failed_write
                 || (is_steady(span)
                     && peer.writing_seconds * WRITE_INTERVAL_MS_MAX >= span.end - span.start
-                    && has_work(trace, peer, since_ms))
+                    && has_work(trace, peer, since_ms)
+                    && !is_relieved(trace, peer, since_ms))
         });
         if let Some(span) = wrote.filter(|span| span.end < since_ms) {
             return Some(format!(
@@ -67,24 +81,31 @@ pub(crate) fn silent_clients(
             .then(|| format!("{} has not polled since {}", peer.name(), seconds(read_ms)))
     };
     let present = trace.clients.iter().filter(|peer| {
-        peer.presence != Presence::Closed
-            && peer.pid.is_none_or(is_alive)
-            && !is_replaced(trace, peer)
+        let is_dropped = peer.presence == Presence::Dropped;
+        // The proxy cannot see a close while the nodes are down. A later client in the same role shows it.
+        match peer.pid.map_or(Process::Running, process) {
+            Process::Running if is_dropped => {
+                !trace.clients_of(peer.pid).any(|new| replaces(new, peer))
+            }
+            Process::Running => peer.presence != Presence::Closed,
+            Process::ExitedAlone => {
+                (is_dropped || peer.has_failed_write)
+                    && !trace.clients.iter().any(|new| replaces(new, peer))
+            }
+            Process::Ended => false,
+        }
     });
     present.filter_map(silence).collect()
 }
 
-/// The proxy cannot see a close while the nodes are down. A later client in the same role shows it.
-fn is_replaced(trace: &Trace, old: &Peer) -> bool {
+/// Returns whether `new` began to write or to fetch after `old` had stopped doing so.
+fn replaces(new: &Peer, old: &Peer) -> bool {
     let follows = |new: &Option<Range<RunMs>>, old: &Option<Range<RunMs>>| {
         new.as_ref()
             .zip(old.as_ref())
             .is_some_and(|(new, old)| new.start > old.end)
     };
-    old.presence == Presence::Dropped
-        && trace
-            .clients_of(old.pid)
-            .any(|new| follows(&new.wrote, &old.wrote) || follows(&new.fetched, &old.fetched))
+    follows(&new.wrote, &old.wrote) || follows(&new.fetched, &old.fetched)
 }
 
 /// A producer in a process that consumes is taken to have work only while that process gets records,
@@ -108,6 +129,24 @@ fn has_work(trace: &Trace, producer: &Peer, since_ms: RunMs) -> bool {
     deliveries()
         .max()
         .is_none_or(|last_ms| last_ms >= since_ms || first_write_ms < first_delivery_ms())
+}
+
+/// Returns whether other producers in a consuming process have gone on with all of this one's topics.
+/// Kafka Streams has a producer for each thread, and a rebalance can leave a thread without a task.
+fn is_relieved(trace: &Trace, producer: &Peer, since_ms: RunMs) -> bool {
+    let (mut own, mut continued) = (BTreeSet::new(), BTreeSet::new());
+    for (partition, traffic) in &trace.partitions {
+        for sent in &traffic.attempts {
+            let sender = &trace.clients[sent.client];
+            if std::ptr::eq(sender, producer) {
+                own.insert(&partition.topic);
+            } else if sender.pid == producer.pid && sent.sent_ms >= since_ms {
+                continued.insert(&partition.topic);
+            }
+        }
+    }
+    let mut neighbours = trace.clients_of(producer.pid);
+    neighbours.any(|peer| !peer.joined.is_empty()) && own.is_subset(&continued)
 }
 
 /// Returns what each group consumes. A group whose processes have ended is left out where one that
@@ -165,6 +204,22 @@ pub(crate) fn groups(trace: &Trace, is_alive: IsAlive<'_>) -> Groups {
     groups
 }
 
+/// Returns the median time between two commits of one client on one partition, which is never 0.
+pub(crate) fn commit_interval_ms(trace: &Trace) -> Option<u64> {
+    let mut intervals: Vec<u64> = trace
+        .partitions
+        .values()
+        .flat_map(|traffic| traffic.groups.values())
+        .flat_map(|group| group.commits.iter().zip(group.commits.iter().skip(1)))
+        .filter(|(earlier, later)| {
+            earlier.client == later.client && earlier.sent_ms < later.sent_ms
+        })
+        .map(|(earlier, later)| later.sent_ms - earlier.sent_ms)
+        .collect();
+    intervals.sort_unstable();
+    intervals.get(intervals.len() / 2).copied()
+}
+
 fn members<'a>(trace: &'a Trace, group: &'a str) -> impl Iterator<Item = &'a Peer> {
     trace
         .clients
@@ -189,7 +244,12 @@ mod tests {
             clients: vec![peer],
             ..Trace::default()
         };
-        !silent_clients(&trace, &(5_000..6_000), &|pid| pid == 1).is_empty()
+        let process = |pid| match pid {
+            1 => Process::Running,
+            2 => Process::Ended,
+            _ => Process::ExitedAlone,
+        };
+        !silent_clients(&trace, &(5_000..6_000), &process).is_empty()
     }
 
     #[test]
@@ -201,6 +261,16 @@ mod tests {
         assert!(!is_silent(|peer| peer.wrote = Some(0..7_000)));
         assert!(is_silent(
             |peer| (peer.wrote, peer.fetched) = (Some(0..7_000), Some(0..5_000))
+        ));
+    }
+
+    #[test]
+    fn a_child_process_that_exits_in_an_outage_has_not_closed_in_good_order() {
+        assert!(is_silent(
+            |peer| (peer.pid, peer.presence) = (Some(3), Presence::Dropped)
+        ));
+        assert!(!is_silent(
+            |peer| (peer.pid, peer.presence) = (Some(3), Presence::Closed)
         ));
     }
 

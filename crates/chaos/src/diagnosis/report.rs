@@ -192,7 +192,9 @@ impl<'a> Report<'a> {
         let has_retried = has(|problem| {
             matches!(
                 problem,
-                Problem::Duplicated { .. } | Problem::Reordered { .. }
+                Problem::Duplicated { .. }
+                    | Problem::Reordered { .. }
+                    | Problem::ReorderedAcrossKeys
             )
         });
         for ((acks, is_idempotent, _), (at_ms, count)) in self.producers.clone() {

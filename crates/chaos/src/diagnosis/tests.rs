@@ -23,7 +23,7 @@ const fn acked(offset: i64) -> Outcome {
 }
 
 /// One partition and two clients in different processes. A batch is a string with one record per
-/// letter, and every step takes 10 ms.
+/// letter, of which a capital is also the key. Every step takes 10 ms.
 struct Run {
     trace: Trace,
     traffic: Traffic,
@@ -35,7 +35,8 @@ struct Run {
 fn batch(values: &str) -> Vec<u8> {
     let mut builder = BatchBuilder::new(1);
     for value in values.bytes() {
-        builder.push(1, None, Some(&[value]), &[]);
+        let key = value.is_ascii_uppercase().then_some([value]);
+        builder.push(1, key.as_ref().map(|key| &key[..]), Some(&[value]), &[]);
     }
     builder.build().to_vec()
 }
@@ -324,13 +325,14 @@ fn equal_records_that_were_sent_on_purpose_are_no_duplicates() {
 
 #[test]
 fn only_a_newer_record_of_the_same_producer_overtakes_a_retry() {
-    for (connection, expected) in [(2, &["reordered 1!"][..]), (3, &[])] {
+    let (fails, warns) = ("reordered 1!", "reordered 1");
+    for (connection, newer, expected) in [(2, "b", fails), (2, "B", warns), (3, "b", "")] {
         let mut run = Run::new(-1);
         run.send(1, "a", NOT_LEADER);
-        run.send(connection, "b", acked(0));
+        run.send(connection, newer, acked(0));
         run.send(2, "a", acked(1));
-        run.store(&["b", "a"]);
-        assert_eq!(run.findings(), expected);
+        run.store(&[newer, "a"]);
+        assert_eq!(run.findings().concat(), expected);
     }
     let mut run = Run::new(-1);
     run.send(1, "a", LOST);

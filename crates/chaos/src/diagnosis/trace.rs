@@ -67,6 +67,8 @@ pub(crate) struct Peer {
     pub waits: Vec<Wait>,
     /// Since when it has tried to commit offsets or a transaction without success.
     pub committing_since: Option<RunMs>,
+    /// When a commit was last refused because it had lost its partitions or its transaction.
+    pub fenced_ms: Option<RunMs>,
     /// The commits that took long, with their retries.
     pub commit_waits: Vec<Range<RunMs>>,
     pub resends: Resends,
@@ -162,9 +164,16 @@ pub(crate) enum BatchId {
 /// Recognizes a record in another batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordId {
-    /// A hash of key, value and headers.
+    /// A hash of value and headers in the upper half, and of the key in the lower.
     pub content: u64,
     pub timestamp: i64,
+}
+
+impl RecordId {
+    /// Returns a hash of the key, which is the same for all records without one.
+    pub(crate) fn key_hash(&self) -> u64 {
+        self.content & u64::from(u32::MAX)
+    }
 }
 
 /// The records of one partition in one Fetch response.
@@ -302,13 +311,13 @@ pub(crate) fn record_ids(batch: &[u8]) -> Result<Vec<RecordId>, BatchError> {
     let mut ids = Vec::new();
     for record in RecordIter::new(&header, &body) {
         let record = record?;
-        let mut rest = record.key.map_or(0, crc32c::crc32c);
+        let mut rest = record.value.map_or(0, crc32c::crc32c);
         for header in &record.headers {
             rest = crc32c::crc32c_append(rest, header.key);
             rest = crc32c::crc32c_append(rest, header.value.unwrap_or_default());
         }
         ids.push(RecordId {
-            content: u64::from(record.value.map_or(0, crc32c::crc32c)) << 32 | u64::from(rest),
+            content: u64::from(rest) << 32 | u64::from(record.key.map_or(0, crc32c::crc32c)),
             timestamp: record.timestamp,
         });
     }

@@ -320,8 +320,11 @@ impl<'a> Stream<'a> {
     }
 
     fn find_retry_damage(&self, report: &mut Report<'_>) {
-        let mut overtaken = BTreeMap::new();
-        for history in self.histories.values().flatten() {
+        let mut overtaking_keys = BTreeMap::new();
+        for (record, history) in &self.histories {
+            let Some(history) = history else {
+                continue;
+            };
             let (first, last) = (history[0].0, history[history.len() - 1].0);
             let copies =
                 history
@@ -351,32 +354,39 @@ impl<'a> Stream<'a> {
             let is_known = history
                 .iter()
                 .all(|(index, _)| self.attempts[*index].1 != Fate::Unknown);
-            let key = (first, last, base);
-            if is_known
-                && !is_idempotent
-                && *overtaken
-                    .entry(key)
-                    .or_insert_with(|| self.is_overtaken(key))
-            {
-                report.add(Problem::Reordered { is_idempotent }, 1, at_ms, &|| {
-                    self.place(Some(offset))
-                });
+            if !is_known || is_idempotent {
+                continue;
             }
+            let keys = overtaking_keys
+                .entry((first, last, base))
+                .or_insert_with(|| self.overtaking_keys(first, last, base));
+            let problem = if keys.contains(&record.key_hash()) {
+                Problem::Reordered { is_idempotent }
+            } else if !keys.is_empty() {
+                Problem::ReorderedAcrossKeys
+            } else {
+                continue;
+            };
+            report.add(problem, 1, at_ms, &|| self.place(Some(offset)));
         }
     }
 
-    /// Returns whether a newer record was stored below `base` between the attempts `first` and
-    /// `last`. It must share a connection with them: two producers may have one `client.id`.
-    fn is_overtaken(&self, (first, last, base): (usize, usize, i64)) -> bool {
+    /// Returns the key hashes of the newer batches that were stored below `base` between the attempts
+    /// `first` and `last`. They must share a connection with those: two producers may have one `client.id`.
+    fn overtaking_keys(&self, first: usize, last: usize, base: i64) -> BTreeSet<u64> {
         let connections = [first, last].map(|index| self.attempts[index].0.connection);
-        (first + 1..last).any(|index| {
+        let overtaking = (first + 1..last).filter(|&index| {
             let (sent, fate) = self.attempts[index];
             let is_ambiguous = |record| matches!(self.histories.get(&self.key(record)), Some(None));
             matches!(fate, Fate::Stored(offset) if offset < base)
                 && connections.contains(&sent.connection)
                 && self.origins(index).1 > first
                 && !sent.records.last().is_some_and(is_ambiguous)
-        })
+        });
+        overtaking
+            .flat_map(|index| &self.attempts[index].0.records)
+            .map(RecordId::key_hash)
+            .collect()
     }
 
     /// Checks that the log has each idempotent batch once, in the order of its sequence (KIP-98).

@@ -85,6 +85,10 @@ pub(super) async fn serve(
 ) {
     let _ = (client.set_nodelay(true), node.set_nodelay(true));
     let pid = owner(shared, &client).await;
+    // On the gateway of a compose network, every container of the host can connect.
+    if pid.is_none() && !shared.host.is_loopback() {
+        return;
+    }
     let client = match shared.security.accept(client).await {
         Ok((client, _)) => client,
         Err(error) => {

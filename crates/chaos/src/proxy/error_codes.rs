@@ -15,6 +15,25 @@ pub(super) fn is_success(request: &Pending, body: &Bytes) -> bool {
     edit(request, body, &mut |code| has_error |= *code != 0).is_some() && !has_error
 }
 
+/// Returns whether the response to a commit says that its client has lost its partitions or its
+/// transaction.
+pub(super) fn is_fencing(request: &Pending, body: &Bytes) -> bool {
+    const FENCING: [ErrorCode; 7] = [
+        ErrorCode::UnknownMemberId,
+        ErrorCode::IllegalGeneration,
+        ErrorCode::RebalanceInProgress,
+        ErrorCode::FencedMemberEpoch,
+        ErrorCode::StaleMemberEpoch,
+        ErrorCode::ProducerFenced,
+        ErrorCode::InvalidProducerEpoch,
+    ];
+    let mut is_fencing = false;
+    edit(request, body, &mut |code| {
+        is_fencing |= FENCING.iter().any(|error| error.code() == *code);
+    });
+    is_fencing
+}
+
 /// Returns the frame without its length, with `new` in place of `old`. `None` if it has no such code.
 pub(super) fn replace(
     request: &Pending,

@@ -15,7 +15,7 @@ use ottla_wire::{
 };
 
 use super::{
-    error_codes::is_success,
+    error_codes::{is_fencing, is_success},
     recorder::{Detail, ENTRY_BYTES, Pending, Recorder, Session},
 };
 use crate::{
@@ -118,8 +118,9 @@ impl Recorder {
             }
             Detail::Commit => {
                 let peer = &mut self.trace.clients[request.client];
-                if is_success(request, &body)
-                    && let Some(since) = peer.committing_since.take()
+                if !is_success(request, &body) {
+                    peer.fenced_ms = is_fencing(request, &body).then_some(now).or(peer.fenced_ms);
+                } else if let Some(since) = peer.committing_since.take()
                     && now >= since + COMMIT_WAIT_MS_MIN
                 {
                     peer.commit_waits.push(since..now);

@@ -27,6 +27,8 @@ use crate::fault::Moment;
 pub(crate) enum Bait {
     /// Holds the next write.
     Write,
+    /// Holds all fetches back, and catches nothing.
+    Fetches,
     /// Holds the next request that moves a group forward, or for `AfterCommit` makes that final.
     Commit(Moment),
     /// Holds all writes back, and holds a commit that a process sends although one of its writes is held.
@@ -35,8 +37,8 @@ pub(crate) enum Bait {
     LostAck,
     /// Gives those responses the error of a timeout instead.
     RetriableError,
-    /// Makes the broker reject the next transactional write.
-    AbortableError,
+    /// Makes the broker reject the next write inside, or outside, a transaction.
+    Rejection { is_transactional: bool },
 }
 
 /// What becomes of the requests that a trap holds of the process that it has caught.
@@ -138,9 +140,9 @@ impl Trap {
             }
             Bait::Commit(moment) => is_commit(moment),
             Bait::Write => api == Api::Produce,
-            Bait::AbortableError => {
+            Bait::Rejection { is_transactional } => {
                 if api == Api::Produce
-                    && let Some(after) = bytes_after_transactional_batch(version, &body)
+                    && let Some(after) = bytes_after_first_batch(version, &body, is_transactional)
                     && self.spring(Catch { pid, api })
                 {
                     // The batch fails its checksum, so the broker really stores nothing.
@@ -149,7 +151,8 @@ impl Trap {
                 }
                 false
             }
-            Bait::LostAck | Bait::RetriableError => false,
+            Bait::Fetches if api == Api::Fetch => return self.released(pid).await == Release::All,
+            Bait::Fetches | Bait::LostAck | Bait::RetriableError => false,
         };
         !(is_bait
             && self.spring(Catch { pid, api })
@@ -177,7 +180,7 @@ impl Trap {
                 })
         };
         match self.bait {
-            Bait::AbortableError => replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord),
+            Bait::Rejection { .. } => replaced(ErrorCode::CorruptMessage, ErrorCode::InvalidRecord),
             Bait::LostAck if is_first_success() => Tampering::Close,
             Bait::RetriableError if is_first_success() => match api {
                 Api::Produce => replaced(ErrorCode::None, ErrorCode::RequestTimedOut),
@@ -232,10 +235,13 @@ fn advances(recorder: &Recorder, commit: &OffsetCommitRequest) -> bool {
     })
 }
 
-/// Returns how many bytes of a Produce request follow its first batch, if that is transactional.
-fn bytes_after_transactional_batch(version: i16, body: &Bytes) -> Option<usize> {
+/// Returns how many bytes of a Produce request follow its first batch, if the request gets a response
+/// and matches `is_transactional`.
+fn bytes_after_first_batch(version: i16, body: &Bytes, is_transactional: bool) -> Option<usize> {
     let produce: ProduceRequest = decode_request(version, body.clone()).ok()?;
-    produce.transactional_id.as_ref()?;
+    if produce.acks == 0 || produce.transactional_id.is_some() != is_transactional {
+        return None;
+    }
     let batch = produce
         .topic_data
         .first()?

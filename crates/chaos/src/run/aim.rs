@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{engine::Engine, supervise};
 use crate::{
+    diagnosis::progress,
     error::Result,
     fault::{Action, Disturbance, Fault, Halt, Moment, Target},
     feed,
@@ -16,6 +17,10 @@ use crate::{
 
 /// Longer than the clients' default interval of automatic commits, 5 s.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(5_500);
+/// That default.
+const AUTO_COMMIT_MS: u64 = 5_000;
+/// How long before an expected commit a backlog is delivered.
+const BACKLOG_LEAD: Duration = Duration::from_millis(150);
 /// Longer than the default commit interval of Kafka Streams, 30 s.
 const TRAP_LIMIT: Duration = Duration::from_secs(35);
 /// The time for the last request of a killed process to be served.
@@ -69,7 +74,12 @@ impl<'a> Aim<'a> {
             Disturbance::Poison => return self.poison().await,
             Disturbance::LostAck => Bait::LostAck,
             Disturbance::RetriableError => Bait::RetriableError,
-            Disturbance::AbortableError => Bait::AbortableError,
+            Disturbance::AbortableError => Bait::Rejection {
+                is_transactional: true,
+            },
+            Disturbance::Rejection => Bait::Rejection {
+                is_transactional: false,
+            },
             Disturbance::Rebalance => Bait::Commit(Moment::BeforeCommit),
         };
         let Some((trap, catch)) = self.catch(bait, TRAP_LIMIT).await else {
@@ -78,7 +88,7 @@ impl<'a> Aim<'a> {
         let injected = self.announce(format!("the application at {}", catch.api.name()));
         if matches!(
             disturbance,
-            Disturbance::AbortableError | Disturbance::Rebalance
+            Disturbance::AbortableError | Disturbance::Rejection | Disturbance::Rebalance
         ) && let Some(index) = self.instance_of(catch.pid)
         {
             engine.instances.mark_fenced(index);
@@ -91,6 +101,14 @@ impl<'a> Aim<'a> {
         }
         sleep(LAST_REQUEST).await;
         engine.sleep(self.fault.duration).await;
+        // Until the application commits past the rejected write, a restart or a rebalance undoes the harm.
+        if matches!(bait, Bait::Rejection { .. }) && self.has_committed() {
+            drop(trap);
+            drop(
+                self.catch(Bait::Commit(Moment::AfterCommit), TRAP_LIMIT)
+                    .await,
+            );
+        }
         Ok(self.ended(injected, evidence))
     }
 
@@ -112,13 +130,14 @@ impl<'a> Aim<'a> {
         if caught.is_none() && (self.has_committed() || engine.stop.is_cancelled()) {
             return Ok(missed());
         }
-        let index = match caught.as_ref().and_then(|(_, catch)| catch.pid) {
-            Some(pid) => instances.index_of(pid),
+        let index = match &caught {
+            Some((_, catch)) => self.instance_of(catch.pid),
             None => instances.first_running(),
         };
         let Some(index) = index else {
             return Ok(Strike::Missed(
-                "the client does not run in a process of the command".to_owned(),
+                "the client does not run in a process of the command; --service tests a container"
+                    .to_owned(),
             ));
         };
         let when = match (&caught, moment, action) {
@@ -229,6 +248,9 @@ impl<'a> Aim<'a> {
         {
             return Some(caught);
         }
+        if moment == Moment::AfterCommit && !in_use.has_acknowledgement {
+            self.build_backlog().await;
+        }
         self.catch(
             Bait::Commit(moment),
             if self.has_committed() {
@@ -238,6 +260,24 @@ impl<'a> Aim<'a> {
             },
         )
         .await
+    }
+
+    /// Holds the input back from one commit until just before a later one is due. An application that
+    /// commits on a timer is then busy with records whose side effects the proxy cannot see or delay.
+    async fn build_backlog(&self) {
+        let commit = Bait::Commit(Moment::AfterCommit);
+        if self.catch(commit, COMMIT_INTERVAL).await.is_none() {
+            return;
+        }
+        let proxy = self.engine.proxy;
+        let interval_ms = proxy
+            .inspect(progress::commit_interval_ms)
+            .unwrap_or(AUTO_COMMIT_MS);
+        let hold = Duration::from_millis(interval_ms * (AUTO_COMMIT_MS / interval_ms).max(1));
+        if hold <= COMMIT_INTERVAL {
+            let _held = proxy.set_trap(Bait::Fetches);
+            self.engine.sleep(hold.saturating_sub(BACKLOG_LEAD)).await;
+        }
     }
 
     async fn catch(&self, bait: Bait, limit: Duration) -> Option<(SetTrap<'a>, Catch)> {

@@ -26,6 +26,8 @@ use crate::{
 
 const POLL: Duration = Duration::from_millis(250);
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time without progress that ends the faults.
+const STANDSTILL_MIN: Duration = Duration::from_secs(15);
 const FETCH_BYTES: i32 = 1 << 20;
 /// The number of groups whose lag the report shows, and of the names in a finding.
 const SHOWN_MAX: usize = 6;
@@ -49,10 +51,9 @@ pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -
     while !engine.has_found(FindingKind::Stuck) {
         // An incomplete trace cannot show a silence.
         let silent = engine.proxy.inspect(|trace| {
-            trace
-                .gaps
-                .is_empty()
-                .then(|| progress::silent_clients(trace, &during, &is_alive))
+            trace.gaps.is_empty().then(|| {
+                progress::silent_clients(trace, &during, &|pid| engine.instances.process(pid))
+            })
         });
         let mut silent = silent.unwrap_or_default();
         if silent.is_empty() || !engine.sleep(POLL).await {
@@ -62,7 +63,7 @@ pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -
             silent.truncate(SHOWN_MAX);
             engine.find(FindingKind::Stuck,
                 format!("{} s after the cluster had recovered, {}.", patience.as_secs(), silent.join(", and ")),
-                "Look for a thread that an error has ended or blocked. Close a client that has no more work.");
+                "Look for a thread or child process that an error has ended or blocked. Close a client that has no more work.");
         }
     }
     engine.plan.allows(FindingKind::Stuck)
@@ -131,8 +132,45 @@ pub(super) async fn input_ends(engine: &Engine<'_>) -> Result<Offsets> {
     audit::ends(engine.admin, &Vec::from_iter(topics)).await
 }
 
-/// Waits until the groups have reached `ends`, or have stood still for too long. Returns whether they have reached them.
-pub(super) async fn wait_for_groups(engine: &Engine<'_>, ends: &Offsets) -> Result<bool> {
+/// Call it when an aimed fault has waited for a request in vain, for the time `waited`. Records a
+/// finding and returns `true` if groups that committed often stand still although their input goes on.
+pub(super) async fn has_stopped_committing(engine: &Engine<'_>, waited: Duration) -> Result<bool> {
+    let plan = engine.plan;
+    // With a finite input, a group that commits every so many records can rightly pause.
+    let has_input = plan.feeds.iter().any(|feed| feed.lines.is_none()) && !plan.checks.has_baseline;
+    let interval_ms = engine.proxy.inspect(progress::commit_interval_ms);
+    let commits_often =
+        interval_ms.is_some_and(|ms| Duration::from_millis(ms) * 2 < STANDSTILL_MIN);
+    if !(plan.is_service() && has_input && commits_often) || plan.allows(FindingKind::Stuck) {
+        return Ok(false);
+    }
+    let (ends, patience) = (
+        input_ends(engine).await?,
+        plan.checks
+            .patience
+            .saturating_sub(waited)
+            .max(STANDSTILL_MIN),
+    );
+    if wait_for_groups(engine, &ends, patience).await? || engine.stop.is_cancelled() {
+        return Ok(false);
+    }
+    engine.find(
+        FindingKind::Stuck,
+        format!(
+            "The application has stopped consuming on a healthy cluster: {}.",
+            describe(&backlogs(engine, &ends).await?)
+        ),
+        "Look for a consumer that an error has ended or blocked, or that retries one record.",
+    );
+    Ok(true)
+}
+
+/// Waits until the groups have reached `ends`, or have stood still for `patience`. Returns whether they have reached them.
+pub(super) async fn wait_for_groups(
+    engine: &Engine<'_>,
+    ends: &Offsets,
+    patience: Duration,
+) -> Result<bool> {
     let (mut least, mut moved_at) = (i64::MAX, Instant::now());
     loop {
         let left: i64 = backlogs(engine, ends)
@@ -143,10 +181,7 @@ pub(super) async fn wait_for_groups(engine: &Engine<'_>, ends: &Offsets) -> Resu
         if left < least {
             (least, moved_at) = (left, Instant::now());
         }
-        if left == 0
-            || moved_at.elapsed() >= engine.plan.checks.patience
-            || !engine.sleep(POLL).await
-        {
+        if left == 0 || moved_at.elapsed() >= patience || !engine.sleep(POLL).await {
             return Ok(left == 0);
         }
     }
@@ -155,19 +190,25 @@ pub(super) async fn wait_for_groups(engine: &Engine<'_>, ends: &Offsets) -> Resu
 /// Records a finding and returns `false` if a group has not reached `ends`.
 pub(super) async fn judge_groups(engine: &Engine<'_>, ends: &Offsets) -> Result<bool> {
     let backlogs = backlogs(engine, ends).await?;
-    let describe =
-        |Backlog {
-             group,
-             partition,
-             position,
-             end,
-         }: &Backlog| format!("{group} is at offset {position} of {end} in {partition}");
     if !backlogs.is_empty() {
         engine.find(FindingKind::Behind,
-            format!("A group did not catch up: {}.", Vec::from_iter(backlogs.iter().take(SHOWN_MAX).map(describe)).join(", ")),
+            format!("A group did not catch up: {}.", describe(&backlogs)),
             "Look for a consumer that has ended, stays paused or retries one record. Commit the last offset plus one, also on SIGTERM.");
     }
     Ok(backlogs.is_empty())
+}
+
+fn describe(backlogs: &[Backlog]) -> String {
+    let places = backlogs.iter().take(SHOWN_MAX).map(|backlog| {
+        let Backlog {
+            group,
+            partition,
+            position,
+            end,
+        } = backlog;
+        format!("{group} is at offset {position} of {end} in {partition}")
+    });
+    Vec::from_iter(places).join(", ")
 }
 
 async fn backlogs(engine: &Engine<'_>, ends: &Offsets) -> Result<Vec<Backlog>> {

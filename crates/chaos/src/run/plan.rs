@@ -13,7 +13,6 @@ use crate::{
     feed::Feed,
     finding::{FindingKind, Policy, Ruling},
     instances::Command,
-    outcome::Injected,
     proxy::InUse,
     safety::{Facts, risk},
     schedule::{Choice, Opening, Schedule},
@@ -103,23 +102,32 @@ const AIMING_TIME: Duration = Duration::from_secs(20);
 
 /// The rounds that are still to come.
 pub(super) struct Rounds {
-    opening: Opening,
+    /// `None` unless the run tests an application with the default faults.
+    opening: Option<Opening>,
     rest: Box<dyn Iterator<Item = Round>>,
 }
 
 impl Rounds {
     pub(super) fn next(&mut self, in_use: &InUse) -> Option<Round> {
-        self.opening.deal(in_use).or_else(|| self.rest.next())
+        let Some(opening) = &mut self.opening else {
+            return self.rest.next();
+        };
+        let hits_all = |round: &Round| round.faults.iter().any(|fault| fault.target == Target::All);
+        let suits = |round: &Round| !(in_use.has_fragile_client && hits_all(round));
+        opening.deal(in_use).or_else(|| self.rest.find(suits))
     }
 
     /// Returns the opening rounds that apply and have not been played.
     pub(super) fn left_out(&self, in_use: &InUse) -> Vec<&Round> {
-        self.opening.remaining(in_use)
+        self.opening
+            .iter()
+            .flat_map(|opening| opening.remaining(in_use))
+            .collect()
     }
 
     fn listed(rounds: Vec<(usize, Round)>) -> Rounds {
         Rounds {
-            opening: Opening::default(),
+            opening: None,
             rest: Box::new(rounds.into_iter().map(|(_, round)| round)),
         }
     }
@@ -280,15 +288,16 @@ impl Plan {
             }));
         }
         let seed = seed.unwrap_or_else(|| rand::random_range(0..1_000_000));
-        let mut opening = Opening::default();
+        let mut opening = None;
         if tests_application {
             choices.extend(
                 ["kill:app", "freeze:app"]
                     .into_iter()
                     .flat_map(|text| Choice::parse(text, KINDS)),
             );
-            opening = Opening::new(seed, hold);
-            opening.retain(|round| self.obstacle(round, cluster).is_none());
+            opening
+                .insert(Opening::new(seed, hold))
+                .retain(|round| self.obstacle(round, cluster).is_none());
         }
         let nodes: Vec<_> = cluster.nodes().iter().map(|node| node.id).collect();
         let mut schedule = Schedule::new(seed, choices, &nodes, hold);
@@ -302,15 +311,16 @@ impl Plan {
         )
     }
 
-    /// Says which kinds of `--faults` were never injected.
-    pub(super) fn missed(&self, injected: &[Injected]) -> Option<String> {
+    /// Says which choices of `--faults` were never injected.
+    pub(super) fn missed(&self, played: &[Fault]) -> Option<String> {
         let Faults::Seeded { choices, .. } = &self.faults else {
             return None;
         };
-        let mut kinds = BTreeSet::from_iter(choices.iter().map(|choice| choice.kind.name));
-        kinds.retain(|kind| injected.iter().all(|fault| fault.kind != *kind));
-        let kinds = Vec::from_iter(kinds).join(", ");
-        (!kinds.is_empty()).then(|| format!("{kinds} (a longer --duration)"))
+        let missed = choices
+            .iter()
+            .filter(|choice| !played.iter().any(|fault| choice.covers(fault)));
+        let names = Vec::from_iter(BTreeSet::from_iter(missed.map(Choice::to_string))).join(", ");
+        (!names.is_empty()).then(|| format!("{names} (a longer --duration)"))
     }
 
     /// Returns the length of the run without its recoveries.

@@ -121,9 +121,17 @@ impl Engine<'_> {
             {
                 return Ok(Played::Failed);
             }
+            let began = Instant::now();
             match aim::strike(self, fault, &outcome.faults).await? {
                 aim::Strike::Hit(injected) => (vec![injected], Ok(())),
-                aim::Strike::Missed(reason) => return Ok(Played::Refused(reason)),
+                aim::Strike::Missed(reason) => {
+                    return Ok(
+                        match drain::has_stopped_committing(self, began.elapsed()).await? {
+                            true => Played::Failed,
+                            false => Played::Refused(reason),
+                        },
+                    );
+                }
             }
         } else {
             let facts = health::facts(self.admin, &health).await?;
@@ -133,6 +141,9 @@ impl Engine<'_> {
             inject::round(self, round, facts.voters).await
         };
         outcome.scenario += &scenario::print(std::slice::from_ref(round));
+        outcome
+            .played
+            .extend(round.faults.iter().take(injected.len()).cloned());
         let (first, count) = (outcome.faults.len(), injected.len());
         outcome.faults.extend(injected);
         if self.recover(outcome).await?.is_none() {

@@ -15,6 +15,8 @@ use crate::{
 };
 
 const RESTARTS_MAX: usize = 200;
+/// How long after a refused commit an exit counts as the application's response to it.
+const FENCED_EXIT_MS: u64 = 10_000;
 
 /// Ends the faults when an instance has failed, or all have finished. Returns only with a reason why the run cannot go on.
 pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
@@ -26,13 +28,21 @@ pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
             index,
             ending,
             was_fenced,
-        }) = engine.instances.reap().await
+        }) = engine.instances.reap(&fenced_pids(engine)).await
         else {
             continue;
         };
+        // A service that leaves its input unread has given up, whatever its exit code says.
+        let has_input = engine.plan.is_service() && !engine.plan.feeds.is_empty();
+        let ending = match ending {
+            Ending::Finished if has_input && *engine.begun.borrow() > 0 => Ending::Failed(
+                "exited with code 0 while it still got input, without --wait-for-exit".to_owned(),
+            ),
+            other => other,
+        };
         match &ending {
             Ending::Failed(how) if was_fenced => engine.find(FindingKind::Restarted,
-                format!("The application {how} after it had lost its partitions or its transaction, and was started again."),
+                format!("The application {how} after it had lost its partitions, its transaction or a write, and was started again."),
                 "Nothing, if an orchestrator restarts it. Otherwise abort, rejoin and go on."),
             _ => judge(engine, &ending),
         }
@@ -58,6 +68,18 @@ pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
             }
         }
     }
+}
+
+/// An outage that outlasts a session or a transaction fences a client too.
+fn fenced_pids(engine: &Engine<'_>) -> Vec<u32> {
+    let since_ms = engine.clock.now().saturating_sub(FENCED_EXIT_MS);
+    engine.proxy.inspect(|trace| {
+        let fenced = trace
+            .clients
+            .iter()
+            .filter(|peer| peer.fenced_ms >= Some(since_ms));
+        fenced.filter_map(|peer| peer.pid).collect()
+    })
 }
 
 pub(super) fn judge(engine: &Engine<'_>, ending: &Ending) {

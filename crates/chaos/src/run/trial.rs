@@ -27,7 +27,10 @@ use super::{
 use crate::{
     application::{Application, Ending},
     audit::{self, Audit, Example, Offsets, Source, Tally},
-    diagnosis::{story, trace::Trace},
+    diagnosis::{
+        story,
+        trace::{Peer, Trace},
+    },
     error::{ChaosError, Context, Result},
     feed::Supply,
     finding::FindingKind,
@@ -49,8 +52,8 @@ const STATE_TOPICS: [&str; 2] = ["changelog", "repartition"];
 
 /// Where a trial's faults come from.
 pub(super) enum Course<'a> {
-    /// It has none.
-    Baseline,
+    /// It has none. The input is spread over this time, and its rest then comes at once.
+    Baseline(Duration),
     Rounds(Rounds),
     OnCall(&'a Service),
 }
@@ -119,7 +122,13 @@ impl Trial<'_> {
         let faults = async {
             let _finish = finish.drop_guard_ref();
             let is_healthy = match course {
-                Course::Baseline => engine.wait_for_traffic().await.is_ok(),
+                Course::Baseline(span) => {
+                    let has_begun = engine.wait_for_traffic().await.is_ok();
+                    if has_begun && !engine.plan.feeds.is_empty() {
+                        engine.sleep(span).await;
+                    }
+                    has_begun
+                }
                 Course::Rounds(rounds) => engine.play(rounds, outcome).await,
                 Course::OnCall(service) => on_call::serve(engine, service, outcome).await,
             };
@@ -225,14 +234,14 @@ impl Trial<'_> {
 
     /// Waits for the groups, and moves `ends` on while one stage of a pipeline gives the next more work.
     async fn wait_for_stages(&self, ends: &mut Offsets) -> Result<bool> {
-        let engine = self.engine;
+        let (engine, patience) = (self.engine, self.engine.plan.checks.patience);
         // An application that makes its own input never reaches an end.
         for _ in 1..if engine.plan.feeds.is_empty() {
             1
         } else {
             STAGES_MAX
         } {
-            if !drain::wait_for_groups(engine, ends).await? {
+            if !drain::wait_for_groups(engine, ends, patience).await? {
                 return Ok(false);
             }
             let later = drain::input_ends(engine).await?;
@@ -243,7 +252,7 @@ impl Trial<'_> {
         if !drain::uncommitted_groups(engine).is_empty() {
             engine.sleep(QUIET).await;
         }
-        drain::wait_for_groups(engine, ends).await
+        drain::wait_for_groups(engine, ends, patience).await
     }
 
     /// An application without a group, or with a queue of its own, shows its progress only by its output.
@@ -367,6 +376,17 @@ impl Trial<'_> {
             .faults
             .iter()
             .any(|fault| fault.kind == "kill" && fault.nodes.is_empty());
+        let writes_plainly = engine.proxy.inspect(|trace| {
+            let is_plain = |peer: &Peer| peer.wrote.is_some() && peer.transactional_ids.is_empty();
+            trace.clients.iter().any(is_plain)
+        });
+        let was_spared = engine.proxy.in_use().has_fragile_client
+            && outcome.seed.is_some()
+            && !outcome
+                .faults
+                .iter()
+                .any(|fault| fault.kind == "kill" && fault.nodes.len() > 1);
+        let was_rejected = outcome.faults.iter().any(|fault| fault.kind == "reject");
         for (is_unchecked, what) in [
             (
                 consumes && produces && checks.expectations.is_empty() && !checks.has_baseline,
@@ -379,6 +399,11 @@ impl Trial<'_> {
             (
                 engine.plan.command.is_some() && !was_killed,
                 "a crash of the application (--faults kill:app)",
+            ),
+            (was_spared, "a crash of all nodes (--faults kill:all)"),
+            (
+                writes_plainly && !was_rejected,
+                "a write that fails for good (--faults reject)",
             ),
             (
                 consumes && engine.instances.count() == 1,

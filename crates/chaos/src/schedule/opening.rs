@@ -15,31 +15,37 @@ use crate::{
 type Applies = fn(&InUse) -> bool;
 
 /// The rounds of a stage come in random order, and before those of the next.
-const STAGES: [&[(&str, Applies)]; 2] = [
+const STAGES: [&[(&str, Applies)]; 4] = [
+    // Only a crash before the group's first commit shows what `auto.offset.reset` does.
+    &[("kill app:before-commit for 500ms", |used| {
+        !used.groups.is_empty()
+    })],
     &[
         ("kill app:after-commit for 500ms", |_| true),
-        ("kill app:before-commit for 500ms", |used| {
-            !used.groups.is_empty()
-        }),
         ("kill app:before-write for 500ms", |used| {
             used.has_acknowledgement
         }),
-        ("kill all for 6s", |_| true),
+        ("kill all for 6s", |used| !used.has_fragile_client),
+        ("freeze all for 6s", |used| used.has_fragile_client),
+        ("kill coordinator for 2s", |used| used.has_fragile_client),
         // A leader that has lost the quorum holds acks=1 back for 9 s (ADR 54).
         ("isolate leader for 11s", |used| used.has_weak_acks),
         ("lost-ack app for 1s", |used| used.has_acknowledgement),
     ],
     &[
         ("stop app for 500ms", |_| true),
+        ("freeze leader for 4s", |_| true),
+    ],
+    // After these an instance may exit, which would excuse a crash in the next round too.
+    &[
         ("freeze app:before-commit for 5s", |used| {
             !used.groups.is_empty()
         }),
-        ("freeze leader for 4s", |_| true),
+        ("abort app for 1s", |used| used.handles_aborts),
     ],
 ];
 
 /// The rounds that have not been dealt yet.
-#[derive(Default)]
 pub(crate) struct Opening(Vec<(Round, Applies)>);
 
 impl Opening {

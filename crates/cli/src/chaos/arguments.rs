@@ -49,7 +49,7 @@ Targets, which are resolved when a fault starts:
   coordinator[:GROUP]          a group's coordinator; by default of a group that the clients use
   all                          all nodes at once (only for kill, stop, freeze, wipe and power)
   app[:before-write|:before-commit|:after-commit]
-                               an instance of the application (for kill, stop, freeze and the last five)
+                               an instance of the application (for kill, stop, freeze and the last six)
 
 A scenario has one round of faults per line, and the cluster recovers after each:
   wait 5s                      # time without faults before the next round (default: 2s)
@@ -168,7 +168,7 @@ pub struct ChaosArguments {
     )]
     expect: Vec<Expectation>,
     /// Compare the output with that of a run without faults
-    #[arg(long, requires = "started", conflicts_with_all = ["compose", "rig"], help_heading = "Verdict")]
+    #[arg(long, requires = "started", conflicts_with_all = ["compose", "rig", "check"], help_heading = "Verdict")]
     baseline: bool,
     /// Run this shell command at the end; the run fails unless it exits with 0
     #[arg(
