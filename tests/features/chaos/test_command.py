@@ -130,7 +130,7 @@ def test_a_run_under_nohup_outlives_its_terminal_and_names_the_faults_it_missed(
         process.send_signal(signal.SIGHUP)
         outcome = _outcome(process, 0)
     (missed,) = {"kill", "stop"} - {fault["kind"] for fault in outcome["faults"]}
-    assert f"{missed} (a longer --duration)" in outcome["unchecked"]
+    assert f"{missed}:1 (a longer --duration)" in outcome["unchecked"]
 
 
 @pytest.mark.full

@@ -13,6 +13,7 @@ from xml.etree import ElementTree
 
 import pytest
 
+from features.chaos.corpus.catalogue import SOURCES
 from harness import containers, topics
 from harness.kafka import kafka_home
 
@@ -21,7 +22,9 @@ pytestmark = pytest.mark.full
 Run = Callable[..., Any]
 _EXAMPLES = Path(__file__).parents[2] / "examples/chaos"
 _INVOICES = (sys.executable, _EXAMPLES / "invoices.py")
-_RELAY = (sys.executable, Path(__file__).parent / "corpus/apps/relay.py")
+_RELAY = (sys.executable, SOURCES / "relay.py")
+_TIMER = (sys.executable, SOURCES / "ledger_timer.py")
+_AUDITED = ("--feed=orders", f"--check={sys.executable} {SOURCES / 'audit.py'}")
 _EXACTLY_ONCE = ("--feed=orders", "--expect=orders:invoices:exactly-once")
 _MILD = "lost-ack app for 100ms"
 _PASSED, _FAILED, _NO_VERDICT = range(3)
@@ -77,6 +80,35 @@ def test_a_fault_exposes_its_bug(run: Run, bug: str, fault: str, options: list[s
     assert set(_failures(run(_FAILED, f"{fault} for 2s", [*_EXACTLY_ONCE, *options], *_RELAY, bug))) == kinds
 
 
+@pytest.mark.parametrize(("bug", "fault", "kind"), [
+    pytest.param("stores-early", "kill app:after-commit", "check-failed", marks=pytest.mark.alone),
+    ("quits", "kill all", "crashed"),
+])
+def test_a_fault_exposes_the_bug_of_a_consumer_without_output(run: Run, bug: str, fault: str, kind: str) -> None:
+    assert list(_failures(run(_FAILED, f"{fault} for 2s", _AUDITED, *_TIMER, bug))) == [kind]
+
+
+def test_a_rejected_write_exposes_an_unchecked_send(run: Run) -> None:
+    options = ["--feed=orders", "--expect=orders:invoices:at-least-once"]
+    outcome = run(_FAILED, "reject app for 1s", options, sys.executable, SOURCES / "unchecked_delivery.py")
+    assert list(_failures(outcome)) == ["missing"]
+
+
+@pytest.mark.alone
+def test_a_child_process_that_exits_in_an_outage_fails_the_run(run: Run) -> None:
+    child = """if True:
+        import os, time
+        from confluent_kafka import Producer
+        producer = Producer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "enable.idempotence": True})
+        while not producer.flush(3):
+            producer.produce("orders", str(time.time_ns()))
+            time.sleep(0.05)
+    """
+    command = ("sh", "-c", '"$0" -c "$1"; exec sleep 600', sys.executable, child)
+    outcome = run(_FAILED, "kill all for 6s", ["--topic=orders", "--drain-timeout=5s"], *command)
+    assert list(_failures(outcome)) == ["stuck"]
+
+
 @pytest.mark.alone
 def test_a_producer_that_never_resumes_is_not_cured_by_a_restart(run: Run) -> None:
     command = (sys.executable, Path(__file__).with_name("mistakes.py"), "give-up")
@@ -114,6 +146,7 @@ def test_a_check_that_checks_nothing_gives_no_verdict(run: Run) -> None:
     (["--allow=duplicate"], "the kinds are lost, duplicated"),
     (["--allow=lost", "--deny=lost"], "both allowed and denied"),
     (["--baseline"], "add --feed"),
+    (["--baseline", "--feed=orders", "--check=true"], "cannot be used with"),
     (["--check="], "is empty"),
     (["--faults=poison"], "needs --feed"),
     ([f"--feed=orders={os.devnull}"], "no records"),
@@ -127,6 +160,17 @@ def test_several_seeds_give_junit_xml(run: Run, workspace: Path) -> None:
     assert [outcome["verdict"] for outcome in run(_FAILED, None, options, *_RELAY)] == ["passed", "failed"]
     cases = ElementTree.parse(workspace / "ottla-chaos.xml").iter("testcase")
     assert [(case.get("name"), case[0].tag) for case in cases] == [("seed 1", "system-out"), ("seed 2", "failure")]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("options", "report"), [([], "ottla-chaos.html"), (["--seeds=2"], "ottla-chaos.xml")])
+def test_a_run_that_does_not_finish_leaves_no_earlier_report(
+    binary: Path, workspace: Path, options: list[str], report: str
+) -> None:
+    (workspace / report).write_text("PASSED")
+    subprocess.run([binary, "chaos", "--binary=/missing", *options], cwd=workspace, capture_output=True, check=False)
+    text = (workspace / report).read_text()
+    assert "PASSED" not in text and "the run did not finish" in text
 
 
 def test_a_served_cluster_needs_its_token_and_ends_with_its_input(binary: Path, workspace: Path) -> None:

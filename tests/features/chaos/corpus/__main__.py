@@ -6,6 +6,7 @@ Needs KAFKA_HOME. Exits with 1 unless each bug is caught on nine seeds of ten, a
 import argparse
 import json
 import os
+import statistics
 import subprocess
 import sys
 from collections import Counter
@@ -19,13 +20,17 @@ from harness import target
 from harness.kafka import kafka_home
 from harness.local import run_directory
 
+#: The JSON report of one run.
+Outcome = dict[str, Any]
+
 
 def main(applications: Sequence[Application]) -> int:
+    """Runs those of `applications` that the command line selects, and returns the exit code."""
     parser = argparse.ArgumentParser(prog="features.chaos.corpus", description=__doc__)
     target.add_binary_argument(parser)
     parser.add_argument("names", nargs="*", help="the applications to run (default: all)")
     parser.add_argument("--seed", type=int, default=1, help="the first seed (default: %(default)s)")
-    parser.add_argument("--seeds", type=int, default=10, help="seeds per application (default: %(default)s)")
+    parser.add_argument("--seeds", type=int, help="seeds per application (default: 10 with a bug, 20 without)")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="runs at once (default: the cores)")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - {application.name for application in applications}:
@@ -34,32 +39,44 @@ def main(applications: Sequence[Application]) -> int:
     directory = run_directory("corpus")
     os.environ |= {"CLASSPATH": f"{directory}:{kafka_home()}/libs/*"}
     subprocess.run(["javac", "-proc:none", "-d", directory, *SOURCES.rglob("*.java")], check=True)
-    print(f"the reports are in {directory}\n\n| application | bug | failed | passed | no verdict | findings |")
-    print("|---" * 6 + "|", flush=True)
+    print(f"the reports are in {directory}\n")
+    print("| application | bug | failed | passed | no verdict | median seconds | findings |")
+    print("|---" * 7 + "|", flush=True)
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        runs = pool.map(lambda application: _run(application, arguments, directory / application.name), chosen)
-        are_right = [_report(application, outcomes) for application, outcomes in zip(chosen, runs, strict=True)]
+        runs = {
+            application: [
+                pool.submit(_run, arguments.binary, application, arguments.seed + index, directory)
+                for index in range(arguments.seeds or (10 if application.bug else 20))
+            ]
+            for application in chosen
+        }
+        are_right = [_report(application, [run.result() for run in runs[application]]) for application in chosen]
     return 0 if all(are_right) else 1
 
 
-def _run(application: Application, arguments: argparse.Namespace, directory: Path) -> list[dict[str, Any]]:
+def _run(binary: Path, application: Application, seed: int, parent: Path) -> Outcome:
+    directory = parent / f"{application.name}-{seed}"
     directory.mkdir()
-    options = [f"--seed={arguments.seed}", f"--seeds={arguments.seeds}", *application.options]
+    options = ["-o", "json", f"--seed={seed}", "--seeds=1", *application.options]
     with (directory / "output.log").open("w") as log:
         result = subprocess.run(
-            [arguments.binary, "chaos", "-o", "json", *options, "--", *application.command], cwd=directory,
+            [binary, "chaos", *options, "--", *application.command], cwd=directory,
             env=os.environ | {"TMPDIR": str(directory)}, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log,
         )
-    return json.loads(result.stdout)
+    # With --seeds, a run that cannot begin has a report too.
+    [outcome] = json.loads(result.stdout)
+    return outcome
 
 
-def _report(application: Application, outcomes: list[dict[str, Any]]) -> bool:
+def _report(application: Application, outcomes: list[Outcome]) -> bool:
     """Prints the application's row, and returns whether its verdicts are right."""
     verdicts = Counter(outcome["verdict"] for outcome in outcomes)
     owners = [owner for outcome in outcomes for owner in (outcome, *outcome["clients"])]
     kinds = sorted({finding["kind"] for owner in owners for finding in owner["findings"] if finding["is_failure"]})
     counts = " | ".join(str(verdicts[verdict]) for verdict in ("failed", "passed", "no_verdict"))
-    print(f"| {application.name} | {application.bug or 'none'} | {counts} | {', '.join(kinds)} |", flush=True)
+    seconds = statistics.median(outcome["duration_ms"] for outcome in outcomes) / 1000
+    row = f"| {application.name} | {application.bug or 'none'} | {counts} | {seconds:.0f} | {', '.join(kinds)} |"
+    print(row, flush=True)
     return verdicts["failed"] >= 0.9 * len(outcomes) if application.bug else verdicts["passed"] == len(outcomes)
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 SOURCES = Path(__file__).with_name("apps")
 _EXAMPLES = SOURCES.parents[3] / "examples/chaos"
+_TIMER = SOURCES / "ledger_timer.py"
 _AT_LEAST_ONCE = ("--feed=orders", "--expect=orders:invoices:at-least-once:json=id")
 _EXACTLY_ONCE = ("--feed=orders", "--expect=orders:invoices:exactly-once:json=id")
 _AUDITED = ("--feed=orders", "--check=" + shlex.join((sys.executable, str(SOURCES / "audit.py"))))
@@ -51,4 +52,26 @@ APPLICATIONS = (
     ),
     Application("transactions", None, (*_EXACTLY_ONCE, "--instances=2"), _python(SOURCES / "transactions.py")),
     Application("streams-running-totals", None, _EXACTLY_ONCE, _java("RunningTotals")),
+    Application("timer", None, _AUDITED, _python(_TIMER)),
+    Application("timer-stores-early", "commits orders that wait", _AUDITED, _python(_TIMER, "stores-early")),
+    Application("timer-latest", "starts at the end of the log", _AUDITED, _python(_TIMER, "latest")),
+    Application("timer-quits", "exits with 0 after an error", _AUDITED, _python(_TIMER, "quits")),
+    Application(
+        "no-rewind", "skips what it has aborted", _EXACTLY_ONCE, _python(SOURCES / "relay.py", "aborts-without-rewind"),
+    ),
+    Application(
+        "revoke-commits", "commits an unbooked batch on revocation", (*_AUDITED, "--instances=2"),
+        _python(SOURCES / "revoke_commits.py"),
+    ),
+    Application("leader-ack", "confirms with acks=1", ("--topic=orders",), _python(SOURCES / "leader_ack.py")),
+    Application("checkpoint-file", "saves its offsets late", _AUDITED, _python(SOURCES / "checkpoint_file.py")),
+    Application("memory-filter", "forgets the ids it has seen", _EXACTLY_ONCE, _python(SOURCES / "memory_filter.py")),
+    Application(
+        "java-stale-offsets", "commits revoked partitions", (*_EXACTLY_ONCE, "--instances=2"), _java("StaleOffsets"),
+    ),
+    Application("streams-held-in-memory", "buffers outside a store", _EXACTLY_ONCE, _java("HeldInMemory")),
+    Application("outbox", None, _AT_LEAST_ONCE, _python(SOURCES / "outbox.py")),
+    Application("supervised-async", None, _AT_LEAST_ONCE, _python(SOURCES / "supervised_async.py")),
+    Application("keyed-ledger", None, _AUDITED, _python(SOURCES / "keyed_ledger.py")),
+    Application("java-fresh-clients", None, (*_EXACTLY_ONCE, "--instances=2"), _java("FreshClients")),
 )
