@@ -112,14 +112,14 @@ def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None
 @pytest.mark.full
 def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenario) -> None:
     run.restore(1)
-    shutil.rmtree(run.cluster.data_dir(3) / f"{TOPIC}-0")
     run.start(2)
     run.stop(2)
     (segment,) = (run.cluster.data_dir(2) / f"{TOPIC}-0").glob("*.log")
     content = segment.read_bytes()
     segment.write_bytes(content[:16] + b"\xff" + content[17:] + b"torn")
-    run.start(1, 2, 3)
+    run.start(1, 2)
     until("a report", LIMIT_S, lambda: run.logged(2, "records may be lost"))
+    run.start(3)
     until("bad health", LIMIT_S, lambda: "may have been acknowledged" in ottla(run, "cluster", "health").stdout)
     assert ottla(run, "cluster", "health").returncode == 1
     assert "had corrupt segments of orders-0" in ottla(run, "cluster", "events").stdout
