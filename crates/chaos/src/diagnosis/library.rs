@@ -88,8 +88,8 @@ const LIBRARIES: [(&str, &Settings); 8] = [
 ];
 
 /// Returns whether the client's library fails a transaction that has a rejected write, and leaves the
-/// abort and the rewind to the application. Kafka Streams shuts down instead, and kafka-python and
-/// aiokafka report the rejection only to a caller that checks each send.
+/// abort and the rewind to the application. Kafka Streams decides that itself, and kafka-python 3.0.12
+/// and aiokafka 0.14.0 commit the rest unless the caller checks each send.
 pub(crate) fn leaves_aborts_to_application(peer: &Peer) -> bool {
     !peer.transactional_ids.is_empty()
         && !peer.id.contains("StreamThread")

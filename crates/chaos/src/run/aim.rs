@@ -19,6 +19,8 @@ use crate::{
 const COMMIT_INTERVAL: Duration = Duration::from_millis(5_500);
 /// That default.
 const AUTO_COMMIT_MS: u64 = 5_000;
+/// Writes are held back from this long after a commit, so that the next is due well within the limit.
+const WRITE_DELAY_AFTER_COMMIT: Duration = Duration::from_secs(1);
 /// How long before an expected commit a backlog is delivered.
 const BACKLOG_LEAD: Duration = Duration::from_millis(150);
 /// Longer than the default commit interval of Kafka Streams, 30 s.
@@ -237,6 +239,9 @@ impl<'a> Aim<'a> {
         if in_use.groups.is_empty() && !self.has_committed() {
             return self.catch(Bait::Write, COMMIT_INTERVAL).await;
         }
+        if moment == Moment::AfterCommit {
+            self.prepare_commit(in_use.has_acknowledgement).await;
+        }
         // If the application does not get there, the fault hits at its next commit.
         let (preferred, moment) = match moment {
             Moment::BeforeWrite => (Some(Bait::Write), Moment::BeforeCommit),
@@ -247,9 +252,6 @@ impl<'a> Aim<'a> {
             && let Some(caught) = self.catch(bait, COMMIT_INTERVAL).await
         {
             return Some(caught);
-        }
-        if moment == Moment::AfterCommit && !in_use.has_acknowledgement {
-            self.build_backlog().await;
         }
         self.catch(
             Bait::Commit(moment),
@@ -262,13 +264,23 @@ impl<'a> Aim<'a> {
         .await
     }
 
-    /// Holds the input back from one commit until just before a later one is due. An application that
-    /// commits on a timer is then busy with records whose side effects the proxy cannot see or delay.
-    async fn build_backlog(&self) {
+    /// Makes sure that the next commit covers work which is still under way. It first lets one commit
+    /// pass, because after an outage that may cover only what was done before.
+    async fn prepare_commit(&self, has_output: bool) {
         let commit = Bait::Commit(Moment::AfterCommit);
         if self.catch(commit, COMMIT_INTERVAL).await.is_none() {
             return;
         }
+        if has_output {
+            self.engine.sleep(WRITE_DELAY_AFTER_COMMIT).await;
+        } else {
+            self.build_backlog().await;
+        }
+    }
+
+    /// Holds the input back from a commit until just before a later one is due. An application that
+    /// commits on a timer is then busy with records whose side effects the proxy cannot see or delay.
+    async fn build_backlog(&self) {
         let proxy = self.engine.proxy;
         let interval_ms = proxy
             .inspect(progress::commit_interval_ms)
