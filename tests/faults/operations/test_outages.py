@@ -130,7 +130,7 @@ def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenar
     topics.wait_in_sync(run.cluster, "recovered")
     assert [record.value for record in LogReader(run.bootstrap, "recovered")] == NEWER
     rest = ottla(run, "stray", "import", TOPIC, "--as", "rest", "--execute")
-    assert rest.returncode == 1 and "no intact records" in rest.stderr, rest
+    assert rest.returncode == 1 and "nothing that can be imported" in rest.stderr, rest
 
 
 @pytest.mark.full

@@ -134,6 +134,17 @@ fn has_records(stray: &StrayPartition) -> bool {
 /// Selects the best copy of each stray partition: a whole log before a truncated end, then the latest
 /// leader epoch, then the highest log end offset.
 fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
+    strays.retain(|stray| {
+        has_records(stray)
+            || stray.error.is_some()
+            || StrayKind::of(stray.id) == StrayKind::WholeLog
+    });
+    if strays.is_empty() {
+        return Err(Failure::failed("the strays have nothing that can be imported").hint(
+            "their .cut files are corrupt segments, which may have records that no other stray has: \
+             read them with `ottla dump-log` before you purge",
+        ));
+    }
     let ids: BTreeSet<_> = strays.iter().map(|stray| &stray.topic_id).collect();
     if ids.len() > 1 {
         return Err(
@@ -146,12 +157,6 @@ fn choose(mut strays: Vec<StrayPartition>) -> Outcome<Vec<StrayPartition>> {
             return Err(Failure::failed(format!("broker {}: {error}", stray.broker))
                 .hint("--broker names the brokers whose copies are considered"));
         }
-    }
-    strays.retain(|stray| has_records(stray) || StrayKind::of(stray.id) == StrayKind::WholeLog);
-    if strays.is_empty() {
-        return Err(Failure::failed("the strays have no intact records").hint(
-            "they keep corrupt segments as .cut files for inspection; `ottla stray purge` deletes them",
-        ));
     }
     // Rotating among equal copies spreads the leaders over the brokers.
     let brokers: BTreeSet<i32> = strays.iter().map(|stray| stray.broker).collect();
@@ -225,6 +230,18 @@ mod tests {
     fn topics_that_shared_a_name_are_not_mixed() {
         let other = copy(1, 1, 0, 1).with_topic_id(Some("other".into()));
         assert!(choose(vec![copy(0, 1, 0, 1), other]).is_err());
+    }
+
+    #[test]
+    fn the_stray_of_a_corrupt_segment_is_passed_over() {
+        let corrupt = copy(0, 1, 9, 0)
+            .with_id(StrayKind::PossibleLoss.id(1))
+            .with_topic_id(Some("unknown".into()));
+        assert!(choose(vec![corrupt.clone()]).is_err());
+        assert_eq!(
+            choose(vec![corrupt, copy(0, 2, 5, 70)]),
+            Ok(vec![copy(0, 2, 5, 70)])
+        );
     }
 
     #[test]
