@@ -80,8 +80,9 @@ def test_a_fault_exposes_its_bug(run: Run, bug: str, fault: str, options: list[s
     assert set(_failures(run(_FAILED, f"{fault} for 2s", [*_EXACTLY_ONCE, *options], *_RELAY, bug))) == kinds
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize(("bug", "fault", "kind"), [
-    pytest.param("stores-early", "kill app:after-commit", "check-failed", marks=pytest.mark.alone),
+    ("stores-early", "kill app:after-commit", "check-failed"),
     ("quits", "kill all", "crashed"),
 ])
 def test_a_fault_exposes_the_bug_of_a_consumer_without_output(run: Run, bug: str, fault: str, kind: str) -> None:
