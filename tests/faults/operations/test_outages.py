@@ -94,6 +94,31 @@ def test_records_at_offsets_that_a_restored_leader_has_used_and_deleted_are_kept
 
 
 @pytest.mark.full
+def test_records_that_two_restored_replicas_have_deleted_by_offset_are_reported(
+    start_cluster: Callable[..., OttlaProcesses], binary: Path
+) -> None:
+    cluster = start_cluster({"replica.high.watermark.checkpoint.interval.ms": "3600000"}, controllers=1)
+    run = Scenario(cluster, binary, min_isr=2)
+    topics.wait_in_sync(cluster, TOPIC)
+    run.produce([b"first"])
+    run.snapshot(1)
+    run.snapshot(2)
+    topics.wait_in_sync(cluster, TOPIC)
+    run.produce(NEWER)
+    cluster.kill(1, 2, 3)
+    run.restore(1, 2)
+    run.start(1, 2)
+    run.elect_longest_log()
+    run.produce([b"diverged"] * 150)
+    admin = topics.admin(run.bootstrap)
+    (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, 120)]).values()
+    deletion.result(LIMIT_S)
+    run.start(3)
+    topics.wait_in_sync(cluster, TOPIC)
+    assert "removed offsets 0 to 100 of orders-0 without comparing" in ottla(run, "cluster", "events").stdout
+
+
+@pytest.mark.full
 def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None:
     run.start(1)
     ottla(run, "topic", "delete", TOPIC, "--yes").check_returncode()

@@ -83,7 +83,7 @@ impl Partition {
 
     /// Like [`Partition::prepare_truncation`], for a log that ends below the leader's local log. Its
     /// records cannot be compared. They count as deleted, unless the bucket has their offsets, or a
-    /// leader without a witness may have used them again.
+    /// leader without a witness may have used them again. After an outage, their removal is reported.
     pub(super) fn prepare_restart(&mut self, env: &Env, now: Now) -> bool {
         let marks = self.replica.marks();
         let Some(outage) = self.missed_outage() else {
@@ -95,10 +95,28 @@ impl Partition {
             let tiered = self.remote.as_ref().filter(|remote| remote.log.is_tiered);
             tiered.map(|remote| remote.log.start.max(marks.log_start_offset))
         };
-        let delay_ms = from
-            .filter(|from| *from < marks.log_end_offset)
-            .and_then(|from| self.set_aside(env, from, StrayKind::Truncated));
+        let kept_from = from.filter(|from| *from < marks.log_end_offset);
+        let delay_ms = kept_from.and_then(|from| self.set_aside(env, from, StrayKind::Truncated));
+        let removed = marks.log_start_offset..kept_from.unwrap_or(marks.log_end_offset);
+        if delay_ms.is_none() && !removed.is_empty() {
+            self.report_uncompared_removal(env, &removed);
+        }
         self.proceed_or_wait(now, delay_ms)
+    }
+
+    /// Reports that `offsets` are removed on the word of the other replicas. If those were all
+    /// restored to one point, they have deleted other records than these.
+    fn report_uncompared_removal(&self, env: &Env, offsets: &Range<Offset>) {
+        let (broker_id, topic, partition) =
+            (env.config.broker_id, &self.handle.topic, self.id.partition);
+        let (first, last) = (offsets.start, offsets.end.get() - 1);
+        warn!(%topic, %partition, %first, last,
+            "removing records that could not be compared after an outage: the leader has deleted their offsets");
+        let message = format!(
+            "broker {broker_id} removed offsets {first} to {last} of {topic}-{partition} without comparing \
+             them after an outage, because the other replicas have deleted those offsets"
+        );
+        self.record_stray_event(env, StrayKind::Truncated, message);
     }
 
     fn proceed_or_wait(&mut self, now: Now, delay_ms: Option<u64>) -> bool {
@@ -284,7 +302,7 @@ impl Partition {
         self.record_stray_event(env, copy.kind, message);
     }
 
-    /// Adds to the history of events that this replica has set records aside.
+    /// Adds to the history of events that this replica has given up records after an outage.
     pub(super) fn record_stray_event(&self, env: &Env, kind: StrayKind, message: String) {
         env.config.events.record(Event {
             kind: Kind::Isr,
