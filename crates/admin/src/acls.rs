@@ -5,8 +5,10 @@ pub(crate) mod delete_acls;
 pub(crate) mod describe_acls;
 
 use ottla_access::{AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
-use ottla_gateway::RequestContext;
-use ottla_translate::{Rejection, reject};
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, reject},
+};
 use ottla_wire::{ErrorCode, messages::delete_acls_request::DeleteAclsFilter};
 
 /// The wire code that matches every value in a filter.

@@ -6,8 +6,7 @@ pub(crate) mod push_telemetry;
 
 use uuid::Uuid;
 
-use ottla_gateway::RequestContext;
-use ottla_telemetry::Offer;
+use ottla_gateway::{RequestContext, telemetry::Offer};
 
 fn offer(cx: &RequestContext, instance_id: Uuid) -> Offer {
     let image = cx.image();

@@ -3,9 +3,11 @@
 
 use tokio::time::Instant;
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, error_code, reject},
+};
 use ottla_metadata::{Command, CommandError, Outcome};
-use ottla_translate::{Rejection, error_code, reject};
 use ottla_wire::ErrorCode;
 
 use crate::{
@@ -148,7 +150,8 @@ mod tests {
                 Err(ErrorCode::UnknownServerError),
             ]
         );
-        let duplicates = ottla_translate::find_duplicates(["a", "b", "a", "a"].into_iter());
+        let duplicates =
+            ottla_gateway::translate::find_duplicates(["a", "b", "a", "a"].into_iter());
         assert_eq!(duplicates.into_iter().collect::<Vec<_>>(), ["a"]);
     }
 }

@@ -1,7 +1,7 @@
 //! Responses to requests that are denied as a whole. An API that repeats the error for each item
 //! implements [`Deny`] in its own module.
 
-use ottla_translate::DENIED;
+use ottla_gateway::translate::DENIED;
 use ottla_wire::{ErrorCode, Request, messages};
 
 /// A request whose route requires a permission before the handler runs.

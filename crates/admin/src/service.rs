@@ -4,8 +4,7 @@
 //! `async fn(&RequestContext, Request) -> Result<Response, Rejection>`, and add a row.
 
 use ottla_access::{Operation, Resource, ResourceType};
-use ottla_gateway::{Route, routes};
-use ottla_translate::denial;
+use ottla_gateway::{Route, routes, translate::denial};
 use ottla_wire::{Api, ErrorCode};
 
 use crate::{

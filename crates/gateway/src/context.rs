@@ -12,24 +12,24 @@ use tokio_util::task::TaskTracker;
 use ottla_access::{Operation, ResourceType};
 use ottla_broker::{Clock, MetadataCache};
 use ottla_budget::Usage;
-use ottla_fetch_session::FetchSessions;
-use ottla_quota::{QuotaManager, Throttle};
-use ottla_telemetry::{Clients, Identity};
-use ottla_translate::error_code;
 use ottla_wire::{ErrorCode, Message, RequestHeader, encode_response};
 
 use crate::{
     GatewayConfig,
     budgets::Budgets,
     connection::Response,
+    fetch_session::FetchSessions,
     limits::Connections,
     metrics::{BudgetOwner, GatewayMetrics},
     outbox::File,
     peer::Peer,
     prompts::Prompts,
+    quota::{QuotaManager, Throttle},
     rejection_log::RejectionLog,
     revocations::Revocations,
     share_connection::ShareConnection,
+    telemetry::{Clients, Identity},
+    translate::error_code,
 };
 
 pub(crate) use role::{BrokerParts, Role};

@@ -14,21 +14,21 @@ use ottla_broker::{BrokerHandle, Clock};
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
-use ottla_fetch_session::FetchSessions;
-use ottla_quota::QuotaManager;
 use ottla_security::{ListenerSecurity, Principal, Stream};
-use ottla_telemetry::Clients;
-use ottla_translate::share_config::start_shares;
 
 use crate::{
     GatewayConfig,
     budgets::Budgets,
     context::{Administration, BrokerParts, Role, Routes, Shared},
+    fetch_session::FetchSessions,
     handlers::ROUTES,
     limits::{ConnectionRate, Connections},
     metrics::GatewayMetrics,
+    quota::QuotaManager,
     rejection_log::RejectionLog,
     revocations::Revocations,
+    telemetry::Clients,
+    translate::share_config::start_shares,
 };
 
 use acceptor::Acceptor;

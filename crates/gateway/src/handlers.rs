@@ -15,9 +15,7 @@ use tokio::time::Instant;
 
 use ottla_access::{Operation, Resource, ResourceType};
 use ottla_budget::{Budget, Tenant};
-use ottla_quota::{ConnectionThrottle, Throttle};
 use ottla_security::ListenerSecurity;
-use ottla_telemetry::{Connected, Listing};
 use ottla_wire::{Api, HeaderError, HeaderSummary, decoded_bytes_of_frame, take_header};
 
 use crate::{
@@ -30,9 +28,11 @@ use crate::{
     outbox::File,
     peer::Peer,
     prompts::Prompts,
+    quota::{ConnectionThrottle, Throttle},
     request_time::timed_call,
     routes,
     share_connection::ShareConnection,
+    telemetry::{Connected, Listing},
 };
 
 mod add_offsets_to_txn;

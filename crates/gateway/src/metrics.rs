@@ -14,8 +14,9 @@ use std::{
 };
 
 use ottla_budget::Usage;
-use ottla_quota::{QuotaClient, QuotaMetrics, QuotaUsage, ThrottleSnapshot};
 use ottla_wire::Api;
+
+use crate::quota::{QuotaClient, QuotaMetrics, QuotaUsage, ThrottleSnapshot};
 
 pub use logins::LoginCounts;
 use logins::LoginMetrics;

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use ottla_translate::pattern::compile;
 use ottla_wire::ErrorCode;
 
-use crate::context::RequestContext;
+use crate::{context::RequestContext, translate::pattern::compile};
 
 const MATCH_TIME_MAX: Duration = Duration::from_secs(5);
 

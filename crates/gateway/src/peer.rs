@@ -4,7 +4,8 @@ use std::{net::IpAddr, sync::Arc};
 
 use ottla_budget::Tenant;
 use ottla_security::Principal;
-use ottla_telemetry::Client;
+
+use crate::telemetry::Client;
 
 #[derive(Clone, Debug)]
 pub struct Peer {

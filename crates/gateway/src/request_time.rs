@@ -7,9 +7,11 @@ use std::{future::poll_fn, sync::Arc};
 use futures::future::BoxFuture;
 
 use ottla_access::QuotaKind;
-use ottla_quota::Throttle;
 
-use crate::connection::{Admitted, Call};
+use crate::{
+    connection::{Admitted, Call},
+    quota::Throttle,
+};
 
 /// Runs `admit`, and charges it and the futures that it returns to the request time quota.
 pub(crate) fn timed_call<F: 'static>(

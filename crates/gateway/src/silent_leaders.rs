@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use ottla_broker::{FetchPartition, SilentLeader};
 use ottla_metadata::Image;
-use ottla_translate::{endpoints::endpoint, leader_hint::current_leader};
 use ottla_types::PartitionId;
 use ottla_wire::{
     ErrorCode,
@@ -21,7 +20,10 @@ use ottla_wire::{
     },
 };
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{endpoints::endpoint, leader_hint::current_leader},
+};
 
 /// Clients that use older versions may not just refresh their metadata: kafkajs, for example, does
 /// not take the error for a sign of stale metadata.

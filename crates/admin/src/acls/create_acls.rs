@@ -1,9 +1,11 @@
 //! CreateAcls: adds ACLs to the cluster metadata (KIP-140).
 
 use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial},
+};
 use ottla_metadata::{Command, Outcome};
-use ottla_translate::{Rejection, denial};
 use ottla_types::Level;
 use ottla_wire::{
     ErrorCode,

@@ -1,9 +1,11 @@
 //! DeleteAcls: deletes the ACLs that filters select, and returns them (KIP-140).
 
 use ottla_access::{Acl, AclFilter};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial},
+};
 use ottla_metadata::{Command, Outcome};
-use ottla_translate::{Rejection, denial};
 use ottla_wire::{
     ErrorCode,
     messages::{

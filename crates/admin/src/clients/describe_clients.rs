@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_access::Resource;
-use ottla_gateway::RequestContext;
-use ottla_telemetry::{Connected, Risk};
-use ottla_translate::Rejection;
+use ottla_gateway::{
+    RequestContext,
+    telemetry::{Connected, Risk},
+    translate::Rejection,
+};
 use ottla_wire::messages::{
     DescribeClientsRequest, DescribeClientsResponse,
     describe_clients_response::{ClientMetric, ClientMetricLabel, DescribedClient},

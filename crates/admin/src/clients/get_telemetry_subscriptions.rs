@@ -1,7 +1,9 @@
 //! GetTelemetrySubscriptions: tells a client which metrics to push, and how often.
 
-use ottla_gateway::RequestContext;
-use ottla_translate::{error_code, lookup::fresh_topic_id};
+use ottla_gateway::{
+    RequestContext,
+    translate::{error_code, lookup::fresh_topic_id},
+};
 use ottla_wire::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 
 /// The ids of zstd, LZ4, gzip and Snappy, in Kafka's order of preference.

@@ -1,8 +1,6 @@
 //! PushTelemetry: takes the metrics of a client.
 
-use ottla_gateway::RequestContext;
-use ottla_telemetry::Push;
-use ottla_translate::error_code;
+use ottla_gateway::{RequestContext, telemetry::Push, translate::error_code};
 use ottla_wire::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
 pub(crate) async fn handle(

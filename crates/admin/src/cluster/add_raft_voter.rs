@@ -1,8 +1,10 @@
 //! AddRaftVoter: makes a running controller a voter once it has caught up (KIP-853).
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, reject},
+};
 use ottla_metadata::{ControllerAddress, Image, QuorumCommand};
-use ottla_translate::{Rejection, reject};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,

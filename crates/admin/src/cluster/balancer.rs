@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use ottla_access::Resource;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, error_code, reject},
+};
 use ottla_metadata::{
     BalanceCommand, BrokerFlag, Command, CommandError, Image,
     balancer::{BrokerBalance, MoveState, PartitionBalance, Request, Scope, Status},
 };
-use ottla_translate::{Rejection, denial, error_code, reject};
 use ottla_types::{BrokerId, Level, TopicId};
 use ottla_wire::{
     ErrorCode,

@@ -1,9 +1,11 @@
 //! DescribeCluster: returns the cluster id and the brokers (KIP-700), or the controllers (KIP-919).
 
 use ottla_access::{Operation, Resource};
-use ottla_gateway::RequestContext;
-use ottla_translate::DENIED;
-use ottla_translate::endpoints::{controller_id, endpoint};
+use ottla_gateway::{
+    RequestContext,
+    translate::DENIED,
+    translate::endpoints::{controller_id, endpoint},
+};
 use ottla_wire::{
     ErrorCode,
     messages::{

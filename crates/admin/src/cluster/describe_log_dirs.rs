@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_broker::{LogDirInfo, ReplicaRole, ReplicaStatus};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{RequestContext, translate::lookup};
 use ottla_metadata::Image;
-use ottla_translate::lookup;
 use ottla_types::{PartitionId, PartitionIndex};
 use ottla_wire::{
     ErrorCode,

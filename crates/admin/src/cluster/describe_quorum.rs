@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_broker::{QuorumDescription, QuorumReplica};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{error_code, topic_names::METADATA_TOPIC},
+};
 use ottla_metadata::ControllerAddress;
-use ottla_translate::{error_code, topic_names::METADATA_TOPIC};
 use ottla_types::WallClockMs;
 use ottla_wire::{
     ErrorCode,

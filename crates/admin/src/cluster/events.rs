@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource};
 use ottla_events::{Event, Subject};
-use ottla_gateway::RequestContext;
-use ottla_translate::Rejection;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_wire::messages::{
     DescribeEventsRequest, DescribeEventsResponse,
     describe_events_response::{ClusterEvent, EventPartitions},

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use ottla_access::{Operation, Resource};
 use ottla_broker::{BrokerState, LogDirInfo};
-use ottla_gateway::RequestContext;
-use ottla_translate::Rejection;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_wire::messages::{
     DescribeHealthRequest, DescribeHealthResponse,
     describe_health_response::{BrokerFlag, ImpairedDirectory},

@@ -3,12 +3,14 @@
 use uuid::Uuid;
 
 use ottla_access::Resource;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, reject},
+};
 use ottla_metadata::{
     Command, Mirror, MirrorChange, MirrorCommand, MirrorOptions, MirrorState, PromotionMode,
 };
 use ottla_mirror::{MirrorStatus, Mirrors};
-use ottla_translate::{Rejection, denial, reject};
 use ottla_types::{Level, SecretBytes, WallClockMs};
 use ottla_wire::{
     ErrorCode, StrBytes,

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_metadata::{Image, QuorumCommand};
-use ottla_translate::Rejection;
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,

@@ -1,7 +1,6 @@
 //! StartScrub and DescribeScrub: this broker's check of all its logs.
 
-use ottla_gateway::RequestContext;
-use ottla_translate::Rejection;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_wire::messages::{
     DescribeScrubRequest, DescribeScrubResponse, StartScrubRequest, StartScrubResponse,
     describe_scrub_response::DamagedReplica,

@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_gateway::{RequestContext, supported_levels};
+use ottla_gateway::{RequestContext, supported_levels, translate::Rejection};
 use ottla_metadata::{Command, Outcome};
-use ottla_translate::Rejection;
 use ottla_types::Level;
 use ottla_wire::{
     ErrorCode,

@@ -3,9 +3,11 @@
 
 use tokio::time::Instant;
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, reject},
+};
 use ottla_metadata::{Command, CommandError, Image, QuorumCommand};
-use ottla_translate::{Rejection, reject};
 use ottla_wire::ErrorCode;
 
 use crate::controller_call::{done, execute_one, item_result};

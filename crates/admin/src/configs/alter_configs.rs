@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, error_code},
+};
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, Image};
-use ottla_translate::{Rejection, error_code};
 use ottla_wire::messages::{
     AlterConfigsRequest, AlterConfigsResponse,
     alter_configs_response::AlterConfigsResourceResponse,

@@ -10,14 +10,16 @@ use ottla_config::{
     BrokerScope, CORDONED_LOG_DIRS, DEAD_LETTER_TOPIC, Dynamic, Update, check_broker_config,
     check_group_config, check_subscription_config, check_topic_config, dynamic_key, level_of_key,
 };
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{
+        Rejection,
+        dead_letters::{check_name, record_owner},
+        denial, error_code, find_duplicates, reject,
+    },
+};
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, GROUP_CONFIG_OWNER, Outcome,
-};
-use ottla_translate::{
-    Rejection,
-    dead_letters::{check_name, record_owner},
-    denial, error_code, find_duplicates, reject,
 };
 use ottla_types::BrokerId;
 use ottla_wire::{

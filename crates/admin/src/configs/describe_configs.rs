@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use ottla_broker::ClusterConfigs;
 use ottla_config::{ConfigEntry, ConfigSource, describe_cluster_default, describe_subscription};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, config_layers, denial, lookup},
+};
 use ottla_metadata::{ConfigResource, Image};
-use ottla_translate::{Rejection, config_layers, denial, lookup};
 use ottla_wire::{
     ErrorCode,
     messages::{

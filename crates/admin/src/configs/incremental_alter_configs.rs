@@ -5,9 +5,11 @@ use ottla_config::{
     BrokerScope, Kind, Update, broker_key, check_broker_config_removal, group_key,
     is_subscription_list, level_of_key, topic_key,
 };
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, error_code, reject},
+};
 use ottla_metadata::{AlterConfigOp, ConfigResource, Image};
-use ottla_translate::{Rejection, error_code, reject};
 use ottla_wire::{
     ErrorCode,
     messages::{

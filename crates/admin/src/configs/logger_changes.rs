@@ -1,8 +1,10 @@
 //! Applies BROKER_LOGGER changes from IncrementalAlterConfigs locally, without the controller
 //! (KIP-412).
 
-use ottla_gateway::RequestContext;
-use ottla_translate::{Rejection, reject};
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, reject},
+};
 use ottla_wire::{ErrorCode, messages::incremental_alter_configs_request::AlterConfigsResource};
 
 use super::{

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 
 use ottla_broker::ClusterConfigs;
 use ottla_config::{REMOTE_STORAGE_ENABLE, ServerConfig};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
-use ottla_translate::Rejection;
 use ottla_types::Level;
 use ottla_wire::ErrorCode;
 

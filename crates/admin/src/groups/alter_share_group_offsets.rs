@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use ottla_coordinator_runtime::groups::AlterShareOffsets;
 use ottla_events::Subject;
-use ottla_gateway::RequestContext;
-use ottla_translate::{error_code, lookup};
+use ottla_gateway::{
+    RequestContext,
+    translate::{error_code, lookup},
+};
 use ottla_types::Offset;
 use ottla_wire::{
     ErrorCode,

@@ -3,8 +3,10 @@
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::DeleteGroup;
 use ottla_events::Subject;
-use ottla_gateway::RequestContext;
-use ottla_translate::{denial, error_code};
+use ottla_gateway::{
+    RequestContext,
+    translate::{denial, error_code},
+};
 use ottla_wire::{
     ErrorCode,
     messages::{

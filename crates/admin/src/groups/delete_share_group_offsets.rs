@@ -2,8 +2,7 @@
 
 use ottla_coordinator_runtime::groups::DeleteShareOffsets;
 use ottla_events::Subject;
-use ottla_gateway::RequestContext;
-use ottla_translate::error_code;
+use ottla_gateway::{RequestContext, translate::error_code};
 use ottla_wire::{
     ErrorCode,
     messages::{

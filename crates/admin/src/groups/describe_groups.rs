@@ -2,8 +2,10 @@
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{DescribeGroup, GroupDescription, GroupError};
-use ottla_gateway::RequestContext;
-use ottla_translate::{error_code, first_by};
+use ottla_gateway::{
+    RequestContext,
+    translate::{error_code, first_by},
+};
 use ottla_wire::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
     describe_groups_response::{DescribedGroup, DescribedGroupMember},

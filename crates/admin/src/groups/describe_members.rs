@@ -4,8 +4,7 @@
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{Assignor, GroupType, Membership, Units};
-use ottla_gateway::RequestContext;
-use ottla_translate::Rejection;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_wire::messages;
 
 use super::membership;

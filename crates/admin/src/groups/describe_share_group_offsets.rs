@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::DescribeShareOffsets;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{error_code, lookup},
+};
 use ottla_metadata::Image;
-use ottla_translate::{error_code, lookup};
 use ottla_types::PartitionId;
 use ottla_wire::{
     ErrorCode,

@@ -1,8 +1,7 @@
 //! ListGroups: lists the groups that this broker coordinates.
 
 use ottla_access::Resource;
-use ottla_gateway::RequestContext;
-use ottla_translate::error_code;
+use ottla_gateway::{RequestContext, translate::error_code};
 use ottla_wire::{
     StrBytes,
     messages::{GroupId, ListGroupsRequest, ListGroupsResponse, list_groups_response::ListedGroup},

@@ -6,8 +6,10 @@ use uuid::Uuid;
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{DescribeMembership, GroupType, Membership, Unit, Units};
-use ottla_gateway::RequestContext;
-use ottla_translate::{Rejection, denial, error_code, first_by, lookup};
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, error_code, first_by, lookup},
+};
 use ottla_types::TopicId;
 use ottla_wire::messages::{GroupId, TopicName};
 

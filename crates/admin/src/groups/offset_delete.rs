@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::DeleteOffsets;
 use ottla_events::Subject;
-use ottla_gateway::RequestContext;
-use ottla_translate::error_code;
+use ottla_gateway::{RequestContext, translate::error_code};
 use ottla_types::PartitionIndex;
 use ottla_wire::{
     ErrorCode,

@@ -7,9 +7,11 @@ use ottla_coordinator_runtime::groups::{
     GroupType, Member, Membership, Role, Units,
     streams::{InternalTopic, Topology},
 };
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial},
+};
 use ottla_metadata::Image;
-use ottla_translate::{Rejection, denial};
 use ottla_wire::messages::{
     StreamsGroupDescribeRequest as Request, StreamsGroupDescribeResponse as Response, TopicName,
     streams_group_describe_response::{self as wire, DescribedGroup},

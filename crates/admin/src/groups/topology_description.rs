@@ -6,8 +6,10 @@ use ottla_coordinator_runtime::groups::{
     GroupType,
     streams::{Description, DescriptionUpdate, Node},
 };
-use ottla_gateway::RequestContext;
-use ottla_translate::{Rejection, error_code, lookup, reject};
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, error_code, lookup, reject},
+};
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{

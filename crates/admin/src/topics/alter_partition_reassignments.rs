@@ -1,8 +1,7 @@
 //! AlterPartitionReassignments: starts or cancels partition reassignments (KIP-455).
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_metadata::{Command, Outcome, Reassignment};
-use ottla_translate::Rejection;
 use ottla_types::{BrokerId, PartitionIndex};
 use ottla_wire::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,

@@ -9,10 +9,12 @@ use futures::future::BoxFuture;
 
 use ottla_access::QuotaKind;
 use ottla_events::Subject;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::config_layers::default_topic_size,
+    translate::{lookup::fresh_topic_id, topic_names},
+};
 use ottla_metadata::{Command, CreateTopic};
-use ottla_translate::config_layers::default_topic_size;
-use ottla_translate::{lookup::fresh_topic_id, topic_names};
 use ottla_wire::ErrorCode;
 
 use crate::{audit::audit, state::Admin};

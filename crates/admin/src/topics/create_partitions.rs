@@ -1,9 +1,11 @@
 //! CreatePartitions: increases the partition count of topics.
 
 use ottla_access::Resource;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, find_duplicates, first_by, reject},
+};
 use ottla_metadata::{Command, CreatePartitions, Outcome, PARTITIONS_PER_REQUEST_MAX};
-use ottla_translate::{Rejection, denial, find_duplicates, first_by, reject};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use ottla_access::{Operation, Resource};
 use ottla_broker::ClusterConfigs;
 use ottla_config::{check_topic_configs, level_of_key};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::lookup::fresh_topic_id,
+    translate::{Rejection, denial, find_duplicates, first_by, reject, topic_names},
+};
 use ottla_metadata::{Command, CommandError, CreateTopic, CreatedTopic, Outcome};
-use ottla_translate::lookup::fresh_topic_id;
-use ottla_translate::{Rejection, denial, find_duplicates, first_by, reject, topic_names};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,

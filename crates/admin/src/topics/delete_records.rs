@@ -7,9 +7,11 @@ use tokio::time::Instant;
 
 use ottla_broker::DeleteRecordsError;
 use ottla_events::Subject;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{error_code, lookup},
+};
 use ottla_metadata::{Image, TopicImage};
-use ottla_translate::{error_code, lookup};
 use ottla_types::Offset;
 use ottla_wire::{
     ErrorCode,

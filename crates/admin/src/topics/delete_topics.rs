@@ -7,9 +7,11 @@ use std::{
 
 use ottla_access::{Operation, Resource};
 use ottla_broker::ClusterConfigs;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, find_duplicates, first_by, reject},
+};
 use ottla_metadata::{Command, DeleteDelay, DeleteTopic, Image, Outcome, TopicImage, TopicRef};
-use ottla_translate::{Rejection, denial, find_duplicates, first_by, reject};
 use ottla_types::TopicId;
 use ottla_wire::{
     ErrorCode,

@@ -4,12 +4,14 @@
 use std::collections::BTreeSet;
 
 use ottla_access::Resource;
-use ottla_gateway::RequestContext;
-use ottla_metadata::{Image, PartitionRecord, TopicImage};
-use ottla_translate::{
-    lookup::{self, wire_ids},
-    topic_names,
+use ottla_gateway::{
+    RequestContext,
+    translate::{
+        lookup::{self, wire_ids},
+        topic_names,
+    },
 };
+use ottla_metadata::{Image, PartitionRecord, TopicImage};
 use ottla_types::PartitionIndex;
 use ottla_wire::{
     ErrorCode,
@@ -173,7 +175,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use ottla_translate::testing::image_of_brokers;
+    use ottla_gateway::translate::testing::image_of_brokers;
 
     fn image() -> Image {
         let mut image = image_of_brokers(1, &[]);

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, find_duplicates, reject},
+};
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, Outcome};
-use ottla_translate::{Rejection, denial, find_duplicates, reject};
 use ottla_types::PartitionIndex;
 use ottla_wire::{
     ErrorCode,

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{RequestContext, translate::lookup::wire_ids};
 use ottla_metadata::TopicImage;
-use ottla_translate::lookup::wire_ids;
 use ottla_wire::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
     list_partition_reassignments_response::{

@@ -1,8 +1,10 @@
 //! The quota on created and deleted partitions, `controller_mutation_rate` (KIP-599).
 
 use ottla_access::QuotaKind::ControllerMutation;
-use ottla_gateway::RequestContext;
-use ottla_translate::{Rejection, reject};
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, reject},
+};
 use ottla_wire::{Api, ErrorCode};
 
 /// Charges each valid item's partitions, and returns the amounts in submission order.

@@ -1,10 +1,12 @@
 //! RestoreTopic: creates a topic from a restore point (ADR 49).
 
 use ottla_events::Subject;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, reject, topic_names},
+};
 use ottla_metadata::{CommandError, Image, PointId};
 use ottla_remote::RemoteError;
-use ottla_translate::{Rejection, reject, topic_names};
 use ottla_types::{Level, WallClockMs};
 use ottla_wire::{
     ErrorCode,

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource};
 use ottla_broker::ClusterConfigs;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, error_code, reject},
+};
 use ottla_metadata::{Command, CreatePartitions, ImportTarget, Outcome, StraySource};
-use ottla_translate::{Rejection, denial, error_code, reject};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode,

@@ -4,9 +4,11 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use ottla_access::{Operation, Resource};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, reject},
+};
 use ottla_metadata::{Command, Deletion, IntactLogs, RetainedTopic};
-use ottla_translate::{Rejection, denial, reject};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
     ErrorCode,

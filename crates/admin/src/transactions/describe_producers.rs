@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use ottla_broker::ActiveProducer;
-use ottla_gateway::RequestContext;
-use ottla_translate::{Rejection, denial, error_code, lookup, reject};
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, error_code, lookup, reject},
+};
 use ottla_types::{Offset, PartitionId};
 use ottla_wire::{
     ErrorCode,

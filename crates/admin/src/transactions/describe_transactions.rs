@@ -2,8 +2,10 @@
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::transactions::{DescribeTransaction, TxnMetadata};
-use ottla_gateway::RequestContext;
-use ottla_translate::{error_code, first_by};
+use ottla_gateway::{
+    RequestContext,
+    translate::{error_code, first_by},
+};
 use ottla_wire::{
     ErrorCode,
     messages::{

@@ -8,8 +8,7 @@ use ottla_coordinator_runtime::{
     Rows,
     transactions::{TxnCoordinator, TxnState},
 };
-use ottla_gateway::{RequestContext, matching};
-use ottla_translate::error_code;
+use ottla_gateway::{RequestContext, matching, translate::error_code};
 use ottla_types::WallClockMs;
 use ottla_wire::{
     ErrorCode,

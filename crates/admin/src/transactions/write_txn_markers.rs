@@ -8,9 +8,11 @@ use ottla_access::{Operation, Resource};
 use ottla_broker::{Acks, AppendCondition, ProduceEntry};
 use ottla_coordinator_runtime::transactions::Producer;
 use ottla_events::Subject;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{error_code, lookup},
+};
 use ottla_records::EndTransaction;
-use ottla_translate::{error_code, lookup};
 use ottla_wire::{
     ErrorCode,
     messages::{

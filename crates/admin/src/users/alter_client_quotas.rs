@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_access::{QuotaEntity, QuotaKind};
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial, find_duplicates, reject},
+};
 use ottla_metadata::{Command, Outcome, QuotaAlteration};
-use ottla_translate::{Rejection, denial, find_duplicates, reject};
 use ottla_wire::{
     ErrorCode,
     messages::{

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{
+    RequestContext,
+    translate::{DENIED, Rejection, reject},
+};
 use ottla_metadata::{Command, Outcome, ScramChange};
 use ottla_security::scram;
-use ottla_translate::{DENIED, Rejection, reject};
 use ottla_types::{ScramMechanism, SecretBytes};
 use ottla_wire::{
     ErrorCode,

@@ -2,8 +2,10 @@
 
 use std::net::IpAddr;
 
-use ottla_gateway::RequestContext;
-use ottla_translate::{Rejection, find_duplicates, reject};
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, find_duplicates, reject},
+};
 use ottla_wire::{
     ErrorCode,
     messages::{

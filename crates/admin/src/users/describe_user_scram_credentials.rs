@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_gateway::RequestContext;
-use ottla_translate::find_duplicates;
+use ottla_gateway::{RequestContext, translate::find_duplicates};
 use ottla_wire::{
     ErrorCode,
     messages::{

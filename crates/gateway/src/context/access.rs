@@ -9,11 +9,13 @@ use uuid::Uuid;
 
 use ottla_access::{Authorizer, Decision, Operation, Resource, ResourceType, Subject};
 use ottla_metadata::{Image, TopicImage};
-use ottla_translate::{error_code, lookup};
 use ottla_wire::{ErrorCode, TopicKey, messages::TopicName};
 
 use super::RequestContext;
-use crate::audit;
+use crate::{
+    audit,
+    translate::{error_code, lookup},
+};
 
 /// The authorized-operations value reported when the client did not request the field.
 const NOT_REQUESTED: i32 = i32::MIN;

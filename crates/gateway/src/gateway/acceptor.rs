@@ -19,8 +19,6 @@ use ottla_config::{ConnectionLimits, ListenerLimits};
 use ottla_security::{
     AuthError, ListenerSecurity, Principal, SecurityProtocol, Stream, audit_login,
 };
-use ottla_telemetry::Client;
-use ottla_translate::config_layers::DynamicLayers;
 
 use super::socket::{set_buffer_sizes, set_tcp_options};
 use crate::{
@@ -30,6 +28,8 @@ use crate::{
     limits::{ConnectionRate, ConnectionSlot},
     peer::Peer,
     shared_port::{self, OverLimit, Protocol},
+    telemetry::Client,
+    translate::config_layers::DynamicLayers,
 };
 
 /// Back-off after a failed `accept`, for example when file descriptors are exhausted.

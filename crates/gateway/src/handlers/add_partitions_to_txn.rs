@@ -3,7 +3,6 @@
 //! Versions 4 and later are for calls between Kafka brokers. Ottla's brokers use gRPC for those.
 
 use ottla_coordinator_runtime::transactions::AddPartitions;
-use ottla_translate::{error_code, lookup};
 use ottla_types::PartitionId;
 use ottla_wire::{
     ErrorCode,
@@ -16,7 +15,10 @@ use ottla_wire::{
 };
 
 use super::denied::Deny;
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{error_code, lookup},
+};
 
 pub(super) async fn handle(
     cx: &RequestContext,

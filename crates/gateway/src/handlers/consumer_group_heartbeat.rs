@@ -9,7 +9,6 @@ use ottla_coordinator_runtime::groups::{
     Assignor, GroupError, GroupType, JOIN_EPOCH, Pattern, Role, STATIC_LEAVE_EPOCH, Subscription,
     TopicHeartbeat, Unit,
 };
-use ottla_translate::Rejection;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -19,7 +18,7 @@ use ottla_wire::{
 };
 
 use super::membership;
-use crate::{context::RequestContext, pattern};
+use crate::{context::RequestContext, pattern, translate::Rejection};
 
 /// Maximum number of partitions that a member may report, which bounds the memory for their set.
 const OWNED_MAX: usize = 200_000;

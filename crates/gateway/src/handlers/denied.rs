@@ -1,8 +1,9 @@
 //! Responses to requests that are denied as a whole. An API that repeats the error for each item
 //! implements [`Deny`] in its own module.
 
-use ottla_translate::DENIED;
 use ottla_wire::{ErrorCode, Request, messages};
+
+use crate::translate::DENIED;
 
 /// A request whose route requires a permission before the handler runs.
 pub(super) trait Deny: Request {

@@ -2,10 +2,12 @@
 //! follow.
 
 use ottla_coordinator_runtime::transactions::EndTxn;
-use ottla_translate::{error_code, lookup};
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{error_code, lookup},
+};
 
 pub(super) async fn handle(cx: &RequestContext, request: EndTxnRequest) -> EndTxnResponse {
     let bump_epoch = cx.version() >= 5;

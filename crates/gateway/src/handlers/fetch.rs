@@ -10,15 +10,7 @@ use ottla_broker::{
     ClientRack, FetchPartition, FetchResult, FetchSource, FetchedPartition, FetchedRecords,
     Isolation, Reader,
 };
-use ottla_fetch_session::{
-    FetchContext, FetchParams, PartitionKey, PartitionStatus, SessionRequest,
-};
 use ottla_metadata::Image;
-use ottla_translate::{
-    error_code,
-    leader_hint::{current_leader, node_endpoints},
-    lookup,
-};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 use ottla_wire::{
     Api, DecodeError, EpochEnd, ErrorCode, FetchPartitionResponse, FetchResponse,
@@ -29,8 +21,14 @@ use ottla_wire::{
 use crate::{
     connection::{Call, FREE_BYTES, Response},
     context::RequestContext,
+    fetch_session::{FetchContext, FetchParams, PartitionKey, PartitionStatus, SessionRequest},
     outbox::File,
     silent_leaders::prompt_consumer,
+    translate::{
+        error_code,
+        leader_hint::{current_leader, node_endpoints},
+        lookup,
+    },
 };
 
 /// The replica id of a debugging consumer.
@@ -89,7 +87,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
     if (request.max_wait_ms < 10 || request.min_bytes <= 0)
         && !status.iter().any(|it| it.has_records)
     {
-        cx.peer.client.note(ottla_telemetry::Risk::BusyPolling);
+        cx.peer.client.note(crate::telemetry::Risk::BusyPolling);
     }
     let fresh_id = || rand::random_range(1..=i32::MAX);
     let (session_id, listed) = match sessions.end(&context, &status, Instant::now(), fresh_id) {

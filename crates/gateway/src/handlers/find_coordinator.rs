@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use ottla_access::Resource;
 use ottla_metadata::Image;
-use ottla_translate::{DENIED, endpoints::live_endpoint};
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -14,7 +13,10 @@ use ottla_wire::{
     },
 };
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{DENIED, endpoints::live_endpoint},
+};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

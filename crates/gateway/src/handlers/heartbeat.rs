@@ -1,13 +1,12 @@
 //! Heartbeat: keeps a group member's session alive.
 
 use ottla_coordinator_runtime::groups::{GenerationId, HeartbeatRequest as GroupHeartbeat};
-use ottla_translate::error_code;
 use ottla_wire::{
     ErrorCode,
     messages::{HeartbeatRequest, HeartbeatResponse},
 };
 
-use crate::context::RequestContext;
+use crate::{context::RequestContext, translate::error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> HeartbeatResponse {
     let heartbeat = GroupHeartbeat {

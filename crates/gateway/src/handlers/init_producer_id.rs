@@ -3,14 +3,13 @@
 
 use ottla_access::{Operation, Resource, ResourceType};
 use ottla_coordinator_runtime::transactions::{InitProducer, Producer};
-use ottla_translate::error_code;
 use ottla_types::ProducerEpoch;
 use ottla_wire::{
     ErrorCode,
     messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId},
 };
 
-use crate::context::RequestContext;
+use crate::{context::RequestContext, translate::error_code};
 
 pub(super) async fn handle(
     cx: &RequestContext,

@@ -3,14 +3,13 @@
 use bytes::Bytes;
 
 use ottla_coordinator_runtime::groups::{GroupError, JoinGroup, JoinRequest, Joined, Protocol};
-use ottla_translate::error_code;
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember},
 };
 
 use super::{denied::Deny, non_empty};
-use crate::context::RequestContext;
+use crate::{context::RequestContext, translate::error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let version = cx.version();

@@ -1,7 +1,6 @@
 //! LeaveGroup: removes members from a group.
 
 use ottla_coordinator_runtime::groups::{LeaveRequest, LeavingMember};
-use ottla_translate::error_code;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -11,7 +10,7 @@ use ottla_wire::{
 };
 
 use super::non_empty;
-use crate::context::RequestContext;
+use crate::{context::RequestContext, translate::error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: LeaveGroupRequest) -> LeaveGroupResponse {
     let members = if cx.version() >= 3 {

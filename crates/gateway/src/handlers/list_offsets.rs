@@ -6,7 +6,6 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use ottla_broker::{Isolation, OffsetQuery};
-use ottla_translate::{error_code, find_duplicates, lookup};
 use ottla_types::{LeaderEpoch, PartitionId};
 use ottla_wire::{
     ErrorCode,
@@ -17,7 +16,10 @@ use ottla_wire::{
     },
 };
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{error_code, find_duplicates, lookup},
+};
 
 /// Timeout shared by all offset lookups of one request.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{GroupError, GroupType, MemberHeartbeat, MemberSettings};
-use ottla_translate::{
-    Rejection, config_layers::group_settings, denial, error_code, lookup, reject,
-};
 use ottla_wire::{ErrorCode, StrBytes, messages::TopicName};
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{Rejection, config_layers::group_settings, denial, error_code, lookup, reject},
+};
 
 /// Maximum number of topics that a member may name, which bounds the memory for their set.
 const SUBSCRIBED_MAX: usize = 100_000;

@@ -7,10 +7,6 @@ use uuid::Uuid;
 
 use ottla_access::{Operation, Resource};
 use ottla_metadata::{Image, PartitionRecord, TopicImage};
-use ottla_translate::{
-    endpoints::{controller_id, endpoint, live_endpoint},
-    lookup, topic_names,
-};
 use ottla_types::{BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
     ErrorCode, TopicKey,
@@ -23,7 +19,13 @@ use ottla_wire::{
     },
 };
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{
+        endpoints::{controller_id, endpoint, live_endpoint},
+        lookup, topic_names,
+    },
+};
 
 mod brokers;
 
@@ -342,7 +344,7 @@ mod tests {
     use ottla_types::LeaderEpoch;
 
     use super::*;
-    use ottla_translate::testing::image_of_brokers;
+    use crate::translate::testing::image_of_brokers;
 
     fn state(leader: Option<i32>) -> PartitionRecord {
         let replicas: Vec<BrokerId> = [1, 2, 3].map(BrokerId).to_vec();

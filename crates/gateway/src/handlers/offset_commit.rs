@@ -3,7 +3,6 @@
 use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, CommittedTopic, GenerationId,
 };
-use ottla_translate::{error_code, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode,
@@ -15,7 +14,10 @@ use ottla_wire::{
 };
 
 use super::{denied::Deny, non_empty};
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{error_code, lookup},
+};
 
 pub(super) async fn handle(
     cx: &RequestContext,

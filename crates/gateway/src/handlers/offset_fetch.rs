@@ -3,7 +3,6 @@
 use ottla_access::Resource;
 use ottla_coordinator_runtime::groups::{FetchOffsetsRequest, FetchedOffset, FetchedTopic};
 use ottla_metadata::Image;
-use ottla_translate::{error_code, first_by, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -19,7 +18,10 @@ use ottla_wire::{
     },
 };
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{error_code, first_by, lookup},
+};
 
 pub(super) async fn handle(
     cx: &RequestContext,

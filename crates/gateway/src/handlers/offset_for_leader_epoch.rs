@@ -1,7 +1,6 @@
 //! OffsetForLeaderEpoch: returns the end offset of a leader epoch in the leader's log (KIP-320).
 
 use ottla_access::{Operation, Resource};
-use ottla_translate::{error_code, lookup};
 use ottla_types::LeaderEpoch;
 use ottla_wire::{
     ErrorCode,
@@ -12,7 +11,10 @@ use ottla_wire::{
     },
 };
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{error_code, lookup},
+};
 
 pub(super) async fn handle(
     cx: &RequestContext,

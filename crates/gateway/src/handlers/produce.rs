@@ -13,7 +13,6 @@ use tokio::{task::JoinError, time::Instant};
 
 use ottla_access::QuotaKind;
 use ottla_broker::{Acks, BatchTarget, Leadership, ProduceError, Produced};
-use ottla_telemetry::Risk;
 use ottla_types::PartitionId;
 use ottla_wire::{DecodeError, ProduceRequest, TopicKey};
 
@@ -21,6 +20,7 @@ use super::File;
 use crate::{
     connection::{Admitted, Call, MemoryPermit, Response},
     context::{KAFKA_BROKER_SESSION, RequestContext},
+    telemetry::Risk,
 };
 
 mod entry;

@@ -15,7 +15,6 @@ use ottla_coordinator_runtime::{
     share::{AcquireLimit, FetchLimits, SessionKey, SessionUpdate, SessionView, ShareRequest},
 };
 use ottla_metadata::Image;
-use ottla_translate::{Rejection, denial, error_code, lookup, reject};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{
     Api, DecodeError, ErrorCode, ShareFetchResponse, TopicKey, decode_request,
@@ -28,6 +27,7 @@ use crate::{
     context::RequestContext,
     outbox::File,
     share_connection::ShareConnection,
+    translate::{Rejection, denial, error_code, lookup, reject},
 };
 
 /// Kafka's limit on the length of a share consumer's member id.

@@ -5,14 +5,13 @@ use uuid::Uuid;
 use ottla_coordinator_runtime::groups::{
     GroupType, JOIN_EPOCH, LEAVE_EPOCH, Subscription, TopicHeartbeat, Unit,
 };
-use ottla_translate::Rejection;
 use ottla_wire::messages::{
     ShareGroupHeartbeatRequest as Request, ShareGroupHeartbeatResponse as Response,
     share_group_heartbeat_response::{Assignment, TopicPartitions},
 };
 
 use super::membership;
-use crate::context::RequestContext;
+use crate::{context::RequestContext, translate::Rejection};
 
 pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
     serve(cx, request).await.unwrap_or_else(|(code, message)| {

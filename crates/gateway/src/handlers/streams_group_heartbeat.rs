@@ -9,7 +9,6 @@ use ottla_coordinator_runtime::groups::{
     GroupType, JOIN_EPOCH, Role, STATIC_LEAVE_EPOCH, StreamsHeartbeat,
     streams::{Endpoint, Status, StreamsAssigned, StreamsRequest, TopicPartitions},
 };
-use ottla_translate::{Rejection, config_layers::group_settings};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -21,7 +20,10 @@ use ottla_wire::{
 };
 
 use super::membership;
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{Rejection, config_layers::group_settings},
+};
 
 /// Maximum number of tasks that a member may report, which bounds the memory for their set.
 const TASKS_MAX: usize = 100_000;

@@ -3,10 +3,9 @@
 use bytes::Bytes;
 
 use ottla_coordinator_runtime::groups::{GenerationId, GroupError, SyncRequest};
-use ottla_translate::error_code;
 use ottla_wire::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use crate::context::RequestContext;
+use crate::{context::RequestContext, translate::error_code};
 
 pub(super) async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> SyncGroupResponse {
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();

@@ -7,7 +7,6 @@ use ottla_coordinator_runtime::{
         TxnCommit, check_group_id,
     },
 };
-use ottla_translate::{error_code, lookup};
 use ottla_types::{LeaderEpoch, PartitionIndex};
 use ottla_wire::{
     ErrorCode,
@@ -21,7 +20,10 @@ use ottla_wire::{
 };
 
 use super::{denied::Deny, non_empty};
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{error_code, lookup},
+};
 
 pub(super) async fn handle(
     cx: &RequestContext,

@@ -8,7 +8,7 @@ use prometheus_client::{
 };
 
 use ottla_config::MetricsConfig;
-use ottla_telemetry::{Clients, Connected, Risk, Sample};
+use ottla_gateway::telemetry::{Clients, Connected, Risk, Sample};
 use ottla_types::{MonotonicMs, TopicId};
 
 use super::encode::{gauge_family, metrics};

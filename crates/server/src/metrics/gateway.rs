@@ -7,8 +7,9 @@ use prometheus_client::{
     metrics::MetricType,
 };
 
-use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, Stage};
-use ottla_quota::ThrottleSnapshot;
+use ottla_gateway::{
+    ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, Stage, quota::ThrottleSnapshot,
+};
 
 use super::encode::{counter_family, gauge_family, metrics};
 

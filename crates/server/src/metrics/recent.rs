@@ -11,8 +11,10 @@ use tokio::{runtime::Handle, time::Instant};
 
 use ottla_access::QuotaKind;
 use ottla_controller::{ControllerMetrics, RaftTraffic};
-use ottla_gateway::{ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, Stage};
-use ottla_quota::{QuotaClient, QuotaUsage};
+use ottla_gateway::{
+    ApiSnapshot, GatewaySnapshot, LATENCY_BUCKETS_SECONDS, Stage,
+    quota::{QuotaClient, QuotaUsage},
+};
 
 use super::{
     encode::{gauge_family, metrics},

@@ -21,7 +21,7 @@ fn page(api: &'static str) -> String {
         requests_refused: 0,
         idle_closed: 0,
         denials: 0,
-        throttles: vec![ottla_quota::ThrottleSnapshot {
+        throttles: vec![ottla_gateway::quota::ThrottleSnapshot {
             quota: "producer_byte_rate",
             count: 0,
             total_ms: 0,

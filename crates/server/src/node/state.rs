@@ -17,13 +17,12 @@ use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
 use ottla_events::Events;
-use ottla_gateway::GatewayMetrics;
+use ottla_gateway::{GatewayMetrics, telemetry::Clients};
 use ottla_metadata::{CatchUp, Image};
 use ottla_mirror::Mirrors;
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
 use ottla_remote::Remote;
-use ottla_telemetry::Clients;
 use ottla_types::{Level, PartitionId};
 
 use super::{backlog, staleness::QuorumContact};

@@ -1,11 +1,13 @@
 //! Chooses the brokers that a Metadata response lists.
 
 use ottla_metadata::{BrokerRecord, Image};
-use ottla_translate::endpoints::endpoint;
 use ottla_types::BrokerId;
 use ottla_wire::{CLIENT_SOFTWARE_NAME, messages::MetadataRequest};
 
-use crate::context::{KAFKA_BROKER_SESSION, RequestContext};
+use crate::{
+    context::{KAFKA_BROKER_SESSION, RequestContext},
+    translate::endpoints::endpoint,
+};
 
 /// Returns whether the response lists a fenced broker. Clients take a missing broker for removed,
 /// and must not do so sooner after a failure than with Kafka (ADR 54).
@@ -55,7 +57,7 @@ mod tests {
 
     #[test]
     fn the_local_broker_is_listed_when_all_are_fenced() {
-        use ottla_translate::testing::image_of_brokers;
+        use crate::translate::testing::image_of_brokers;
         let ids = |image: &Image| -> Vec<i32> {
             let shown = advertised_brokers(image, BrokerId(2), "CLIENTS", |_| false);
             shown.iter().map(|broker| broker.broker_id.get()).collect()

@@ -6,9 +6,10 @@ use bytes::BytesMut;
 
 use ottla_broker::{ProduceEntry, TopicSettings};
 use ottla_records::{BatchHeader, InvalidBatch};
-use ottla_translate::error_code;
 use ottla_types::PartitionId;
 use ottla_wire::ErrorCode;
+
+use crate::translate::error_code;
 
 use super::schemas::SchemaCheck;
 

@@ -2,10 +2,6 @@
 
 use ottla_broker::{ProduceError, Produced};
 use ottla_metadata::Image;
-use ottla_translate::{
-    error_code,
-    leader_hint::{current_leader, node_endpoints},
-};
 use ottla_types::PartitionId;
 use ottla_wire::{
     ErrorCode, Message as _, NodeEndpoint, TopicKey,
@@ -22,7 +18,15 @@ use super::{
     File, Produce,
     entry::{Entry, Rejection, State},
 };
-use crate::{connection::Response, context::RequestContext, silent_leaders::prompt_producer};
+use crate::{
+    connection::Response,
+    context::RequestContext,
+    silent_leaders::prompt_producer,
+    translate::{
+        error_code,
+        leader_hint::{current_leader, node_endpoints},
+    },
+};
 
 impl Produce {
     /// Builds the response from the `results` of the queued entries, in order.

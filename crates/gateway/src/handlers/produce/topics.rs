@@ -8,7 +8,6 @@ use ottla_access::Resource;
 use ottla_broker::BatchTarget;
 use ottla_metadata::{Image, TopicImage};
 use ottla_records::BatchHeader;
-use ottla_translate::{lookup, topic_names};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{ErrorCode, ProduceRequest, ProduceTopic, TopicKey};
 
@@ -16,7 +15,10 @@ use super::{
     Produce,
     entry::{Entry, State},
 };
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{lookup, topic_names},
+};
 
 /// The only client id that may produce to internal topics, as in Kafka.
 const ADMIN_CLIENT: &str = "__admin_client";

@@ -2,8 +2,6 @@
 
 use ottla_broker::ProduceEntry;
 use ottla_coordinator_runtime::transactions::{Producer, TxnError};
-use ottla_telemetry::Risk;
-use ottla_translate::{error_code, lookup};
 use ottla_types::PartitionId;
 use ottla_wire::ErrorCode;
 
@@ -11,7 +9,11 @@ use super::{
     Produce,
     entry::{Rejection, State},
 };
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    telemetry::Risk,
+    translate::{error_code, lookup},
+};
 
 /// The first Produce version whose partitions join the transaction implicitly.
 const IMPLICIT_ADD_VERSION: i16 = 12;

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use ottla_coordinator_runtime::share::{AckBatch, AckType};
-use ottla_translate::{Rejection, reject};
 use ottla_types::Offset;
 use ottla_wire::{
     ErrorCode,
     messages::{ShareFetchRequest, share_fetch_request::AcknowledgementBatch},
 };
+
+use crate::translate::{Rejection, reject};
 
 /// Maximum number of ranges in one request. Each needs 24 bytes for as little as one on the wire.
 const RANGES_MAX: usize = 100_000;

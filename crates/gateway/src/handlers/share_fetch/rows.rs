@@ -5,17 +5,21 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use ottla_coordinator_runtime::share::{Acquired, PartitionError, PartitionOutcome};
-use ottla_translate::{
-    Rejection, error_code,
-    leader_hint::{current_leader, node_endpoints},
-};
 use ottla_types::PartitionId;
 use ottla_wire::{
     ErrorCode, ShareFetchResponse, SharePartitionResponse,
     messages::share_fetch_response::AcquiredRecords,
 };
 
-use crate::{context::RequestContext, handlers::fetch::wire_records, outbox::File};
+use crate::{
+    context::RequestContext,
+    handlers::fetch::wire_records,
+    outbox::File,
+    translate::{
+        Rejection, error_code,
+        leader_hint::{current_leader, node_endpoints},
+    },
+};
 
 #[derive(Default)]
 pub(super) struct Rows(BTreeMap<Uuid, BTreeMap<i32, SharePartitionResponse<File>>>);

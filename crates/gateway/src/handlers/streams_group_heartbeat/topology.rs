@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_access::{Operation, Resource};
 use ottla_coordinator_runtime::groups::streams::{InternalTopic, Subtopology, Topology};
-use ottla_translate::{Rejection, denial, reject, topic_names};
 use ottla_wire::{
     ErrorCode,
     messages::{TopicName, streams_group_heartbeat_request as wire},
 };
 
-use crate::context::RequestContext;
+use crate::{
+    context::RequestContext,
+    translate::{Rejection, denial, reject, topic_names},
+};
 
 const REFERENCES_MAX: usize = 10_000;
 

@@ -145,7 +145,6 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-client",
         &["types", "records", "wire", "access", "security"],
     ),
-    ("ottla-telemetry", &["budget", "config", "records", "types"]),
     (
         "ottla-mirror",
         &[
@@ -200,31 +199,9 @@ const EDGES: &[(&str, &[&str])] = &[
             "remote",
         ],
     ),
-    ("ottla-quota", &["access", "config"]),
-    ("ottla-fetch-session", &["budget", "wire"]),
-    (
-        "ottla-translate",
-        &[
-            "telemetry",
-            "budget",
-            "access",
-            "broker",
-            "config",
-            "coordinator-runtime",
-            "fetch-session",
-            "metadata",
-            "records",
-            "types",
-            "wire",
-        ],
-    ),
     (
         "ottla-gateway",
         &[
-            "telemetry",
-            "fetch-session",
-            "quota",
-            "translate",
             "budget",
             "types",
             "security",
@@ -241,7 +218,6 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-admin",
         &[
-            "telemetry",
             "events",
             "access",
             "broker",
@@ -251,7 +227,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "metadata",
             "records",
             "security",
-            "translate",
             "types",
             "wire",
             "bucket",
@@ -262,7 +237,6 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-server",
         &[
-            "telemetry",
             "events",
             "budget",
             "types",
@@ -279,7 +253,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "controller",
             "gateway",
             "admin",
-            "quota",
             "registry",
             "access",
             "rpc",
@@ -338,8 +311,6 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-bench",
             "ottla-registry",
             "ottla-console",
-            "ottla-fetch-session",
-            "ottla-quota",
             "ottla-gateway",
             "ottla-admin",
             "ottla-server",
@@ -371,7 +342,6 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "ottla-client",
             "ottla-gateway",
             "ottla-admin",
-            "ottla-translate",
             "ottla-server",
         ],
     ),

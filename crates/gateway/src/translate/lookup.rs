@@ -13,7 +13,7 @@ use ottla_metadata::{Image, PartitionRecord, TopicImage};
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 use ottla_wire::{ErrorCode, TopicKey, messages};
 
-use crate::{
+use crate::translate::{
     endpoints::endpoint,
     rejection::{Rejection, reject},
 };

@@ -45,7 +45,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::testing::image_of_brokers;
+    use crate::translate::testing::image_of_brokers;
 
     #[test]
     fn only_live_brokers_of_the_listener_are_named() {

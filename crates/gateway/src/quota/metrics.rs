@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use ottla_access::QuotaKind;
 
-use crate::clients::{ClientMetrics, QuotaClient, QuotaUsage};
+use crate::quota::clients::{ClientMetrics, QuotaClient, QuotaUsage};
 
 #[derive(Debug, Default)]
 pub struct QuotaMetrics {

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use ottla_budget::{Budget, Usage};
 use ottla_types::MonotonicMs;
 
-use crate::{
+use crate::telemetry::{
     identity::Identity,
     instance::{Instance, Push, TelemetryError},
     series::Sample,

@@ -12,12 +12,12 @@ use ottla_broker::{
 };
 use ottla_config::{AlterBrokerError, SubscriptionError};
 use ottla_coordinator_runtime::{groups::GroupError, share::ShareError, transactions::TxnError};
-use ottla_fetch_session::SessionError;
 use ottla_metadata::{CommandError, Image};
 use ottla_records::InvalidBatch;
-use ottla_telemetry::TelemetryError;
 use ottla_types::PartitionId;
 use ottla_wire::{Api, ErrorCode};
+
+use crate::{fetch_session::SessionError, telemetry::TelemetryError};
 
 /// Replaces a code that the clients of this API version do not know, or would mishandle.
 #[rustfmt::skip]

@@ -7,7 +7,7 @@ use ottla_metadata::Image;
 use ottla_types::{BrokerId, PartitionId};
 use ottla_wire::{CurrentLeader, NodeEndpoint};
 
-use crate::endpoints::live_endpoint;
+use crate::translate::endpoints::live_endpoint;
 
 /// Returns the leader from the error's hint or from the metadata image, whichever has the newer
 /// epoch.
@@ -51,7 +51,7 @@ pub fn node_endpoints(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::image_of_brokers;
+    use crate::translate::testing::image_of_brokers;
 
     #[test]
     fn leaders_are_listed_once_with_their_address() {

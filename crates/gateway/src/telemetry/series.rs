@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_budget::{Budget, Lease};
 
-use crate::{
+use crate::telemetry::{
     identity::Identity,
     otlp::{self, Point},
     subscriptions::Offer,

@@ -1,5 +1,5 @@
 //! Translates between Kafka's vocabulary and the cluster's: errors to codes, names to partitions and
-//! addresses, configs to settings. The handlers of `ottla-gateway` and `ottla-admin` share it.
+//! addresses, configs to settings. The handlers here and in `ottla-admin` share it.
 //!
 //! # Invariants
 //! * Only [`error_code`] maps domain errors to Kafka error codes.

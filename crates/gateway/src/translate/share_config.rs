@@ -11,7 +11,7 @@ use ottla_coordinator_runtime::{
 };
 use ottla_metadata::Image;
 
-use crate::{config_layers::group_settings, dead_letters};
+use crate::translate::{config_layers::group_settings, dead_letters};
 
 pub fn start_shares(
     peers: Arc<PeerStreams>,

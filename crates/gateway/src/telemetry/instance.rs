@@ -7,7 +7,7 @@ use uuid::Uuid;
 use ottla_records::{Codec, decompress};
 use ottla_types::MonotonicMs;
 
-use crate::{series::Series, subscriptions::Offer};
+use crate::telemetry::{series::Series, subscriptions::Offer};
 
 /// Metrics are shown for three intervals after their push, and at least this long.
 const SHOWN_MS_MIN: u64 = 15_000;

@@ -11,7 +11,7 @@ const SESSION_BYTES: usize = 2048;
 const PARTITION_BYTES: usize = 512;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct PartitionKey {
+pub(crate) struct PartitionKey {
     pub topic: TopicKey,
     pub partition: i32,
 }
@@ -26,7 +26,7 @@ impl PartitionKey {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FetchParams {
+pub(crate) struct FetchParams {
     pub fetch_offset: i64,
     pub max_bytes: i32,
     pub current_leader_epoch: i32,
@@ -35,7 +35,7 @@ pub struct FetchParams {
 
 /// The parts of a partition's fetch result that decide whether an incremental response includes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PartitionStatus {
+pub(crate) struct PartitionStatus {
     /// The partition's high watermark, or -1 on error.
     pub high_watermark: i64,
     /// The partition's log start offset, or -1 on error.

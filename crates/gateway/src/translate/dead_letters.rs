@@ -15,7 +15,7 @@ use ottla_config::{
 use ottla_coordinator_runtime::share::DeadLetterTopic;
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, CreateTopic, Image};
 
-use crate::{
+use crate::translate::{
     config_layers::{default_topic_size, group_settings},
     lookup::fresh_topic_id,
 };

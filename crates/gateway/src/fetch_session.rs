@@ -14,8 +14,8 @@ mod cache;
 mod session;
 mod table;
 
-pub use cache::{FetchContext, FetchSessions, SessionRequest};
-pub use session::{FetchParams, PartitionKey, PartitionStatus};
+pub(crate) use cache::{FetchContext, FetchSessions, SessionRequest};
+pub(crate) use session::{FetchParams, PartitionKey, PartitionStatus};
 
 /// A fetch session error, returned as the top-level error of a response without partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

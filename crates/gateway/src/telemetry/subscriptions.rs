@@ -11,7 +11,7 @@ use uuid::Uuid;
 use ottla_config::Subscription;
 use ottla_types::TopicId;
 
-use crate::identity::Identity;
+use crate::telemetry::identity::Identity;
 
 pub(crate) type Configs = BTreeMap<String, String>;
 

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use ottla_wire::TopicKey;
 
 use super::*;
-use crate::table::EVICTION_AGE;
+use crate::fetch_session::table::EVICTION_AGE;
 
 fn key(partition: i32) -> PartitionKey {
     PartitionKey {

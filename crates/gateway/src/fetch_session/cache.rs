@@ -33,7 +33,7 @@ const FINAL_EPOCH: i32 = -1;
 const INITIAL_EPOCH: i32 = 0;
 
 #[derive(Clone, Debug)]
-pub struct SessionRequest {
+pub(crate) struct SessionRequest {
     /// The fetch session id, or 0 if the client has no session.
     pub session_id: i32,
     /// The session epoch: -1 for a sessionless fetch, 0 to create a session, otherwise the next
@@ -49,7 +49,7 @@ pub struct SessionRequest {
 
 /// The partitions and session state of a Fetch request in progress.
 #[derive(Debug)]
-pub struct FetchContext {
+pub(crate) struct FetchContext {
     /// The partitions to fetch, in read order.
     pub partitions: Vec<(PartitionKey, FetchParams)>,
     kind: Kind,
@@ -57,7 +57,7 @@ pub struct FetchContext {
 
 impl FetchContext {
     /// Returns the session id for a response that reports no partitions and creates no session.
-    pub fn session_id(&self) -> i32 {
+    pub(crate) fn session_id(&self) -> i32 {
         match self.kind {
             Kind::Incremental { session_id, .. } => session_id,
             Kind::Sessionless | Kind::Full(_) => 0,
@@ -65,7 +65,7 @@ impl FetchContext {
     }
 
     /// Waits until the session has been evicted or has begun another fetch.
-    pub async fn superseded(&self) {
+    pub(crate) async fn superseded(&self) {
         match &self.kind {
             Kind::Incremental { superseded, .. } => superseded.cancelled().await,
             Kind::Sessionless | Kind::Full(_) => std::future::pending().await,
@@ -88,14 +88,14 @@ enum Kind {
 }
 
 /// The fetch session cache, limited to `max.incremental.fetch.session.cache.slots` sessions.
-pub struct FetchSessions {
+pub(crate) struct FetchSessions {
     hasher: RandomState,
     /// May be locked while a session is, but not the other way round.
     table: Mutex<Table>,
 }
 
 impl FetchSessions {
-    pub fn new(slots: usize) -> FetchSessions {
+    pub(crate) fn new(slots: usize) -> FetchSessions {
         FetchSessions {
             hasher: RandomState::new(),
             table: Mutex::new(Table::new(slots, BYTES_MAX)),
@@ -103,12 +103,12 @@ impl FetchSessions {
     }
 
     /// Returns the value that identifies a principal as the owner of sessions.
-    pub fn owner(&self, principal: &str) -> u64 {
+    pub(crate) fn owner(&self, principal: &str) -> u64 {
         self.hasher.hash_one(principal)
     }
 
     /// Applies a Fetch request to its session and returns the partitions to read.
-    pub fn begin(
+    pub(crate) fn begin(
         &self,
         request: SessionRequest,
         partitions: Vec<(PartitionKey, FetchParams)>,
@@ -191,7 +191,7 @@ impl FetchSessions {
     /// to include it in the response.
     ///
     /// `status` is in the order of [`FetchContext::partitions`]. `fresh_ids` generates session ids.
-    pub fn end(
+    pub(crate) fn end(
         &self,
         context: &FetchContext,
         status: &[PartitionStatus],
@@ -258,7 +258,7 @@ impl FetchSessions {
         }
     }
 
-    pub fn usage(&self) -> [Usage; 2] {
+    pub(crate) fn usage(&self) -> [Usage; 2] {
         self.table.lock().usage()
     }
 
