@@ -53,7 +53,7 @@ step_unit() {
     fi
 }
 
-# Building one package must reuse the dependencies of the workspace build: see crates/workspace-hack.
+# Building one package must reuse the dependencies of the workspace build: see crates/common/workspace-hack.
 step_one-build() {
     local manifest
     dependencies() {
@@ -61,7 +61,7 @@ step_one-build() {
             grep --only-matching '[^/"]*\.rlib' | sort --unique
     }
     dependencies --workspace --tests >"$logs/workspace" || return
-    for manifest in {,tests/}crates/*/Cargo.toml; do
+    for manifest in crates/*/*/Cargo.toml tests/crates/*/Cargo.toml; do
         if { dependencies --manifest-path "$manifest" || true; } | grep --fixed-strings --invert-match --file "$logs/workspace"; then
             echo "error: $manifest builds these with other features than the workspace"
             return 1

@@ -1,4 +1,4 @@
-"""The tests' Kafka codec: any version of any client API, from `crates/wire/*.in`, with Kafka's field names.
+"""The tests' Kafka codec: any version of any client API, from `crates/common/wire/*.in`, with Kafka's field names.
 
 Omitted request fields are zero or empty, and `None` is null. A string field also takes bytes, which need not be UTF-8.
 The key "tags" holds raw tagged fields by number: all of a request, and those of a response that the schema lacks.
@@ -41,7 +41,7 @@ class _Field(NamedTuple):
 @cache
 def schemas() -> dict[str, Schema]:
     """Returns the schemas by API name."""
-    wire = Path(__file__).parents[2] / "crates/wire"
+    wire = Path(__file__).parents[2] / "crates/common/wire"
     text = re.sub("//.*", "", (wire / "schemas.in").read_text() + (wire / "admin.in").read_text())
     messages = {}
     for name, options, body in re.findall(r"(?ms)^message (\w+)(.*?):(.*?)(?=^message|\Z)", text):

@@ -1,4 +1,4 @@
-"""Lists each mutant and the verifier rules expected to detect it. `crates/mutants` has the same list."""
+"""Lists each mutant and the verifier rules expected to detect it. `crates/common/mutants` has the same list."""
 
 from dataclasses import dataclass
 

@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("mount")
 TOPIC, PARTITIONS, RATE, RECORD_BYTES = "full-disk", 12, 600.0, 1_000
 _VICTIM = 3
 _TOPICS = 60
-#: The exit code for a fatal error, defined in crates/server/src/exit.rs.
+#: The exit code for a fatal error, defined in crates/node/server/src/exit.rs.
 _FATAL = 3
 _NO_FLOORS = {"ottla.produce.free.bytes.min": "0", "ottla.replication.free.bytes.min": "0"}
 _REJECTIONS = "ottla_broker_no_space_rejections_total"

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 TOPIC, PARTITIONS, RATE = "sigterm", 12, 1_200.0
 _LIMIT_S = 30.0
 _FORCED_EXIT_S = 1.0
-#: Exit codes of crates/server/src/exit.rs.
+#: Exit codes of crates/node/server/src/exit.rs.
 _SHUTDOWN_TIMEOUT, _SECOND_SIGNAL = 4, 143
 
 

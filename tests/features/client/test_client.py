@@ -1,6 +1,6 @@
 """Tests Ottla's client library against a real cluster, without and with faults.
 
-The `steady` example of crates/client produces and consumes while nodes are killed, paused and stopped. No record may
+The `steady` example of crates/client/client produces and consumes while nodes are killed, paused and stopped. No record may
 be lost, duplicated or reordered, and the client must retry so that no delivery fails.
 """
 

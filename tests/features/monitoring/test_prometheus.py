@@ -130,4 +130,4 @@ def test_every_alert_has_a_runbook_entry_and_uses_published_metrics() -> None:
     assert alerts == re.findall(r"^## (\w+)", (ROOT / "docs/operations/runbook.md").read_text(), re.MULTILINE)
     assert re.findall(r"runbook\.md#(\w+)", rules) == [alert.lower() for alert in alerts]
     used = {name.removesuffix("_bucket") for name in re.findall(r"\b(?:kafka|ottla|process)_\w+", rules)}
-    assert used - set((ROOT / "crates/server/src/metrics/names.txt").read_text().split()) == {"kafka_cluster"}
+    assert used - set((ROOT / "crates/node/server/src/metrics/names.txt").read_text().split()) == {"kafka_cluster"}

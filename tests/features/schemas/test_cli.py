@@ -19,7 +19,7 @@ from harness.credentials import Credentials
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
 
-SAMPLES = Path(__file__).parents[3] / "crates/schema/testdata"
+SAMPLES = Path(__file__).parents[3] / "crates/web/schema/testdata"
 TRIP = (
     '{"id":9223372036854775807,"paid":true,"fare":-12345678901234567890.05,"cabin":"FIRST","code":"UA",'
     '"legs":[{"origin":"EWR","delay":3}],"weights":{"bag":0.1},"next":null}'

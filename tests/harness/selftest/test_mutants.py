@@ -17,7 +17,7 @@ PAGE = ROOT / "docs/internals/mutants.md"
 
 class TestLists:
     def test_every_planted_mutant_is_in_the_catalogue(self) -> None:
-        planted = re.findall(r"/// (MU-\d+):", (ROOT / "crates/mutants/src/lib.rs").read_text())
+        planted = re.findall(r"/// (MU-\d+):", (ROOT / "crates/common/mutants/src/lib.rs").read_text())
         assert [mutant.name for mutant in MUTANTS] == planted
 
     def test_the_page_has_a_line_for_each(self) -> None:

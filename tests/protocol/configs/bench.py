@@ -15,7 +15,7 @@ from harness.ottla import OttlaProcesses
 from harness.waiting import until
 from protocol.compat.cases import fresh
 
-_KEYS = Path(__file__).parents[3] / "crates/config/src/keys"
+_KEYS = Path(__file__).parents[3] / "crates/common/config/src/keys"
 _FLUSHES = "kafka_log_logflushstats_logflush_total"
 #: Cluster-wide defaults that cannot be deleted once set, with the values to restore instead.
 _KEPT = {"min.insync.replicas": "2"}

@@ -129,11 +129,13 @@ fn read_sources(path: &Path, facts: &mut Facts) {
     {
         read_proto(file, &fs::read_to_string(path).unwrap(), facts);
     } else if let Some(table) = name.strip_suffix(".tsv")
-        && path.starts_with(root().join("crates/config"))
+        && path.starts_with(root().join("crates/common/config"))
     {
         read_config_keys(table, &fs::read_to_string(path).unwrap(), facts);
     } else if name.ends_with(".rs") {
+        // Facts name a crate without its folder, so that it can move.
         let relative = path.strip_prefix(root().join("crates")).unwrap();
+        let relative = std::path::PathBuf::from_iter(relative.components().skip(1));
         read_rust(
             relative.to_str().unwrap(),
             &fs::read_to_string(path).unwrap(),

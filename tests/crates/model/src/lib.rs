@@ -2,7 +2,7 @@
 //!
 //! Three brokers and a controller run the production state machines (`ottla_replication::Replica`,
 //! `ottla_metadata::ClusterState`), so the model cannot drift from the code. `node.rs` is a minimal
-//! version of the glue that `crates/broker` puts around a replica.
+//! version of the glue that `crates/broker/broker` puts around a replica.
 //!
 //! Running the state machines for millions of states would take hours. Instead, components are
 //! interned and a state is a few ids (`world.rs`), so each machine runs once per distinct component

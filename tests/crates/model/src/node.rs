@@ -1,6 +1,6 @@
 //! A model broker: the replica under test, its in-memory log and the leader's follower sessions.
 //!
-//! Follows the same order as `crates/broker`: append or truncate, notify the replica, then perform
+//! Follows the same order as `crates/broker/broker`: append or truncate, notify the replica, then perform
 //! its effects.
 
 use std::collections::BTreeMap;

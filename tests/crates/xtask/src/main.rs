@@ -21,7 +21,7 @@ enum Command {
     Tidy,
     /// Print the import graph of a crate's top-level modules, lowest layer first.
     Modules {
-        /// Directory name under crates/.
+        /// The name of the crate's directory.
         #[arg(default_value = "broker")]
         name: String,
     },

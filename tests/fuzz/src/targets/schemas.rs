@@ -10,19 +10,19 @@ use crate::allocations::within;
 const TEXTS: [(Format, &str); 4] = [
     (
         Format::Avro,
-        include_str!("../../../../crates/schema/testdata/trip.avsc"),
+        include_str!("../../../../crates/web/schema/testdata/trip.avsc"),
     ),
     (
         Format::Protobuf,
-        include_str!("../../../../crates/schema/testdata/trip.proto"),
+        include_str!("../../../../crates/web/schema/testdata/trip.proto"),
     ),
     (
         Format::Protobuf,
-        include_str!("../../../../crates/schema/testdata/legacy.proto"),
+        include_str!("../../../../crates/web/schema/testdata/legacy.proto"),
     ),
     (
         Format::Json,
-        include_str!("../../../../crates/schema/testdata/trip.json"),
+        include_str!("../../../../crates/web/schema/testdata/trip.json"),
     ),
 ];
 /// This bit of the first byte marks a binary descriptor. The lower bits select a sample.

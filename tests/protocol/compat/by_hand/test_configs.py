@@ -39,7 +39,7 @@ from protocol.compat.cases import World, equal, fresh
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 _UNKNOWN_TOPIC, _INVALID_TOPIC, _UNSUPPORTED_VERSION, _INVALID_CONFIG, _INVALID_REQUEST = 3, 17, 35, 40, 42
-_KEYS = Path(__file__).parents[4] / "crates/config/src/keys"
+_KEYS = Path(__file__).parents[4] / "crates/common/config/src/keys"
 #: Kafka leaves these keys to its authorizer plugin, and describes them only if they are set.
 _AUTHORIZER_KEYS = {"allow.everyone.if.no.acl.found", "super.users"}
 

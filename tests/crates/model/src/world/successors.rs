@@ -4,7 +4,7 @@
 //! * A follower receives only metadata updates with a new leader epoch; it ignores the others.
 //! * An ISR proposal with a stale epoch is dropped immediately; the leader gets the new metadata
 //!   anyway.
-//! * In flush mode `ack` a follower reports only after flushing, as in `crates/broker`.
+//! * In flush mode `ack` a follower reports only after flushing, as in `crates/broker/broker`.
 //! * A starting broker receives the latest metadata in the same transition.
 
 use ottla_invariants::Violation;

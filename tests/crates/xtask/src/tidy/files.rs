@@ -14,10 +14,14 @@ const LINES_MAX: usize = 500;
 const LONG_FILES: &[(&str, usize)] = &[];
 
 /// The files that may contain `unsafe`, each with SAFETY comments.
-const UNSAFE_FILES: &[&str] = &["crates/storage/src/files/os.rs"];
+const UNSAFE_FILES: &[&str] = &["crates/broker/storage/src/files/os.rs"];
 
 /// Crates without I/O, clocks, randomness or hash maps.
-const PURE_CRATES: &[&str] = &["replication", "metadata", "coordinator"];
+const PURE_CRATES: &[&str] = &[
+    "broker/replication",
+    "controller/metadata",
+    "broker/coordinator",
+];
 
 pub(crate) fn check() -> Result<Vec<String>> {
     let root = crate::root();

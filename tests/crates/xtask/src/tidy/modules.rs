@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use anyhow::{Result, anyhow, ensure};
@@ -18,25 +18,36 @@ type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(crate) fn check() -> Result<Vec<String>> {
     let mut problems = Vec::new();
-    for parent in ["crates", "tests/crates"] {
-        for entry in fs::read_dir(crate::root().join(parent))? {
-            let entry = entry?;
-            if entry.path().join("src").is_dir() {
-                let name = entry.file_name();
-                let graph = read_graph(&entry.path())?;
-                for cycle in cycles(&graph) {
-                    problems.push(format!("{parent}/{}: {cycle}", name.display()));
-                }
-            }
+    for package in packages()? {
+        let name = package.strip_prefix(crate::root())?.display();
+        for cycle in cycles(&read_graph(&package)?) {
+            problems.push(format!("{name}: {cycle}"));
         }
     }
     problems.sort();
     Ok(problems)
 }
 
+/// Returns the directory of each crate in `crates/*/` and `tests/crates/`.
+fn packages() -> Result<Vec<PathBuf>> {
+    let mut parents = vec![crate::root().join("tests/crates")];
+    for group in fs::read_dir(crate::root().join("crates"))? {
+        parents.push(group?.path());
+    }
+    let mut packages = Vec::new();
+    for parent in parents {
+        for entry in fs::read_dir(parent)? {
+            packages.push(entry?.path());
+        }
+    }
+    packages.retain(|package| package.join("src").is_dir());
+    Ok(packages)
+}
+
 /// Prints each module with its layer and its imports, lowest layer first.
 pub(crate) fn print(name: &str) -> Result<()> {
-    let graph = read_graph(&crate::root().join("crates").join(name))?;
+    let package = packages()?.into_iter().find(|path| path.ends_with(name));
+    let graph = read_graph(&package.ok_or_else(|| anyhow!("no crate is named {name}"))?)?;
     let mut left: BTreeSet<&String> = graph.keys().collect();
     for number in 0.. {
         let is_lowest = |module: &&String| graph[*module].keys().all(|to| !left.contains(to));

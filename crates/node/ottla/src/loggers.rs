@@ -241,8 +241,9 @@ mod tests {
 
     #[test]
     fn every_crate_that_logs_is_a_logger() {
-        let crates = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-        for entry in std::fs::read_dir(crates).unwrap() {
+        let crates = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+        let groups = std::fs::read_dir(crates).unwrap();
+        for entry in groups.flat_map(|group| group.unwrap().path().read_dir().unwrap()) {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_str().unwrap();
             let manifest = std::fs::read_to_string(path.join("Cargo.toml")).unwrap();

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Regenerate schemas.in from the message definitions of a Kafka distribution.
 
-Usage: KAFKA_HOME=/opt/kafka crates/wire/generate_schemas.py && cargo test -p ottla-wire -- --include-ignored
+Usage: KAFKA_HOME=/opt/kafka crates/common/wire/generate_schemas.py && cargo test -p ottla-wire -- --include-ignored
 """
 
 import json

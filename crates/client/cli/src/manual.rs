@@ -91,7 +91,10 @@ mod tests {
 
     #[test]
     fn the_page_in_docs_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../../docs/reference/cli.md"
+        );
         if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
             std::fs::write(path, manual()).unwrap();
         }

@@ -9,7 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "replication.proto",
     ];
     // Use a relative path, because several checkouts may share one target directory.
-    let root = "../../proto";
+    let root = "../../../proto";
     println!("cargo:rerun-if-changed={root}");
     let descriptors = protox::compile(files, [root])?;
     tonic_prost_build::configure()

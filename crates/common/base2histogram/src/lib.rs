@@ -67,7 +67,7 @@ mod tests {
     /// Cargo ignores a patch whose version does not satisfy openraft.
     #[test]
     fn the_original_crate_is_not_linked() {
-        let packages = include_str!("../../../Cargo.lock").split("[[package]]");
+        let packages = include_str!("../../../../Cargo.lock").split("[[package]]");
         let mut named = packages.filter(|package| package.contains("name = \"base2histogram\""));
         assert!(named.all(|package| !package.contains("source = ")));
     }
