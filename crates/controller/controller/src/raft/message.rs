@@ -21,6 +21,15 @@ pub(super) struct SnapshotHeader {
     pub(super) size_bytes: usize,
 }
 
+/// A follower's response to AppendEntries. A follower appends all entries or none.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum AppendEntriesResponse {
+    Success,
+    /// The follower lacks the entry that precedes those of the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
 /// Decodes a message body, reporting a malformed one as INVALID_ARGUMENT.
 pub(super) fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
     ottla_metadata::codec::decode(body).map_err(|error| Status::invalid_argument(error.to_string()))
@@ -80,8 +89,8 @@ mod tests {
     fn golden_raft_messages() {
         use crate::raft::types::{TypeConfig, log_id};
         use openraft::raft::{
-            AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-            VoteRequest, VoteResponse,
+            AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+            VoteResponse,
         };
 
         let (vote, id) = (Vote::new_committed(3, 1.into()), Some(log_id(3, 9)));
@@ -92,7 +101,7 @@ mod tests {
             leader_commit: id,
         };
         let appended = [
-            AppendEntriesResponse::<TypeConfig>::Success,
+            AppendEntriesResponse::Success,
             AppendEntriesResponse::Conflict,
             AppendEntriesResponse::HigherVote(vote),
         ];

@@ -9,7 +9,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -18,7 +18,7 @@ use tonic::{Response, Status, transport::Channel};
 use ottla_rpc::raft::{RaftMessage, raft_client::RaftClient};
 
 use super::freshness::Report;
-use super::message::{decode_body, split_snapshot};
+use super::message::{AppendEntriesResponse, decode_body, split_snapshot};
 use super::quorum::Shared;
 use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::{config::Voter, peers::Peers};
@@ -154,24 +154,22 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, CallError> {
+    ) -> Result<AppendResult<TypeConfig>, CallError> {
         let acknowledged = self.shared.acknowledged.lock().get(self.target, rpc.vote);
         let mut client = self.client()?;
         let call = client.append_entries(self.message(&rpc));
         let response = self.response(option.hard_ttl(), call).await?;
-        match response {
-            AppendEntriesResponse::Success => {
-                let last = rpc
-                    .entries
-                    .last()
-                    .map(|entry| entry.log_id)
-                    .or(rpc.prev_log_id);
-                self.shared
-                    .acknowledged
-                    .lock()
-                    .record(self.target, rpc.vote, last);
+        Ok(match (response, rpc.prev_log_id) {
+            (AppendEntriesResponse::Success, previous) => {
+                let last = rpc.entries.last().map(|entry| entry.log_id).or(previous);
+                let mut acknowledged = self.shared.acknowledged.lock();
+                acknowledged.record(self.target, rpc.vote, last);
+                Ok(last)
             }
-            AppendEntriesResponse::Conflict if rpc.prev_log_id <= acknowledged => {
+            (AppendEntriesResponse::Conflict, Some(log_id)) if Some(log_id) > acknowledged => {
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            (AppendEntriesResponse::Conflict, _) => {
                 // This term's replication progress counts entries that the follower no longer has.
                 // Ending the term is always safe, and the next leader starts without that progress.
                 tracing::error!(
@@ -181,14 +179,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 );
                 self.shared.log_reversions.fetch_add(1, Ordering::Relaxed);
                 let next = Vote::new(rpc.vote.leader_id.term + 1, self.target);
-                return Ok(AppendEntriesResponse::HigherVote(next));
+                Err(AppendError::HigherVote(next))
             }
-            AppendEntriesResponse::PartialSuccess(_) => {
-                return Err(Unreachable::from_string("a follower appends all or nothing").into());
-            }
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
-        }
-        Ok(response)
+            (AppendEntriesResponse::HigherVote(vote), _) => Err(AppendError::HigherVote(vote)),
+        })
     }
 
     async fn full_snapshot(

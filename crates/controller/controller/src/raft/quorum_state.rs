@@ -74,7 +74,7 @@ impl QuorumState {
             snapshot: metrics.snapshot.map(|id| id.index),
             voters: membership.get_joint_config().clone(),
             settled_voters: settled_voters(metrics, &before.settled_voters),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             addresses: addresses(membership),
             matched: metrics
                 .replication

@@ -15,9 +15,7 @@ use std::{
 };
 
 use futures::{Stream, StreamExt, TryStreamExt};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
@@ -30,7 +28,9 @@ use ottla_types::TopicId;
 
 use super::freshness::Report;
 use super::guards::{check_log, check_sender, same_history};
-use super::message::{SnapshotHeader, collect_snapshot, decode_body, next_part};
+use super::message::{
+    AppendEntriesResponse, SnapshotHeader, collect_snapshot, decode_body, next_part,
+};
 use super::quorum::Quorum;
 use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::{contact::Contact, peers::Peers};
@@ -279,11 +279,12 @@ impl raft_server::Raft for RaftService {
             // A restored store may have forgotten the vote that deposed this leader.
             AppendEntriesResponse::HigherVote(Vote::new(committed_term, self.quorum.me()))
         } else {
-            self.quorum
-                .raft
-                .append_entries(request)
-                .await
-                .map_err(unavailable)?
+            let appended = self.quorum.raft.append_entries(request).await;
+            match appended.map_err(unavailable)? {
+                Ok(_) => AppendEntriesResponse::Success,
+                Err(AppendError::Conflict { .. }) => AppendEntriesResponse::Conflict,
+                Err(AppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+            }
         };
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.contact.renew(from);
