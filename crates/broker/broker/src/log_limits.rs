@@ -46,9 +46,12 @@ impl<'a> LogLimits<'a> {
         config: &BrokerConfig,
     ) -> LogLimits<'a> {
         let totals = registry.log_totals.get();
-        let limits = |count: Count, total, capacity| match total <= capacity {
-            true => BTreeMap::new(),
-            false => limits_by_owner(counts_by_owner(registry, image, count), capacity),
+        let limits = |count: Count, total, capacity| {
+            if total <= capacity {
+                BTreeMap::new()
+            } else {
+                limits_by_owner(counts_by_owner(registry, image, count), capacity)
+            }
         };
         LogLimits {
             producers: limits(
@@ -67,9 +70,12 @@ impl<'a> LogLimits<'a> {
     }
 
     pub(crate) fn of(&self, id: PartitionId) -> LogLimit {
-        let of = |limits: &BTreeMap<&str, usize>| match limits.is_empty() {
-            true => None,
-            false => limits.get(owner(self.image, id)).copied(),
+        let of = |limits: &BTreeMap<&str, usize>| {
+            if limits.is_empty() {
+                None
+            } else {
+                limits.get(owner(self.image, id)).copied()
+            }
         };
         LogLimit {
             producers: of(&self.producers),

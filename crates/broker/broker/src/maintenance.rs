@@ -63,9 +63,12 @@ pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
         let (trash, now, begun) = (Arc::clone(&disk.trash), clock.now(), clock.instant());
         // On a full disk, deleted segments do not wait for `file.delete.delay.ms`.
         let is_full = disk.space.is_blocked(Writer::Producer);
-        let step = move || match is_full {
-            true => trash.empty(),
-            false => trash.step(now),
+        let step = move || {
+            if is_full {
+                trash.empty()
+            } else {
+                trash.step(now)
+            }
         };
         let pause = match disk.io_pool.run(step).await {
             Some(true) => RemovedFile::pause_after(clock.instant() - begun).min(INTERVAL),

@@ -152,9 +152,10 @@ impl BrokerHandle {
         deadline: Instant,
     ) -> Result<(), ListOffsetsError> {
         let leads = self.confirm_leadership(id, view.leader_epoch, deadline);
-        match leads.await {
-            true => Ok(()),
-            false => Err(self.unless_removed(id, NotServed::NotLeader(None).into())),
+        if leads.await {
+            Ok(())
+        } else {
+            Err(self.unless_removed(id, NotServed::NotLeader(None).into()))
         }
     }
 }

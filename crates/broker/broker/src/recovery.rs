@@ -71,10 +71,11 @@ pub(crate) fn recover(
     let open_remaining = || {
         while let Some((topic, id)) = found.get(next.fetch_add(1, Ordering::Relaxed)) {
             let open = || log_dir.open_log(topic, *id, defaults.log.clone(), clock.wall());
-            let result = match log_dir.is_unwritten(topic, id.partition) {
-                true => Ok(None),
-                false => open_with_retries(open, topic, *id, stop)
-                    .map(|(log, recovery)| Some((Box::new(log), recovery))),
+            let result = if log_dir.is_unwritten(topic, id.partition) {
+                Ok(None)
+            } else {
+                open_with_retries(open, topic, *id, stop)
+                    .map(|(log, recovery)| Some((Box::new(log), recovery)))
             };
             opened.lock().push((Arc::from(topic.as_str()), *id, result));
         }
@@ -319,9 +320,12 @@ mod tests {
         write_log(&config, Offset::saturating(3));
         let (log_dir, is_first) = (open(&config), std::cell::Cell::new(true));
         let id = log_dir.list_partitions().unwrap()[0].1;
-        let open = || match is_first.replace(false) {
-            true => Err(LogError::Disk(ottla_storage::DiskError::TooManyFiles)),
-            false => log_dir.open_log(TOPIC, id, Default::default(), WallClockMs(1)),
+        let open = || {
+            if is_first.replace(false) {
+                Err(LogError::Disk(ottla_storage::DiskError::TooManyFiles))
+            } else {
+                log_dir.open_log(TOPIC, id, Default::default(), WallClockMs(1))
+            }
         };
         let (log, _) = open_with_retries(open, TOPIC, id, &CancellationToken::new()).unwrap();
         assert_eq!(log.log_end_offset().get(), 3);

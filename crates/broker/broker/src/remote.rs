@@ -156,9 +156,12 @@ impl BrokerHandle {
         if before > start {
             let trim = RemoteCommand::Trim(vec![(id, log.leader_epoch, before)]);
             let trimmed = self.change_remote(trim, deadline).await;
-            trimmed.map_err(|_| match self.clock().instant() < deadline {
-                true => NotServed::NotLeader(None).into(),
-                false => DeleteRecordsError::TimedOut,
+            trimmed.map_err(|_| {
+                if self.clock().instant() < deadline {
+                    NotServed::NotLeader(None).into()
+                } else {
+                    DeleteRecordsError::TimedOut
+                }
             })?;
         }
         Ok(Some(before.max(start)))

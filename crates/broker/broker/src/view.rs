@@ -71,9 +71,10 @@ pub struct RemoteState {
 impl RemoteState {
     /// Returns the log start offset that clients see, given that of the local log.
     pub fn first_offset(&self, local_start: Offset) -> Offset {
-        match self.log.start < self.log.end {
-            true => self.log.start,
-            false => self.log.start.max(local_start),
+        if self.log.start < self.log.end {
+            self.log.start
+        } else {
+            self.log.start.max(local_start)
         }
     }
 }

@@ -100,15 +100,17 @@ impl Bucket {
         let (mut largest, mut from) = (-1, log.start);
         let mut segments = manifest.segments.clone();
         for &page in manifest.pages.iter().filter(|it| it.end > log.start) {
-            match page.start < log.start {
-                true => segments.extend(&*self.page(id, page, tenant).await?),
-                false => largest = largest.max(page.max_timestamp),
+            if page.start < log.start {
+                segments.extend(&*self.page(id, page, tenant).await?)
+            } else {
+                largest = largest.max(page.max_timestamp);
             }
         }
         for segment in segments {
-            match segment.start < log.start {
-                true => from = from.max(segment.end),
-                false => largest = largest.max(segment.max_timestamp),
+            if segment.start < log.start {
+                from = from.max(segment.end);
+            } else {
+                largest = largest.max(segment.max_timestamp);
             }
         }
         Ok((largest, from))

@@ -286,12 +286,13 @@ impl Membership {
             .members
             .iter()
             .filter(|(_, member)| member.deadline() <= now.monotonic);
-        let expired = expired.map(
-            |(id, member)| match member.session_deadline <= now.monotonic {
-                true => (id.clone(), RebalanceCause::SessionTimeout),
-                false => (id.clone(), RebalanceCause::RebalanceTimeout),
-            },
-        );
+        let expired = expired.map(|(id, member)| {
+            if member.session_deadline <= now.monotonic {
+                (id.clone(), RebalanceCause::SessionTimeout)
+            } else {
+                (id.clone(), RebalanceCause::RebalanceTimeout)
+            }
+        });
         for (member_id, cause) in Vec::from_iter(expired) {
             self.remove(&member_id, cause);
         }

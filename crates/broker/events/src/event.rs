@@ -140,9 +140,10 @@ fn escape_layout(text: &str) -> String {
             '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
             other => other.is_whitespace() && !other.is_control(),
         };
-        match is_layout {
-            true => escaped.extend(character.escape_unicode()),
-            false => escaped.push(character),
+        if is_layout {
+            escaped.extend(character.escape_unicode())
+        } else {
+            escaped.push(character)
         }
     }
     escaped

@@ -50,19 +50,20 @@ pub(crate) async fn set_blocked(
     }
     for part in acls.chunks(ACLS_PER_REQUEST) {
         let change = async {
-            match blocks {
-                true => source
+            if blocks {
+                source
                     .admin
                     .create_acls(part)
                     .await?
                     .into_iter()
-                    .try_for_each(|it| it)?,
-                false => source
+                    .try_for_each(|it| it)?
+            } else {
+                source
                     .admin
                     .delete_acls(part)
                     .await?
                     .into_iter()
-                    .try_for_each(|it| it.map(drop))?,
+                    .try_for_each(|it| it.map(drop))?
             }
             Ok::<_, AdminError>(())
         };
@@ -116,14 +117,15 @@ async fn compare(
         .next()
         .map(|it| it.0);
     // Tiering may have moved the batch.
-    match own
+    if own
         .zip(theirs)
         .is_none_or(|(own, theirs)| is_same_batch(&own, &theirs))
     {
-        true => Ok(()),
-        false => Err(MirrorError::Refused(format!(
+        Ok(())
+    } else {
+        Err(MirrorError::Refused(format!(
             "the batch at offset {last} of {partition} differs from the source's: delete the topic here to copy it again"
-        ))),
+        )))
     }
 }
 

@@ -330,9 +330,10 @@ async fn compare(
     let own = member::read_log(cx, log, last..last.plus(1))
         .await
         .map_err(Fault::Failing)?;
-    match first(&own).is_none_or(|own| is_same_batch(&own, &theirs)) {
-        true => Ok(()),
-        false => Err(diverged(last.get())),
+    if first(&own).is_none_or(|own| is_same_batch(&own, &theirs)) {
+        Ok(())
+    } else {
+        Err(diverged(last.get()))
     }
 }
 
@@ -446,12 +447,13 @@ fn check_tombstones(cx: &Context, image: &Image, id: PartitionId) -> Result<(), 
         .topic_settings(image, name)
         .config
         .delete_retention_ms;
-    match cx.broker.time().timestamp.0 > caught_up.0.saturating_add_unsigned(kept_ms) {
-        true => Err(Fault::Broken(
+    if cx.broker.time().timestamp.0 > caught_up.0.saturating_add_unsigned(kept_ms) {
+        Err(Fault::Broken(
             "the copy is behind by more than delete.retention.ms, and may have missed deletions"
                 .to_owned(),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

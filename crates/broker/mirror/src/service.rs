@@ -184,9 +184,10 @@ impl Mirrors {
             }
         }
         survey.problems.truncate(PROBLEMS_NAMED);
-        match survey.problems.is_empty() {
-            true => Ok(survey.cluster_id),
-            false => Err(MirrorError::Refused(survey.problems.join("; "))),
+        if survey.problems.is_empty() {
+            Ok(survey.cluster_id)
+        } else {
+            Err(MirrorError::Refused(survey.problems.join("; ")))
         }
     }
 

@@ -27,12 +27,13 @@ const COPY_AGAIN: &str = "delete the topic here to copy it again";
 
 /// Returns the name of a source topic's copy.
 pub(crate) fn local_name(mirror: &str, source_name: &str) -> String {
-    match is_data(source_name) {
-        true => source_name.to_owned(),
-        false => format!(
+    if is_data(source_name) {
+        source_name.to_owned()
+    } else {
+        format!(
             "{MIRROR_TOPIC_PREFIX}{mirror}.{}",
             source_name.trim_start_matches('_')
-        ),
+        )
     }
 }
 
@@ -156,9 +157,10 @@ async fn describe(
                 configs,
                 seed: unique.as_u64_pair().0,
                 // Like the internal topics here, the source's count towards no tenant's share.
-                owner: match is_data(name) {
-                    true => format!("mirror:{mirror}"),
-                    false => String::new(),
+                owner: if is_data(name) {
+                    format!("mirror:{mirror}")
+                } else {
+                    String::new()
                 },
             },
             source_name: name.to_owned(),

@@ -216,9 +216,10 @@ impl Monitor {
             kind: group.kind.clone(),
             state: group.state.clone(),
             topics: group.topics.clone(),
-            partitions: match with_partitions {
-                true => group.partitions.clone(),
-                false => Vec::new(),
+            partitions: if with_partitions {
+                group.partitions.clone()
+            } else {
+                Vec::new()
             },
             history: Vec::new(),
             ..*group

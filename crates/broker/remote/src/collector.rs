@@ -65,9 +65,10 @@ impl Collector {
                 let logs = basis.all_remote_logs().collect();
                 return self.sweep_logs(cx, era, &basis, logs).await;
             }
-            return match basis.has_uploads() {
-                true => Err(RemoteError::Refused(POINTS_ARE_LEFT.to_owned())),
-                false => Ok(()),
+            return if basis.has_uploads() {
+                Err(RemoteError::Refused(POINTS_ARE_LEFT.to_owned()))
+            } else {
+                Ok(())
             };
         }
         let now = cx.broker.time().bounds;

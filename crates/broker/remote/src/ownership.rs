@@ -29,9 +29,10 @@ pub(crate) async fn run(cx: &Context) {
     }
     while cx.config.is_writable && !is_drill(&cx.broker.image()) {
         let attempt = async {
-            let probe = match is_probed {
-                true => Ok(true),
-                false => cx.bucket.honors_conditions().await,
+            let probe = if is_probed {
+                Ok(true)
+            } else {
+                cx.bucket.honors_conditions().await
             };
             is_probed = probe == Ok(true);
             if probe == Ok(false) {

@@ -66,9 +66,10 @@ impl Application {
         let (program, arguments) =
             (command.split_first()).ok_or_else(|| ChaosError("the command is empty".to_owned()))?;
         // A background process group that reads from the terminal is suspended.
-        let stdin = match io::stdin().is_terminal() {
-            true => Stdio::null(),
-            false => Stdio::inherit(),
+        let stdin = if io::stdin().is_terminal() {
+            Stdio::null()
+        } else {
+            Stdio::inherit()
         };
         let child = Command::new(program)
             .args(arguments)

@@ -96,9 +96,10 @@ impl Hooks {
 pub fn run<'a>(plan: &'a Plan, hooks: &'a Hooks) -> LocalBoxFuture<'a, Result<Outcome>> {
     Box::pin(async move {
         let nonce = rand::random();
-        let expected = match plan.checks.has_baseline {
-            true => Some(baseline(plan, hooks, nonce, Duration::ZERO).await?),
-            false => None,
+        let expected = if plan.checks.has_baseline {
+            Some(baseline(plan, hooks, nonce, Duration::ZERO).await?)
+        } else {
+            None
         };
         let Finished {
             mut outcome,
@@ -259,9 +260,10 @@ impl Run<'_> {
     /// Sets `has_topics` once the workload's topics may exist.
     async fn prepare(&self, has_topics: &mut bool) -> Result {
         self.plan.check_support(self.cluster)?;
-        let limit = match self.plan.has_user_data() {
-            true => ATTACH_LIMIT,
-            false => RECOVERY_LIMIT,
+        let limit = if self.plan.has_user_data() {
+            ATTACH_LIMIT
+        } else {
+            RECOVERY_LIMIT
         };
         let health = health::wait(self.cluster, &self.admin, limit).await?;
         let health = health.map_err(Unhealthy::at_start)?;

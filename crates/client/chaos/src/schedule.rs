@@ -85,9 +85,10 @@ impl Choice {
         let wipes = both.iter().filter(|it| it.kind.loss == Loss::Disk).count();
         let has_all = (both.iter()).any(|it| it.target_or(Target::Controller) == Target::All);
         let shares = self.kind.shares_resource(other.kind);
-        match is_harsh {
-            true => wipes < 2 && !(has_all && shares),
-            false => wipes == 0 && !has_all && !shares,
+        if is_harsh {
+            wipes < 2 && !(has_all && shares)
+        } else {
+            wipes == 0 && !has_all && !shares
         }
     }
 }

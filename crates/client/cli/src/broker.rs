@@ -127,9 +127,10 @@ async fn decommission(session: &Session, arguments: &DecommissionArguments) -> O
         (true, true) if is("down") => "is drained".to_owned(),
         (true, true) => "is drained and can be stopped".to_owned(),
     };
-    Ok(match is("voter") {
-        true => format!("{state}; it stays registered until `ottla quorum remove {broker}`"),
-        false => state,
+    Ok(if is("voter") {
+        format!("{state}; it stays registered until `ottla quorum remove {broker}`")
+    } else {
+        state
     })
 }
 

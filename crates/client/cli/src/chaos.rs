@@ -62,9 +62,10 @@ async fn execute(arguments: &ChaosArguments) -> Outcome<Verdict> {
     let (mut signals, mut hangup) = (Signals::new()?, signal(SignalKind::hangup())?);
     let (sender, interrupts) = watch::channel(0);
 
-    let (server, service) = match arguments.serve {
-        true => Some(Server::bind().await?),
-        false => None,
+    let (server, service) = if arguments.serve {
+        Some(Server::bind().await?)
+    } else {
+        None
     }
     .unzip();
     if arguments.serve {

@@ -251,9 +251,10 @@ async fn alter(
         .await;
     let keys: Vec<&str> = changes.keys().map(String::as_str).collect();
     let keys = keys.join(", ");
-    let done = match dry_run {
-        true => format!("{keys} would be {done}"),
-        false => format!("{keys} {done}"),
+    let done = if dry_run {
+        format!("{keys} would be {done}")
+    } else {
+        format!("{keys} {done}")
     };
     let mut report = Report::new(session.format);
     report.add(resource.to_string(), done, result);

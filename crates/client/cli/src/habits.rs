@@ -167,9 +167,10 @@ fn subcommand_position(command: &Command, words: &VecDeque<String>) -> Option<us
     let mut may_be_value = false;
     words.iter().position(|word| {
         let is_named = |name: &str| command.find_subcommand(name).is_some();
-        let is_found = match word.starts_with('-') {
-            true => word != "--help" && word.strip_prefix("--").is_some_and(is_named),
-            false => !may_be_value && command.has_subcommands(),
+        let is_found = if word.starts_with('-') {
+            word != "--help" && word.strip_prefix("--").is_some_and(is_named)
+        } else {
+            !may_be_value && command.has_subcommands()
         };
         may_be_value = word.starts_with('-') && split(word).1.is_none();
         is_found
@@ -264,10 +265,10 @@ fn is_option(word: &str) -> bool {
 
 /// Splits `--name=value` or `-nvalue` into the option and its value.
 fn split(word: &str) -> (&str, Option<&str>) {
-    let parts = match word.starts_with("--") {
-        true => word.split_once('='),
-        false => word
-            .split_at_checked(2)
+    let parts = if word.starts_with("--") {
+        word.split_once('=')
+    } else {
+        word.split_at_checked(2)
             .filter(|(_, value)| !value.is_empty())
             .map(|(name, value)| {
                 (
@@ -277,7 +278,7 @@ fn split(word: &str) -> (&str, Option<&str>) {
                         .filter(|rest| !rest.is_empty())
                         .unwrap_or(value),
                 )
-            }),
+            })
     };
     parts.map_or((word, None), |(name, value)| (name, Some(value)))
 }

@@ -132,9 +132,10 @@ pub(crate) async fn run(arguments: SchemaArguments) -> Outcome {
             permanent,
             confirm,
         } => {
-            confirm.ask(match permanent {
-                true => "delete these schemas for good; records that use them become unreadable",
-                false => "delete these versions; their schemas stay readable by id",
+            confirm.ask(if permanent {
+                "delete these schemas for good; records that use them become unreadable"
+            } else {
+                "delete these versions; their schemas stay readable by id"
             })?;
             let mut report = Report::new(format);
             for target in subjects {
@@ -226,9 +227,10 @@ async fn check(registry: &Registry, candidate: &Candidate, format: Format) -> Ou
     let verdict: Verdict = registry
         .call("POST", &path, &candidate.body(registry).await?)
         .await?;
-    let (summary, outcome) = match verdict.is_compatible {
-        true => ("compatible", Ok(())),
-        false => ("incompatible", Err(Failure::already_reported(Exit::Failed))),
+    let (summary, outcome) = if verdict.is_compatible {
+        ("compatible", Ok(()))
+    } else {
+        ("incompatible", Err(Failure::already_reported(Exit::Failed)))
     };
     let document = json!({"compatible": verdict.is_compatible, "messages": verdict.messages});
     let details = verdict

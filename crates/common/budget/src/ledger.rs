@@ -95,9 +95,10 @@ impl Ledger {
     /// # Errors
     /// If the tenant would exceed its share.
     pub fn check(&mut self, tenant: &Tenant, amount: usize) -> Result<(), Exhausted> {
-        match self.admits(tenant, amount) {
-            true => Ok(()),
-            false => Err(self.refuse(tenant, amount)),
+        if self.admits(tenant, amount) {
+            Ok(())
+        } else {
+            Err(self.refuse(tenant, amount))
         }
     }
 

@@ -164,9 +164,10 @@ pub fn level_of_key(name: &str) -> Level {
         "streams.rack.aware.assignment.tags",
         "streams.task.offset.interval.ms",
     ];
-    match SINCE_V2.iter().any(|part| name.contains(part)) {
-        true => Level::V2,
-        false => Level::V1,
+    if SINCE_V2.iter().any(|part| name.contains(part)) {
+        Level::V2
+    } else {
+        Level::V1
     }
 }
 

@@ -202,9 +202,10 @@ impl Balancer {
     /// Returns the next time at which a delay ends.
     fn next_deadline(&self, settings: &BalancerSettings, now: Duration) -> Option<Duration> {
         let brokers = self.since.iter().flat_map(|(&id, &(is_down, _))| {
-            let waits = match is_down {
-                true => [REMOVAL_WAIT, TARGET_WAIT, settings.repair_delay],
-                false => [USAGE_WAIT; 3],
+            let waits = if is_down {
+                [REMOVAL_WAIT, TARGET_WAIT, settings.repair_delay]
+            } else {
+                [USAGE_WAIT; 3]
             };
             waits.map(|wait| self.after(id, wait))
         });

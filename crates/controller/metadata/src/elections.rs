@@ -67,9 +67,10 @@ impl Electable {
 
     /// Returns how unfit a broker is to lead: zero for most, and highest with a full disk.
     pub(crate) fn handicap(&self, broker: BrokerId) -> u8 {
-        match self.full.contains(&broker) {
-            true => 2,
-            false => self.in_maintenance.contains(&broker).into(),
+        if self.full.contains(&broker) {
+            2
+        } else {
+            self.in_maintenance.contains(&broker).into()
         }
     }
 

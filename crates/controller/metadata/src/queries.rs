@@ -35,9 +35,10 @@ impl Image {
     pub(crate) fn first_leaders(&self, startable: &Electable) -> BTreeSet<BrokerId> {
         let working = &startable.brokers - &startable.in_maintenance;
         let mut brokers = working.iter().filter_map(|id| self.broker(*id));
-        match brokers.any(|it| it.refusal().is_none()) {
-            true => working,
-            false => startable.brokers.clone(),
+        if brokers.any(|it| it.refusal().is_none()) {
+            working
+        } else {
+            startable.brokers.clone()
         }
     }
 

@@ -198,9 +198,10 @@ fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
 
 /// Quotes text that could pass for several items of a list.
 fn quoted(text: &str) -> String {
-    match text.contains(", ") {
-        true => format!("{text:?}"),
-        false => text.to_owned(),
+    if text.contains(", ") {
+        format!("{text:?}")
+    } else {
+        text.to_owned()
     }
 }
 

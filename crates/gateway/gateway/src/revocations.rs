@@ -41,12 +41,11 @@ impl Revocations {
         let credential = (login.principal.clone(), proof.mechanism);
         // Both methods read the image under the lock, so neither acts on an older one.
         let mut flags = self.flags.lock();
-        Some(
-            match exists(self.metadata.load_full().scram(), &credential) {
-                true => Arc::clone(flags.entry(credential).or_default()),
-                false => Arc::new(AtomicBool::new(true)),
-            },
-        )
+        Some(if exists(self.metadata.load_full().scram(), &credential) {
+            Arc::clone(flags.entry(credential).or_default())
+        } else {
+            Arc::new(AtomicBool::new(true))
+        })
     }
 
     pub(crate) async fn run(self, shutdown: CancellationToken) {

@@ -40,10 +40,11 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
         )));
     }
     if config.roles.controller && with_store.is_empty() {
-        let lost = match is_default {
-            true => (layout.store.as_ref()).filter(|it| !dirs().any(|dir| resolve(dir) == **it)),
-            false => Some(&config.metadata_log_dir)
-                .filter(|it| !is_mounted(it) && !has_store(&it.join(STORE_DIRECTORY))),
+        let lost = if is_default {
+            (layout.store.as_ref()).filter(|it| !dirs().any(|dir| resolve(dir) == **it))
+        } else {
+            Some(&config.metadata_log_dir)
+                .filter(|it| !is_mounted(it) && !has_store(&it.join(STORE_DIRECTORY)))
         };
         if let Some(lost) = lost {
             return Err(ExitReason::Start(format!(

@@ -205,9 +205,12 @@ impl Api {
         let _waiting = abandoned.clone().drop_guard();
         let handled = ottla_budget::background().spawn_blocking(move || -> Result<_> {
             let (_thread, started) = (thread, Instant::now());
-            let proceed = || match abandoned.is_cancelled() {
-                true => Err(Code::Timeout.with("The client has left.")),
-                false => limits::check_time(&threads, started.elapsed()),
+            let proceed = || {
+                if abandoned.is_cancelled() {
+                    Err(Code::Timeout.with("The client has left."))
+                } else {
+                    limits::check_time(&threads, started.elapsed())
+                }
             };
             let mut reply = route.handle(&request, &snapshot, &proceed)?;
             let records = std::mem::take(&mut reply.records);

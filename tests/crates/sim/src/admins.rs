@@ -76,11 +76,12 @@ impl Admins<'_> {
         };
         if let Some(outcome) = request.outcome.take() {
             // A real broker waits for its image to include the outcome, so use the latest image.
-            let outcome = match request.unknown {
-                true => request
+            let outcome = if request.unknown {
+                request
                     .repeated
-                    .interpret(outcome, self.controllers.image()),
-                false => outcome,
+                    .interpret(outcome, self.controllers.image())
+            } else {
+                outcome
             };
             self.check_response(now, &request, outcome);
             return;
@@ -192,9 +193,10 @@ impl Admins<'_> {
             Some(Ok(())) => {
                 let deletion = matches!(command, Command::DeleteTopics { .. });
                 let mut since = self.controllers.states()[request.since..].iter();
-                let took_effect = match deletion {
-                    true => request.changes == 1,
-                    false => since.any(|image| is_in_effect(command, image)),
+                let took_effect = if deletion {
+                    request.changes == 1
+                } else {
+                    since.any(|image| is_in_effect(command, image))
                 };
                 (!took_effect)
                     .then(|| format!("reported success but never took effect: {command:?}"))

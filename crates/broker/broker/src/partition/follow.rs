@@ -224,9 +224,10 @@ impl Partition {
     }
 
     pub(super) fn is_replication_blocked(&self) -> bool {
-        self.disk.space.is_blocked(match self.metadata.is_internal {
-            true => Writer::Internal,
-            false => Writer::Follower,
+        self.disk.space.is_blocked(if self.metadata.is_internal {
+            Writer::Internal
+        } else {
+            Writer::Follower
         })
     }
 

@@ -52,9 +52,10 @@ impl Partition {
             self.perform(env, now);
         }
         if self.replica.leader().is_none() && !self.disk.space.stalled() {
-            match offset < self.replica.marks().log_end_offset {
-                true => self.truncate(env, now, offset),
-                false => self.restart_at(env, now, offset),
+            if offset < self.replica.marks().log_end_offset {
+                self.truncate(env, now, offset)
+            } else {
+                self.restart_at(env, now, offset)
             }
             self.perform(env, now);
         }
@@ -124,9 +125,10 @@ impl Partition {
             ..CleanerMarks::default()
         };
         let batches = slice::from_ref(&pulled.batches);
-        let appended = match marks.touched > log.cleaner_marks().touched {
-            true => log.continue_from(marks).map(drop).map_err(Into::into),
-            false => Ok(()),
+        let appended = if marks.touched > log.cleaner_marks().touched {
+            log.continue_from(marks).map(drop).map_err(Into::into)
+        } else {
+            Ok(())
         };
         if let Err(error) = appended.and_then(|()| log.append_as_follower(batches, now.wall)) {
             self.on_leader_append_failed(env, &error);

@@ -101,9 +101,10 @@ impl Partition {
         // A mirror deletes only what its source has deleted.
         let is_own = self.metadata.mirror.is_none();
         let Some(remote) = &mut self.remote else {
-            return match is_own {
-                true => log.apply_retention(time, below),
-                false => log.set_log_start_offset(log.log_start_offset()),
+            return if is_own {
+                log.apply_retention(time, below)
+            } else {
+                log.set_log_start_offset(log.log_start_offset())
             };
         };
         let mut start = log.log_start_offset();

@@ -71,9 +71,10 @@ async fn p28_corruption_found_by_a_scrub_is_repaired_from_a_healthy_replica() {
         cluster.wait_in_sync(id, 3).await;
         let before = cluster.controller.image();
         let leader = cluster.leader(id).await.broker_id().get();
-        let bad = match of_leader {
-            true => leader,
-            false => (1..=3).find(|broker| *broker != leader).unwrap(),
+        let bad = if of_leader {
+            leader
+        } else {
+            (1..=3).find(|broker| *broker != leader).unwrap()
         };
         damage(&cluster, bad, "rot");
         cluster.handle(bad).scrub();

@@ -152,9 +152,10 @@ impl ClassicGroup {
         let known = self.members.get(member_id).filter(|member| {
             state != GroupState::PreparingRebalance && member.protocols != request.protocols
         });
-        let cause = match known.is_none_or(|member| self.has_same_subscription(member, request)) {
-            true => RebalanceCause::Rejoined,
-            false => RebalanceCause::SubscriptionChanged,
+        let cause = if known.is_none_or(|member| self.has_same_subscription(member, request)) {
+            RebalanceCause::Rejoined
+        } else {
+            RebalanceCause::SubscriptionChanged
         };
         let member = self.check_member(member_id, request.group_instance_id.as_deref())?;
         let same = member.protocols == request.protocols;
@@ -239,9 +240,10 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&member_id) {
             member.park_join(token, step.out);
         }
-        let cause = match same_topics {
-            true => RebalanceCause::Joined,
-            false => RebalanceCause::SubscriptionChanged,
+        let cause = if same_topics {
+            RebalanceCause::Joined
+        } else {
+            RebalanceCause::SubscriptionChanged
         };
         self.rebalance_or_complete(step, cause.of([&member_id]));
     }

@@ -34,9 +34,10 @@ impl Group {
     }
 
     pub(crate) fn check_alive(&self) -> Result<(), GroupError> {
-        match self.is_dead() {
-            true => Err(GroupError::CoordinatorNotAvailable),
-            false => Ok(()),
+        if self.is_dead() {
+            Err(GroupError::CoordinatorNotAvailable)
+        } else {
+            Ok(())
         }
     }
 

@@ -249,9 +249,10 @@ impl TxnCoordinator {
             self.timers.insert((deadline, id.to_owned()));
         }
         let (owner, mut cost) = charge(id, live.current.as_ref());
-        cost = match live.is_idle() {
-            true => Cost::default(),
-            false => cost - charge(id, self.committed.get(id).as_deref()).1,
+        cost = if live.is_idle() {
+            Cost::default()
+        } else {
+            cost - charge(id, self.committed.get(id).as_deref()).1
         };
         let old = (live.charged.0.as_ref(), live.charged.1);
         self.charges.replace(old, (owner, cost));

@@ -140,9 +140,10 @@ impl TxnMetadata {
         let topics = topics.map(|(name, set)| 3 * (192 + heap(name.len())) + 256 * set.len());
         Cost {
             stored: entry::<(String, TxnMetadata)>() + id,
-            active: match self.partitions.is_empty() {
-                true => 0,
-                false => (4 << 10) + 5 * id + topics.sum::<usize>(),
+            active: if self.partitions.is_empty() {
+                0
+            } else {
+                (4 << 10) + 5 * id + topics.sum::<usize>()
             },
         }
     }

@@ -116,9 +116,12 @@ impl Decider<'_> {
 
     fn import(&self, request: &ImportProducer) -> Result<Decision, TxnError> {
         let next = request.state();
-        let is_newer = |own: &&TxnMetadata| match own.producer.id == next.producer.id {
-            true => own.producer.epoch >= next.producer.epoch,
-            false => own.updated_at >= next.updated_at,
+        let is_newer = |own: &&TxnMetadata| {
+            if own.producer.id == next.producer.id {
+                own.producer.epoch >= next.producer.epoch
+            } else {
+                own.updated_at >= next.updated_at
+            }
         };
         if let Some(own) = self.current.filter(|it| it.state.is_open() || is_newer(it)) {
             return Ok(Decision::Reply(TxnReply::Producer(own.owner())));
@@ -188,9 +191,10 @@ impl Decider<'_> {
         let is_ongoing = current.state == TxnState::Ongoing;
         if is_bump_retry || !(request.bump_epoch || is_ongoing) {
             if decision != Some(request.commit) {
-                return Err(match self.cluster.predates_restore(request.producer.id) {
-                    true => TxnError::ProducerFenced,
-                    false => TxnError::InvalidState,
+                return Err(if self.cluster.predates_restore(request.producer.id) {
+                    TxnError::ProducerFenced
+                } else {
+                    TxnError::InvalidState
                 });
             }
             return Ok(Decision::Reply(TxnReply::Producer(current.owner())));

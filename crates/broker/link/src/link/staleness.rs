@@ -17,9 +17,10 @@ pub struct Staleness {
 
 impl fmt::Display for Staleness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cause = match self.has_quorum {
-            true => "behind the metadata log",
-            false => "no contact with the controller quorum",
+        let cause = if self.has_quorum {
+            "behind the metadata log"
+        } else {
+            "no contact with the controller quorum"
         };
         write!(f, "{cause} for {:.1} s", self.age.as_secs_f64())
     }

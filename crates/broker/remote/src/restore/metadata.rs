@@ -79,9 +79,10 @@ pub async fn prepare_restoration(
 
 fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -> Vec<Record> {
     let image = &point.image;
-    let brokers = match broker_ids.is_empty() {
-        true => Vec::from_iter(image.brokers.keys().copied()),
-        false => Vec::from_iter(broker_ids.iter().copied()),
+    let brokers = if broker_ids.is_empty() {
+        Vec::from_iter(image.brokers.keys().copied())
+    } else {
+        Vec::from_iter(broker_ids.iter().copied())
     };
     let template = image.brokers.values().next();
     let registered = brokers

@@ -12,9 +12,10 @@ use crate::{
 /// Returns a higher log start offset, if the local log or the end of tiering calls for one.
 pub(super) fn local_start(log: &LedLog, settings: &TopicSettings) -> Option<Offset> {
     let remote = log.remote?;
-    let start = match settings.drops_history(&remote.log) {
-        true => remote.expired.max(log.local_start),
-        false => remote.expired,
+    let start = if settings.drops_history(&remote.log) {
+        remote.expired.max(log.local_start)
+    } else {
+        remote.expired
     };
     (start > remote_log(log).start).then_some(start)
 }

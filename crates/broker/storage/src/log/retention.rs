@@ -136,9 +136,10 @@ impl Log {
         now: impl Into<TimeBounds>,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        let limits = match self.config.cleanup_delete {
-            true => (self.config.retention_ms, self.config.retention_bytes),
-            false => (None, None),
+        let limits = if self.config.cleanup_delete {
+            (self.config.retention_ms, self.config.retention_bytes)
+        } else {
+            (None, None)
         };
         let start = self.expired_offset(now.into(), high_watermark, limits)?;
         self.set_log_start_offset(start)

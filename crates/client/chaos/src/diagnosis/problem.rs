@@ -90,13 +90,10 @@ impl Problem {
             ),
             Problem::Duplicated { is_idempotent } => (
                 format!("{records} stored twice"),
-                match is_idempotent {
-                    true => {
-                        "The producer is idempotent, so the broker should have recognized the retry."
-                    }
-                    false => {
-                        "The first attempt was stored without an acknowledgement, and the client retried it without idempotence."
-                    }
+                if is_idempotent {
+                    "The producer is idempotent, so the broker should have recognized the retry."
+                } else {
+                    "The first attempt was stored without an acknowledgement, and the client retried it without idempotence."
                 },
             ),
             Problem::DuplicatedInNewEpoch => (
@@ -105,9 +102,10 @@ impl Problem {
             ),
             Problem::Reordered { is_idempotent } => (
                 format!("{records} stored behind records that were sent later"),
-                match is_idempotent {
-                    true => "The producer is idempotent, so the broker should have kept the order.",
-                    false => "The first attempt failed, and later records overtook the retry.",
+                if is_idempotent {
+                    "The producer is idempotent, so the broker should have kept the order."
+                } else {
+                    "The first attempt failed, and later records overtook the retry."
                 },
             ),
             Problem::ReorderedAcrossKeys => (
@@ -118,11 +116,10 @@ impl Problem {
                 format!(
                     "{records} never delivered to the group, which sent a commit of a later offset"
                 ),
-                match is_before_faults {
-                    true => "No fault had begun, so the application may have meant it.",
-                    false => {
-                        "The consumer's position jumped ahead, by a reset or a seek, or it committed a wrong offset."
-                    }
+                if is_before_faults {
+                    "No fault had begun, so the application may have meant it."
+                } else {
+                    "The consumer's position jumped ahead, by a reset or a seek, or it committed a wrong offset."
                 },
             ),
             Problem::AbortedDelivered => (

@@ -73,9 +73,10 @@ pub(crate) fn silent_clients(
             ));
         }
         // A member may have no partitions, and then only sends heartbeats.
-        let read_ms = match peer.joined.is_empty() {
-            true => peer.fetched.as_ref().filter(is_steady)?.end,
-            false => peer.last_read_ms?,
+        let read_ms = if peer.joined.is_empty() {
+            peer.fetched.as_ref().filter(is_steady)?.end
+        } else {
+            peer.last_read_ms?
         };
         (read_ms < since_ms && !peer.id.contains(RESTORE_CONSUMER))
             .then(|| format!("{} has not polled since {}", peer.name(), seconds(read_ms)))

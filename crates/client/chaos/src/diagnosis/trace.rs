@@ -220,9 +220,10 @@ pub(crate) fn extend(span: &mut Option<Range<RunMs>>, now: RunMs) {
 impl Peer {
     /// Returns the `client.id` for a report.
     pub(crate) fn name(&self) -> String {
-        match self.id.is_empty() {
-            true => "(no client.id)".to_owned(),
-            false => self.id.replace(char::is_control, "?"),
+        if self.id.is_empty() {
+            "(no client.id)".to_owned()
+        } else {
+            self.id.replace(char::is_control, "?")
         }
     }
 

@@ -280,9 +280,10 @@ impl<'a> Stream<'a> {
                         acks: sent.acks,
                         durability: log.map(|log| log.durability).unwrap_or_default(),
                     };
-                    let count = match sent.is_idempotent() {
-                        true => sent.count,
-                        false => self.never_stored(index).count() as u64,
+                    let count = if sent.is_idempotent() {
+                        sent.count
+                    } else {
+                        self.never_stored(index).count() as u64
                     };
                     report.add(problem, count, sent.ended_ms, &|| self.place(sent.offset()));
                 }
@@ -339,9 +340,10 @@ impl<'a> Stream<'a> {
             let at_ms = self.attempts[last].0.sent_ms;
             let is_idempotent = self.attempts[first].0.is_idempotent();
             report.add(
-                match is_idempotent {
-                    true => Problem::DuplicatedInNewEpoch,
-                    false => Problem::Duplicated { is_idempotent },
+                if is_idempotent {
+                    Problem::DuplicatedInNewEpoch
+                } else {
+                    Problem::Duplicated { is_idempotent }
                 },
                 u64::from(copies.clone().count() > 1),
                 at_ms,

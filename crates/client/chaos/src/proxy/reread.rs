@@ -150,14 +150,15 @@ impl Reader<'_> {
             }
         }
         let sent = self.traffic.attempts.iter();
-        match sent
+        if sent
             .clone()
             .any(|sent| sent.is_acknowledged() || sent.acks == 0)
         {
-            true => Err(ChaosError(
+            Err(ChaosError(
                 "its topic is gone or was created anew, and no client here deleted it".to_owned(),
-            )),
-            false => Ok(None),
+            ))
+        } else {
+            Ok(None)
         }
     }
 

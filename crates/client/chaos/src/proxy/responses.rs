@@ -209,9 +209,10 @@ impl Recorder {
             return;
         }
         let unresolved = self.unresolved.entry(attempt.client).or_default();
-        match attempt.is_acknowledged() {
-            true => unresolved.remove(&attempt.id),
-            false => unresolved.insert(attempt.id),
+        if attempt.is_acknowledged() {
+            unresolved.remove(&attempt.id)
+        } else {
+            unresolved.insert(attempt.id)
         };
         if !unresolved.is_empty() {
             attempt.records = record_ids(batch).unwrap_or_default();

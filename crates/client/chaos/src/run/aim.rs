@@ -190,10 +190,10 @@ impl<'a> Aim<'a> {
         let _held = trap.filter(|_| moment != Moment::AfterCommit);
         sleep(LAST_REQUEST).await;
         let evidence =
-            match supervise::evict(engine, &|peer| self.instance_of(peer.pid) == Some(index)).await
-            {
-                true => "the process was suspended, and removed from its group",
-                false => "the process was suspended",
+            if supervise::evict(engine, &|peer| self.instance_of(peer.pid) == Some(index)).await {
+                "the process was suspended, and removed from its group"
+            } else {
+                "the process was suspended"
             };
         engine.sleep(self.fault.duration).await;
         engine.instances.mark_fenced(index);

@@ -126,9 +126,10 @@ impl Engine<'_> {
                 aim::Strike::Hit(injected) => (vec![injected], Ok(())),
                 aim::Strike::Missed(reason) => {
                     return Ok(
-                        match drain::has_stopped_committing(self, began.elapsed()).await? {
-                            true => Played::Failed,
-                            false => Played::Refused(reason),
+                        if drain::has_stopped_committing(self, began.elapsed()).await? {
+                            Played::Failed
+                        } else {
+                            Played::Refused(reason)
                         },
                     );
                 }
@@ -172,9 +173,10 @@ impl Engine<'_> {
         while !has_begun() {
             let is_running = self.sleep(TRAFFIC_POLL).await;
             if !is_running || Instant::now() >= deadline {
-                let when = match is_running {
-                    true => format!("within {} s", TRAFFIC_LIMIT.as_secs()),
-                    false => "before the run ended".to_owned(),
+                let when = if is_running {
+                    format!("within {} s", TRAFFIC_LIMIT.as_secs())
+                } else {
+                    "before the run ended".to_owned()
                 };
                 return Err(ChaosError(format!(
                     "no client produced or fetched {when}; the application must connect to \

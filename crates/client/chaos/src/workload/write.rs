@@ -16,9 +16,10 @@ const RECORDS_PER_TICK: usize = 3;
 
 /// Produces until the workload stops, then waits for all outstanding sends.
 pub(super) async fn write(load: Arc<Load>, is_keyed: bool) -> Result {
-    let (process, topic, tick_ms) = match is_keyed {
-        false => ("producer", &load.names.records, 40),
-        true => ("keyed-producer", &load.names.keyed, 100),
+    let (process, topic, tick_ms) = if is_keyed {
+        ("keyed-producer", &load.names.keyed, 100)
+    } else {
+        ("producer", &load.names.records, 40)
     };
     let mut config = ProducerConfig::new(load.client(process));
     config.delivery_timeout = DELIVERY_TIMEOUT;

@@ -65,9 +65,10 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
         Some(BalanceCommand::Resume) => ("is running", enable(session, true).await),
         Some(BalanceCommand::Adopt { topics, .. }) => {
             let adopted = admin.adopt_topics(&topics).await;
-            adoption = match topics.is_empty() {
-                true => "has adopted all topics".to_owned(),
-                false => format!("has adopted {}", topics.join(", ")),
+            adoption = if topics.is_empty() {
+                "has adopted all topics".to_owned()
+            } else {
+                format!("has adopted {}", topics.join(", "))
             };
             (adoption.as_str(), adopted.map_err(Into::into))
         }

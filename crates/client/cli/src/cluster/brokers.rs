@@ -40,9 +40,10 @@ struct Broker {
 pub(crate) async fn describe(session: &Session) -> Outcome {
     let doubts = &session.admin.doubts().await;
     let cluster = session.admin.describe_cluster().await?;
-    let flags = match doubts.is_empty() {
-        true => session.admin.broker_flags().await?,
-        false => BTreeMap::new(),
+    let flags = if doubts.is_empty() {
+        session.admin.broker_flags().await?
+    } else {
+        BTreeMap::new()
     };
     let rows = |mut nodes: Vec<Node>, status| {
         nodes.sort_by_key(|node| node.id);

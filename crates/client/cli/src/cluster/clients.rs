@@ -49,8 +49,9 @@ pub(super) async fn run(session: &Session) -> Outcome {
             print(&format!("{risk}: {}\n", explain_risk(&risk)))?;
         }
     }
-    match found.gaps.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(Exit::Partial, found.gaps.join(" "))),
+    if found.gaps.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(Exit::Partial, found.gaps.join(" ")))
     }
 }

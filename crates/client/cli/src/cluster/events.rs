@@ -70,9 +70,10 @@ pub(super) async fn run(session: &Session, arguments: EventsArguments) -> Outcom
         topic: arguments.topic.unwrap_or_default(),
         group: arguments.group.unwrap_or_default(),
         // With a limit, an old event could appear in a later poll and look new.
-        limit: match arguments.follow {
-            true => usize::MAX,
-            false => arguments.limit.max(READ_MIN),
+        limit: if arguments.follow {
+            usize::MAX
+        } else {
+            arguments.limit.max(READ_MIN)
         },
     };
     let history = session.admin.describe_events(&filter).await?;

@@ -57,9 +57,10 @@ pub(crate) async fn run(session: &Session, arguments: FeaturesArguments) -> Outc
         }
         return describe(session).await;
     }
-    let down = match arguments.lossy {
-        true => UpgradeType::UnsafeDowngrade,
-        false => UpgradeType::SafeDowngrade,
+    let down = if arguments.lossy {
+        UpgradeType::UnsafeDowngrade
+    } else {
+        UpgradeType::SafeDowngrade
     };
     let upgrades = arguments.upgrade.into_iter();
     let upgrades = upgrades.map(|(feature, level)| (feature, level, UpgradeType::Upgrade));
@@ -79,9 +80,10 @@ pub(crate) async fn run(session: &Session, arguments: FeaturesArguments) -> Outc
     let mut report = Report::new(session.format);
     for (feature, result) in results {
         let level = updates.get(&feature).map_or(0, |update| update.level);
-        let done = match arguments.dry_run {
-            true => format!("would be at level {level}"),
-            false => format!("is at level {level}"),
+        let done = if arguments.dry_run {
+            format!("would be at level {level}")
+        } else {
+            format!("is at level {level}")
         };
         report.add(feature, done, result);
     }

@@ -59,9 +59,10 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
                 Format::Table => show(&health, arguments.safe_to_stop, &obstacles),
             };
             // A closed pipe counts as success, and must not replace a negative verdict.
-            return match obstacles.is_empty() {
-                true => shown,
-                false => Err(Failure::already_reported(Exit::Failed)),
+            return if obstacles.is_empty() {
+                shown
+            } else {
+                Err(Failure::already_reported(Exit::Failed))
             };
         }
         let reason = Vec::from_iter(obstacles.iter().map(ToString::to_string)).join("; ");
@@ -135,9 +136,10 @@ fn details(problem: &Problem) -> String {
         names.truncate(TOPICS_SHOWN);
         names.push("and more (see -o json)".to_owned());
     }
-    match names.is_empty() {
-        true => String::new(),
-        false => format!(": {}", names.join(", ")),
+    if names.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", names.join(", "))
     }
 }
 

@@ -75,9 +75,10 @@ impl Printed {
 
     /// Returns the offsets to commit, or an empty map if none changed since the last commit.
     pub(super) fn uncommitted(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        match self.is_dirty {
-            true => self.next.clone(),
-            false => BTreeMap::new(),
+        if self.is_dirty {
+            self.next.clone()
+        } else {
+            BTreeMap::new()
         }
     }
 

@@ -52,9 +52,10 @@ pub(super) async fn plan(session: &Session, arguments: &ConsumeArguments) -> Out
         .collect();
     let partitions = partitions_of(session, &slices).await?;
     let isolation = arguments.isolation();
-    let ends = match arguments.until_end {
-        true => query_offsets(session, &partitions, OffsetSpec::Latest, isolation).await?,
-        false => BTreeMap::new(),
+    let ends = if arguments.until_end {
+        query_offsets(session, &partitions, OffsetSpec::Latest, isolation).await?
+    } else {
+        BTreeMap::new()
     };
     let begin = match &arguments.group {
         Some(group) => {

@@ -158,9 +158,12 @@ fn record_item(
     header: &BatchHeader,
     is_base64: bool,
 ) -> Record {
-    let field = |bytes: &[u8]| match is_base64 {
-        true => to_base64(bytes),
-        false => String::from_utf8_lossy(bytes).into_owned(),
+    let field = |bytes: &[u8]| {
+        if is_base64 {
+            to_base64(bytes)
+        } else {
+            String::from_utf8_lossy(bytes).into_owned()
+        }
     };
     let headers = record
         .headers

@@ -387,9 +387,10 @@ pub(crate) async fn members(session: &Session, arguments: &MembersArguments) -> 
             or_dash(row.instance_id),
             row.client_id,
             row.host,
-            match assignment.is_empty() {
-                true => "-".to_owned(),
-                false => assignment.join(" "),
+            if assignment.is_empty() {
+                "-".to_owned()
+            } else {
+                assignment.join(" ")
             },
         ]);
     }

@@ -82,9 +82,10 @@ pub(super) async fn run(
         Format::Table => show(&report),
     };
     // A closed pipe counts as success, and must not replace a negative verdict.
-    match report.problems.is_empty() {
-        true => shown,
-        false => Err(Failure::failed("a mirror of this source would not work")),
+    if report.problems.is_empty() {
+        shown
+    } else {
+        Err(Failure::failed("a mirror of this source would not work"))
     }
 }
 

@@ -63,11 +63,10 @@ impl DeliveryStats {
             (Ok(()), Some(code)) => Failure::failed(format!("records were rejected: {code}")),
             (Ok(()), None) => Failure::already_reported(Exit::Failed),
         };
-        Err(match self.has_timed_out() {
-            true => {
-                failure.hint("`ottla cluster health` shows whether brokers or the quorum are down")
-            }
-            false => failure,
+        Err(if self.has_timed_out() {
+            failure.hint("`ottla cluster health` shows whether brokers or the quorum are down")
+        } else {
+            failure
         })
     }
 

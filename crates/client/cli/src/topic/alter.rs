@@ -63,9 +63,10 @@ pub(crate) async fn run(session: &Session, arguments: &AlterArguments) -> Outcom
         .create_partitions(&counts, arguments.dry_run)
         .await?;
     let mut report = Report::new(session.format);
-    let done = match arguments.dry_run {
-        true => format!("would have {count} partitions"),
-        false => format!("has {count} partitions"),
+    let done = if arguments.dry_run {
+        format!("would have {count} partitions")
+    } else {
+        format!("has {count} partitions")
     };
     for (name, result) in results {
         report.add(name, done.clone(), result);

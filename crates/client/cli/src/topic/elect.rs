@@ -41,18 +41,20 @@ pub(crate) struct ElectArguments {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &ElectArguments) -> Outcome {
-    let partitions: Option<Vec<TopicPartition>> = match arguments.all {
-        true => None,
-        false => Some(select::partitions_of(session, &arguments.slices).await?),
+    let partitions: Option<Vec<TopicPartition>> = if arguments.all {
+        None
+    } else {
+        Some(select::partitions_of(session, &arguments.slices).await?)
     };
     if arguments.unclean {
         let action =
             "let out-of-sync replicas lead, and lose the acknowledged records that they lack";
         arguments.confirm.ask(action)?;
     }
-    let election = match arguments.unclean {
-        true => ElectionType::Unclean,
-        false => ElectionType::Preferred,
+    let election = if arguments.unclean {
+        ElectionType::Unclean
+    } else {
+        ElectionType::Preferred
     };
     let results = session
         .admin

@@ -74,9 +74,10 @@ struct Row {
 
 pub(crate) async fn run(session: &Session, arguments: &OffsetsArguments) -> Outcome {
     let partitions = select::partitions_of(session, &arguments.slices).await?;
-    let isolation = match arguments.read_committed {
-        true => IsolationLevel::ReadCommitted,
-        false => IsolationLevel::ReadUncommitted,
+    let isolation = if arguments.read_committed {
+        IsolationLevel::ReadCommitted
+    } else {
+        IsolationLevel::ReadUncommitted
     };
     let spec = match (arguments.spec, arguments.at) {
         (_, Some(timestamp)) => Some(OffsetSpec::Timestamp(timestamp)),

@@ -270,9 +270,10 @@ async fn wait_for_completion(
 
 async fn cancel(session: &Session, arguments: &CancelArguments) -> Outcome {
     let moving = session.admin.list_reassignments().await?;
-    let partitions: Vec<TopicPartition> = match arguments.all {
-        true => moving.into_keys().collect(),
-        false => select::partitions_of(session, &arguments.slices).await?,
+    let partitions: Vec<TopicPartition> = if arguments.all {
+        moving.into_keys().collect()
+    } else {
+        select::partitions_of(session, &arguments.slices).await?
     };
     if partitions.is_empty() {
         return Err(Failure::not_found("no reassignment in progress"));

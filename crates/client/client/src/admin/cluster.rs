@@ -182,9 +182,10 @@ impl Admin {
                         offset_lag: row.offset_lag,
                     };
                     let partition = TopicPartition::new(&*topic.name.0, row.partition_index);
-                    match row.is_future_key {
-                        true => future_replicas.insert(partition, replica),
-                        false => replicas.insert(partition, replica),
+                    if row.is_future_key {
+                        future_replicas.insert(partition, replica)
+                    } else {
+                        replicas.insert(partition, replica)
                     };
                 }
             }

@@ -264,9 +264,10 @@ impl Admin {
             .topics
             .values()
             .flat_map(|it| it.partitions.values());
-        let moving = match all.any(|it| it.isr.len() < it.replicas.len()) {
-            true => self.list_reassignments().await.unwrap_or_default(),
-            false => BTreeMap::new(),
+        let moving = if all.any(|it| it.isr.len() < it.replicas.len()) {
+            self.list_reassignments().await.unwrap_or_default()
+        } else {
+            BTreeMap::new()
         };
         for (name, topic) in &metadata.topics {
             if let (Some(error), true) = (topic.error, topic.partitions.is_empty()) {
@@ -477,8 +478,9 @@ fn is_denied(error: &AdminError) -> bool {
 }
 
 fn unchecked(what: &str, error: &AdminError) -> String {
-    match is_denied(error) {
-        true => format!("{what}: it needs DESCRIBE on the cluster"),
-        false => format!("{what}: {error}"),
+    if is_denied(error) {
+        format!("{what}: it needs DESCRIBE on the cluster")
+    } else {
+        format!("{what}: {error}")
     }
 }

@@ -29,9 +29,10 @@ impl ServedVersions {
         let mut served = self.by_key.keys().filter_map(|key| Api::from_key(*key));
         let lacks_service = api.is_private() && !served.any(Api::is_private);
         let (api, address) = (api.name(), address.to_owned());
-        match lacks_service {
-            true => RequestError::NotOttla { api, address },
-            false => RequestError::UnsupportedVersion { api, address },
+        if lacks_service {
+            RequestError::NotOttla { api, address }
+        } else {
+            RequestError::UnsupportedVersion { api, address }
         }
     }
 

@@ -101,9 +101,10 @@ impl Pair<'_> {
         findings: &mut Findings,
     ) {
         let (before, read) = (self.before.offset, self.read.offset);
-        let (skip, back) = match within {
-            true => (RuleId::K7, RuleId::K8),
-            false => (RuleId::K9, RuleId::K10),
+        let (skip, back) = if within {
+            (RuleId::K7, RuleId::K8)
+        } else {
+            (RuleId::K9, RuleId::K10)
         };
         let severity = if report_only {
             Severity::Report

@@ -29,9 +29,10 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         if offset >= before {
             continue;
         }
-        let rule = match history.sends[earlier as usize].operation == operation {
-            true => RuleId::K12,
-            false => RuleId::K13,
+        let rule = if history.sends[earlier as usize].operation == operation {
+            RuleId::K12
+        } else {
+            RuleId::K13
         };
         let kept_in_order = is_idempotent(history, earlier) && is_idempotent(history, send);
         let severity = if kept_in_order {

@@ -81,9 +81,10 @@ impl ServerFirst {
         users: &ScramUsers,
     ) -> Result<Proof, AuthError> {
         let mut proof = Proof::new(self.mechanism, self.credential.clone(), &self.user, users);
-        match directory.is_current(users, &self.user, &mut proof) {
-            true => Ok(proof),
-            false => Err(AuthError::invalid_credentials(&self.user)),
+        if directory.is_current(users, &self.user, &mut proof) {
+            Ok(proof)
+        } else {
+            Err(AuthError::invalid_credentials(&self.user))
         }
     }
 

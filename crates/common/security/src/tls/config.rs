@@ -120,9 +120,10 @@ pub(crate) fn handshake(
         }
         std::mem::swap(&mut sender, &mut receiver);
     }
-    match sender.is_handshaking() || receiver.is_handshaking() {
-        true => Err(io::Error::other("the handshake did not finish")),
-        false => Ok(()),
+    if sender.is_handshaking() || receiver.is_handshaking() {
+        Err(io::Error::other("the handshake did not finish"))
+    } else {
+        Ok(())
     }
 }
 

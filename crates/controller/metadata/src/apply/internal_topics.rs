@@ -44,9 +44,10 @@ impl Draft<'_> {
 
     /// Returns the error message for `change` if the topic is protected.
     pub(super) fn check_unprotected(&self, topic: &str, change: &str) -> Result<(), String> {
-        match self.image.is_protected(topic) {
-            true => Err(protection_message(topic, change)),
-            false => Ok(()),
+        if self.image.is_protected(topic) {
+            Err(protection_message(topic, change))
+        } else {
+            Ok(())
         }
     }
 

@@ -469,9 +469,10 @@ fn blocks_writers(mirror: &Mirror) -> bool {
 }
 
 fn check_epoch(epoch: LeaderEpoch) -> Result<(), CommandError> {
-    match epoch.get() <= LAST_EPOCH_MAX {
-        true => Ok(()),
-        false => Err(invalid(format!("leader epoch {epoch} is too large"))),
+    if epoch.get() <= LAST_EPOCH_MAX {
+        Ok(())
+    } else {
+        Err(invalid(format!("leader epoch {epoch} is too large")))
     }
 }
 

@@ -235,9 +235,10 @@ impl Draft<'_> {
             *total += 1;
             let is_over = before.missed_markers.len() >= MISSED_MARKERS_MAX
                 || *total > MISSED_MARKERS_PER_TOPIC_MAX;
-            self.emit(match is_over {
-                true => Record::RemoveTopic { topic_id },
-                false => Record::MissedMarker(id, marker),
+            self.emit(if is_over {
+                Record::RemoveTopic { topic_id }
+            } else {
+                Record::MissedMarker(id, marker)
             });
         }
         Outcome::Done

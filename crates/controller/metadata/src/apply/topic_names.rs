@@ -9,13 +9,13 @@ pub(super) const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// Rejects a name that could keep a mirror from copying its source's groups or transactions.
 pub(super) fn check_not_of_mirror(name: &str) -> Result<(), CommandError> {
-    match name.get(..MIRROR_TOPIC_PREFIX.len()).and_then(in_metrics)
-        == in_metrics(MIRROR_TOPIC_PREFIX)
+    if name.get(..MIRROR_TOPIC_PREFIX.len()).and_then(in_metrics) == in_metrics(MIRROR_TOPIC_PREFIX)
     {
-        true => Err(CommandError::InvalidTopic(format!(
+        Err(CommandError::InvalidTopic(format!(
             "names like {name:?} are reserved for mirrors"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

@@ -190,9 +190,12 @@ impl Balancer {
         let moves = moves.iter();
         let mut moves =
             Vec::from_iter(moves.filter(|it| !is_copying || it.reason < Reason::Leaders));
-        moves.sort_by_key(|it| match it.reason.is_optional() {
-            true => (Some(it.reason), 0),
-            false => (None, view.records[it.partition].1.isr.len()),
+        moves.sort_by_key(|it| {
+            if it.reason.is_optional() {
+                (Some(it.reason), 0)
+            } else {
+                (None, view.records[it.partition].1.isr.len())
+            }
         });
         let mut admitted = Vec::new();
         for step in moves {

@@ -156,9 +156,10 @@ impl Survey {
             if let Some(cause) = standstill(view.image, record) {
                 add(at, Vec::new(), cause);
             } else if record.is_reassigning() && record.leader.is_some() && !blocked.contains(&at) {
-                let cause = match record.balancing {
-                    true => Cause::Balancing,
-                    false => Cause::Reassigning,
+                let cause = if record.balancing {
+                    Cause::Balancing
+                } else {
+                    Cause::Reassigning
                 };
                 add(at, record.target_replicas(), cause);
             }

@@ -39,9 +39,10 @@ pub(super) struct Movable {
 
 impl Node {
     fn counter(&mut self, partition: &Partition) -> &mut u64 {
-        match partition.is_ballast {
-            true => &mut self.ballast,
-            false => &mut self.count,
+        if partition.is_ballast {
+            &mut self.ballast
+        } else {
+            &mut self.count
         }
     }
 

@@ -31,13 +31,12 @@ pub(crate) async fn handle(
     .about(Subject::Group(group_id.clone()));
     let topics = found.iter().flatten().map(|topic| topic.topic_id).collect();
     let denied = Some(ErrorCode::TopicAuthorizationFailed);
-    let result = match !found.is_empty() && found.iter().all(|it| it.err() == denied) {
-        true => Ok(Default::default()),
-        false => {
-            cx.groups()
-                .call(DeleteShareOffsets { group_id, topics })
-                .await
-        }
+    let result = if !found.is_empty() && found.iter().all(|it| it.err() == denied) {
+        Ok(Default::default())
+    } else {
+        cx.groups()
+            .call(DeleteShareOffsets { group_id, topics })
+            .await
     };
     audit.finish(result.as_ref().err().map(error_code::group));
     let response = DeleteShareGroupOffsetsResponse::default();

@@ -31,9 +31,12 @@ pub(crate) async fn handle(cx: &RequestContext, request: Request) -> Response {
             request.include_authorized_operations,
             Resource::group(&group_id),
         );
-        let row = group.and_then(|group| match request.include_topology_description {
-            true => group_row(cx, &group).map(|row| with_description(cx, row, &group)),
-            false => group_row(cx, &group),
+        let row = group.and_then(|group| {
+            if request.include_topology_description {
+                group_row(cx, &group).map(|row| with_description(cx, row, &group))
+            } else {
+                group_row(cx, &group)
+            }
         });
         let row = match row {
             Ok(row) => row.with_authorized_operations(operations),

@@ -109,8 +109,9 @@ pub(crate) fn default_size(cx: &RequestContext, name: &str) -> (i32, Option<i16>
 
 /// Returns the tenant that is charged for a new topic. Internal topics belong to none.
 pub(super) fn topic_owner(cx: &RequestContext, name: &str) -> String {
-    match cx.image().internal_topics.contains_key(name) {
-        true => String::new(),
-        false => cx.peer.tenant.to_string(),
+    if cx.image().internal_topics.contains_key(name) {
+        String::new()
+    } else {
+        cx.peer.tenant.to_string()
     }
 }

@@ -43,9 +43,12 @@ pub(crate) async fn handle(
     requested.retain(|topic| is_first(topic) || key(topic) == (None, Default::default()));
     let mut checked: Vec<Result<TopicRef, Rejection>> = requested
         .iter()
-        .map(|topic| match repeated.contains(&key(topic)) {
-            true => reject(ErrorCode::InvalidRequest, "duplicate topic in request"),
-            false => check(cx, topic, &duplicates),
+        .map(|topic| {
+            if repeated.contains(&key(topic)) {
+                reject(ErrorCode::InvalidRequest, "duplicate topic in request")
+            } else {
+                check(cx, topic, &duplicates)
+            }
         })
         .collect();
     let charges = mutation_quota::charge(cx, &mut checked, |topic| {

@@ -213,9 +213,10 @@ impl ConnectionMemory {
             self.incoming.frame = None;
             rest_bytes += frame_bytes;
         }
-        let pool = match self.incoming.decoded_bytes > LARGE_DECODED_BYTES {
-            true => &self.budget.decoded,
-            false => &self.budget.small,
+        let pool = if self.incoming.decoded_bytes > LARGE_DECODED_BYTES {
+            &self.budget.decoded
+        } else {
+            &self.budget.small
         };
         self.incoming.rest = Some(pool.acquire(tenant, rest_bytes)?);
         Ok(())
@@ -223,9 +224,10 @@ impl ConnectionMemory {
 
     /// Takes the lease that [`Self::complete`] waited for, or else [`Self::grow`].
     pub(super) fn on_granted(&mut self, lease: Lease, is_complete: bool) {
-        match is_complete {
-            true => self.incoming.rest = Some(lease),
-            false => self.incoming.frame = Some(lease),
+        if is_complete {
+            self.incoming.rest = Some(lease);
+        } else {
+            self.incoming.frame = Some(lease);
         }
     }
 

@@ -47,9 +47,10 @@ impl Table {
         while self.sessions.len() >= self.slots_max || slot.bytes > self.bytes_free {
             let needs_bytes = slot.bytes > self.bytes_free;
             let victim = self.victim(&slot, needs_bytes);
-            match needs_bytes {
-                true => self.bytes.refuse(&slot.tenant, slot.bytes),
-                false => self.slots.refuse(&slot.tenant, 1),
+            if needs_bytes {
+                self.bytes.refuse(&slot.tenant, slot.bytes)
+            } else {
+                self.slots.refuse(&slot.tenant, 1)
             };
             let Some(victim) = victim else { return false };
             self.remove(victim);
@@ -79,9 +80,10 @@ impl Table {
             let held = all.filter(|(_, slot)| slot.tenant == *tenant);
             held.min_by_key(|(_, slot)| slot.bytes)
         };
-        let (ledger, amount) = match needs_bytes {
-            true => (&self.bytes, new.bytes),
-            false => (&self.slots, 1),
+        let (ledger, amount) = if needs_bytes {
+            (&self.bytes, new.bytes)
+        } else {
+            (&self.slots, 1)
         };
         let (largest, held) = ledger.largest()?;
         let victim = if held > ledger.held(&new.tenant) + amount {

@@ -37,9 +37,10 @@ pub(super) async fn handle(
         .iter()
         .any(|topic| (topic.partitions.iter()).any(|it| exists(&topic.name, it.partition_index)));
     let unknown = ErrorCode::UnknownTopicOrPartition;
-    let mut response = match names_partition {
-        true => commit_authorized(cx, request).await,
-        false => request.deny(cx.version(), unknown),
+    let mut response = if names_partition {
+        commit_authorized(cx, request).await
+    } else {
+        request.deny(cx.version(), unknown)
     };
     for topic in &mut response.topics {
         topic.topic_id = lookup::topic_id(&image, &topic.name);

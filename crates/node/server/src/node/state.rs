@@ -75,9 +75,10 @@ impl NodeState {
             catch_up: Mutex::default(),
             contact: QuorumContact::new(config),
             security,
-            events: match config.roles.broker {
-                true => Events::new(config.node_id),
-                false => Events::default(),
+            events: if config.roles.broker {
+                Events::new(config.node_id)
+            } else {
+                Events::default()
             },
             started_at_seconds: now
                 .duration_since(UNIX_EPOCH)

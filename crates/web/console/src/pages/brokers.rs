@@ -98,9 +98,10 @@ impl Reports {
     async fn gather(cx: &Context) -> Result<Reports, PageError> {
         let sees_cluster = cx.allows(Operation::Describe, Resource::CLUSTER);
         let quorum = async {
-            match sees_cluster {
-                true => sources::reader(cx).describe_quorum().await.ok(),
-                false => None,
+            if sees_cluster {
+                sources::reader(cx).describe_quorum().await.ok()
+            } else {
+                None
             }
         };
         let stats = cx.stats()?;

@@ -65,9 +65,10 @@ struct MapTopic<'a> {
 pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
     let sees_cluster = cx.allows(Operation::Describe, Resource::CLUSTER);
     let quorum = async {
-        match sees_cluster {
-            true => sources::reader(&cx).describe_quorum().await.ok(),
-            false => None,
+        if sees_cluster {
+            sources::reader(&cx).describe_quorum().await.ok()
+        } else {
+            None
         }
     };
     let possible_losses = async {

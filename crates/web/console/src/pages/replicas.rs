@@ -15,9 +15,10 @@ pub(super) fn status(cx: &Context, topic: &str, partition: &PartitionRecord) -> 
     let adding = partition.adding_replicas.iter();
     let adding = adding.filter(|id| !partition.isr.contains(id)).count();
     // Pages call this for every partition, and a full ISR needs no config.
-    let min_isr = match in_sync < replicas {
-        true => (cx.image()).min_insync_replicas(topic, partition.replication_factor()),
-        false => 0,
+    let min_isr = if in_sync < replicas {
+        (cx.image()).min_insync_replicas(topic, partition.replication_factor())
+    } else {
+        0
     };
     Status::of(
         partition.leader.is_some(),
@@ -38,9 +39,10 @@ pub(super) fn topic_status(cx: &Context, topic: &TopicImage) -> Status {
 /// Returns the text to put before a sum over the topic's leaders, if one of them may be missing.
 pub(super) fn sum_mark(cx: &Context, topic: &TopicImage) -> &'static str {
     let mut leaders = topic.partitions.values().map(|partition| partition.leader);
-    match leaders.any(|leader| leader.is_none_or(|id| cx.doubts(id))) {
-        true => "≥ ",
-        false => "",
+    if leaders.any(|leader| leader.is_none_or(|id| cx.doubts(id))) {
+        "≥ "
+    } else {
+        ""
     }
 }
 

@@ -117,9 +117,10 @@ pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Re
 
 /// Puts each field of an Avro or JSON schema on its own line, as in a Protobuf file.
 fn indented(schema: &str) -> String {
-    match schema.trim_start().starts_with(['{', '[']) {
-        true => format::indent(schema),
-        false => schema.to_owned(),
+    if schema.trim_start().starts_with(['{', '[']) {
+        format::indent(schema)
+    } else {
+        schema.to_owned()
     }
 }
 

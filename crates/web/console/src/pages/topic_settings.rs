@@ -139,9 +139,10 @@ pub(super) async fn alter(
     Path(name): Path<String>,
     Form(params): Form<Params>,
 ) -> Result<Response, PageError> {
-    let change = match params.has("delete") {
-        true => ConfigChange::Delete,
-        false => ConfigChange::Set(params.get("value").trim().to_owned()),
+    let change = if params.has("delete") {
+        ConfigChange::Delete
+    } else {
+        ConfigChange::Set(params.get("value").trim().to_owned())
     };
     let changes = [(params.required("key")?, change)].into();
     cx.admin()

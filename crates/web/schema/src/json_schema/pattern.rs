@@ -177,9 +177,10 @@ fn search(dfa: &DFA, cache: &mut Cache, text: &str, meter: &Meter<'_>) -> Option
 impl<'i> Keyword<'i, MeteredText> for Pattern {
     fn validate(&self, instance: Metered<'i>) -> Result<(), ValidationError<'i>> {
         let reason = || format!("the value does not match \"{}\"", self.0.0);
-        match self.is_valid(instance) {
-            true => Ok(()),
-            false => Err(ValidationError::custom(reason())),
+        if self.is_valid(instance) {
+            Ok(())
+        } else {
+            Err(ValidationError::custom(reason()))
         }
     }
 

@@ -64,9 +64,10 @@ impl World {
             return;
         };
         // Some fetches go to any broker, which may be a follower (P-58).
-        let node = match self.rng.chance(300) {
-            true => self.rng.index(self.nodes.len()),
-            false => node,
+        let node = if self.rng.chance(300) {
+            self.rng.index(self.nodes.len())
+        } else {
+            node
         };
         let token = self.new_id();
         let reader = &mut self.clients.readers[client];

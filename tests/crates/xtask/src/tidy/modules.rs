@@ -112,9 +112,10 @@ fn build_graph(sources: &BTreeMap<String, String>) -> Result<Graph> {
                 _ => None,
             };
             let Some(name) = name else { continue };
-            let owners = match files.contains_key(name.as_str()) {
-                true => vec![name],
-                false => exporters(&root_paths, name),
+            let owners = if files.contains_key(name.as_str()) {
+                vec![name]
+            } else {
+                exporters(&root_paths, name)
             };
             for owner in owners {
                 if owner != module && files.contains_key(owner.as_str()) {

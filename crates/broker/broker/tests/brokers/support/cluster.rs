@@ -98,9 +98,10 @@ impl Cluster {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let controllers = vec![(Some(BrokerId(100)), self.controller.address.clone())];
-        let flush = match self.in_mode_page.contains(&id) {
-            true => "log.flush.interval.messages=9223372036854775807",
-            false => "log.flush.interval.messages=1",
+        let flush = if self.in_mode_page.contains(&id) {
+            "log.flush.interval.messages=9223372036854775807"
+        } else {
+            "log.flush.interval.messages=1"
         };
         let mut config = BrokerConfig::for_tests(BrokerId(id), self.dirs[&id].clone(), &[flush]);
         (config.controllers, config.replication_address) = (controllers, address);

@@ -79,9 +79,10 @@ impl FakeBroker {
                         }
                     }
                     any |= !bytes.is_empty() || foreign;
-                    let records = match bytes.is_empty() {
-                        true => FetchedRecords::Empty,
-                        false => FetchedRecords::Memory(bytes.into()),
+                    let records = if bytes.is_empty() {
+                        FetchedRecords::Empty
+                    } else {
+                        FetchedRecords::Memory(bytes.into())
                     };
                     Ok(FetchedPartition {
                         high_watermark,

@@ -86,9 +86,10 @@ fn x20_a_new_broker_or_an_operator_ends_the_limit_on_moves() {
     for is_added in [false, true] {
         let (mut site, _) = exhausted(3, &[1]);
         assert_eq!(site.held(1), 2);
-        match is_added {
-            true => site.world.start(4),
-            false => site.balancer.start_now(site.world.state.image(), site.now),
+        if is_added {
+            site.world.start(4)
+        } else {
+            site.balancer.start_now(site.world.state.image(), site.now)
         }
         site.settle(5 * MINUTE);
         assert_eq!(site.held(1), 1);
